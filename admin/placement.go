@@ -7,9 +7,8 @@ import "github.com/meshnode/meshnode/rpc"
 // it has told the members that it can reach, and the rest follow. The errors are:
 //
 //   - NotFound if no member serves the service, and InvalidArgument if a value is out of range.
-//   - FailedPrecondition if the request needs Migrate, or if a version that no member has would replace a rollout that
-//     is under way.
-//   - Unavailable if only a member that does not answer can tell whether it needs Migrate. 0 percent never does.
+//   - FailedPrecondition if the request needs Migrate, or if only a silent member could tell. 0 percent never needs it.
+//   - FailedPrecondition if a version that no member has would replace a rollout that is under way.
 var SetRollout = rpc.NewMethod[Rollout, struct{}]("mesh.SetRollout", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 
 // Rollout is the request of SetRollout.

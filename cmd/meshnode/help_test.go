@@ -42,7 +42,7 @@ func TestHelp(t *testing.T) {
 			if f.Hidden {
 				return
 			}
-			if !strings.Contains(text, "--"+f.Name) || strings.Contains(text, "["+cli.EnvName(f.Name)+"]") == cli.IsDestructive(f.Name) {
+			if !strings.Contains(text, "--"+f.Name) || strings.Contains(text, "["+cli.EnvName(f.Name)+"]") != cli.HasEnv(f) {
 				t.Errorf("%s --help lacks --%s, or is wrong about its variable", cmd.Name(), f.Name)
 			}
 			if cli.IsDestructive(f.Name) && cmd.Flags().Lookup("config") != nil {

@@ -30,7 +30,7 @@ func (r *run) versionOf(i int) string {
 	return ""
 }
 
-// changePlacement makes each running node of ev publish a plan or a rollout for each service. Other faults
+// changePlacement makes each running node of ev publish a rollout, or a plan for each service. Other faults
 // may make that fail. No node counts as faulty, so this excuses no failover and no lost write.
 func (r *run) changePlacement(ctx context.Context, ev *scenario.Event) {
 	r.truth.begin(nil, false, false, time.Now())
@@ -41,14 +41,15 @@ func (r *run) changePlacement(ctx context.Context, ev *scenario.Event) {
 			continue
 		}
 		r.faultTasks.Go(func() {
-			for _, s := range r.work.services {
-				if percent := ev.Fault.Percent; ev.Do == "rollout" {
-					if ev.Fault.Version == "" {
-						percent = 0
-					}
-					_, _ = admin.SetRollout.Call(ctx, n, &admin.Rollout{Service: s.name, Version: ev.Fault.Version, Percent: percent}, rpc.Peer(n.Name()))
-					continue
+			if ev.Do == "rollout" {
+				req := &admin.Rollout{Version: ev.Fault.Version, Migrate: true} // all versions run the same code
+				if req.Version != "" {
+					req.Percent = ev.Fault.Percent
 				}
+				_, _ = admin.SetRollout.Call(ctx, n, req, rpc.Peer(n.Name()))
+				return
+			}
+			for _, s := range r.work.services {
 				plan := r.randomPlan(n, s.name, rnd)
 				if len(ev.To) == 0 {
 					_, _ = exchangePlacement.Gather(ctx, n, plan)

@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/rest"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/schemacount"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/queue"
@@ -28,7 +29,7 @@ func deriveSchemas(t *testing.T) string {
 	types := map[string]any{
 		"Accepted": rest.Accepted{}, "Counters": map[string]uint64{},
 		"Explanation": operator.Explanation{}, "KeyOwner": adminrpc.KeyOwner{}, "MemberInfo": admin.MemberInfo{},
-		"Mesh": overview.Mesh{}, "Rollout": overview.Rollout{}, "Problem": problem.Problem{}, "Rates": overview.Rates{},
+		"Mesh": overview.Mesh{}, "Rollout": schemacount.Rollout{}, "Problem": problem.Problem{}, "Rates": overview.Rates{},
 		"Ring": adminrpc.RingReply{}, "TableChange": adminrpc.TableChange{},
 		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Message{}, "ShownCall": operator.ShownMessage{},
 		"StoreStatus": admin.StoreStatusReply{},

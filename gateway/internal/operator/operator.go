@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/route"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/schemacount"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/membership"
@@ -59,7 +60,8 @@ type Config struct {
 // Invariant: each of its calls carries the identity of the client.
 type api struct {
 	Config
-	pollers pollers
+	pollers      pollers
+	schemaCounts schemacount.Cache
 }
 
 // Routes returns the endpoints, in documentation order.

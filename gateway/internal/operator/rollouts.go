@@ -8,6 +8,8 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/route"
+	"github.com/meshnode/meshnode/internal/entities/schemacount"
+	"github.com/meshnode/meshnode/internal/observability/overview"
 )
 
 func (a *api) rolloutRoutes() []route.Route {
@@ -16,16 +18,32 @@ func (a *api) rolloutRoutes() []route.Route {
 			ID:      "listRollouts",
 			Path:    "/v1/rollouts",
 			Methods: []string{http.MethodGet},
-			Summary: "The rollouts, with the keys, errors and latency of each app version.",
+			Summary: "The rollouts, with the keys, errors and latency of each app version, and the entities per schema.",
 			Reply:   route.ArrayOf("Rollout"),
 			Serve:   a.listRollouts,
+		},
+		{
+			ID:      "setAppRollout",
+			Path:    "/v1/rollouts/set",
+			Methods: []string{http.MethodPost},
+			Summary: "Give a percentage of the keys of all its services to the members of an app version.",
+			Query:   []string{"version", "percent", "migrate"},
+			Serve:   a.setRollout,
+		},
+		{
+			ID:      "clearRollouts",
+			Path:    "/v1/rollouts/clear",
+			Methods: []string{http.MethodPost},
+			Summary: "End all rollouts.",
+			Query:   []string{"migrate"},
+			Serve:   a.clearRollout,
 		},
 		{
 			ID:      "setRollout",
 			Path:    "/v1/rollouts/{service}/set",
 			Methods: []string{http.MethodPost},
 			Summary: "Give a percentage of a service's keys to the members of an app version.",
-			Query:   []string{"version", "percent"},
+			Query:   []string{"version", "percent", "migrate"},
 			Serve:   a.setRollout,
 		},
 		{
@@ -33,6 +51,7 @@ func (a *api) rolloutRoutes() []route.Route {
 			Path:    "/v1/rollouts/{service}/clear",
 			Methods: []string{http.MethodPost},
 			Summary: "End a service's rollout.",
+			Query:   []string{"migrate"},
 			Serve:   a.clearRollout,
 		},
 	}
@@ -43,7 +62,12 @@ func (a *api) listRollouts(w http.ResponseWriter, r *route.Request) error {
 	if err != nil {
 		return err
 	}
-	return respond.JSON(w, mesh.Rollouts)
+	caller := a.callerFor(r)
+	return respond.JSON(w, schemacount.Add(mesh.Rollouts, func(rollout overview.Rollout) schemacount.Entities {
+		return a.schemaCounts.Get(r.Who.Identity, rollout.Rollout, func() schemacount.Entities {
+			return schemacount.Count(a.Closing, caller, rollout.Service, schemacount.DefaultTimeout)
+		})
+	}))
 }
 
 func (a *api) setRollout(w http.ResponseWriter, r *route.Request) error {
@@ -52,11 +76,19 @@ func (a *api) setRollout(w http.ResponseWriter, r *route.Request) error {
 	if err != nil || version == "" {
 		return problem.BadRequest("want an app version and a percentage, as in ?version=v2&percent=10")
 	}
-	_, err = callLocal(a, r, admin.SetRollout, &admin.Rollout{Service: r.PathValue("service"), Version: version, Percent: percent})
-	return writeResult(w, nil, err)
+	return a.changeRollout(w, r, admin.Rollout{Version: version, Percent: percent})
 }
 
 func (a *api) clearRollout(w http.ResponseWriter, r *route.Request) error {
-	_, err := callLocal(a, r, admin.SetRollout, &admin.Rollout{Service: r.PathValue("service")})
+	return a.changeRollout(w, r, admin.Rollout{})
+}
+
+func (a *api) changeRollout(w http.ResponseWriter, r *route.Request, req admin.Rollout) error {
+	req.Service = r.PathValue("service") // empty on the routes for all services
+	req.Migrate = r.Query.Get("migrate") == "true"
+	if r.Query.Has("migrate") && !req.Migrate && r.Query.Get("migrate") != "false" {
+		return problem.BadRequest("want migrate=true or migrate=false")
+	}
+	_, err := callLocal(a, r, admin.SetRollout, &req)
 	return writeResult(w, nil, err)
 }

@@ -66,10 +66,15 @@ func (c *tallyCluster) awaitReady() {
 	cli.await(c.members[0], "store status", 0, "3 of 3 are healthy")
 }
 
-// upgrade restarts a node with version 2.
+// upgrade restarts a node with version 2 under load.
 func (c *tallyCluster) upgrade(i int) {
 	c.entries[i].Lock()
 	defer c.entries[i].Unlock()
+	c.restartAsVersion2(i)
+	c.awaitRound()
+}
+
+func (c *tallyCluster) restartAsVersion2(i int) {
 	p := c.members[i]
 	sendSignal(c.t, p.cmd.Process.Pid, syscall.SIGTERM)
 	if status := p.waitExit(c.t); status != 0 {
@@ -78,7 +83,6 @@ func (c *tallyCluster) upgrade(i int) {
 	c.upgraded.Store(p.name, true)
 	c.members[i] = c.run(i, "2", "--join", c.addrs[(i+1)%tallyNodes])
 	c.awaitReady()
-	c.awaitRound()
 }
 
 type tally struct{ Count, Version int }
@@ -167,7 +171,7 @@ func TestUpgradeKeepsKeysOnTheNewVersionInARollout(t *testing.T) {
 	defer c.load("Add", "Get")()
 	var moved [tallyKeys]bool
 	setRollout := func(percent int) {
-		mustExecute(t, daemon, "rollout", "set", "tally", "2", "--percent", fmt.Sprint(percent), "--addr", c.addrs[0])
+		mustExecute(t, daemon, "rollout", "set", "2", "--percent", fmt.Sprint(percent), "--migrate", "--addr", c.addrs[0])
 	}
 	wantShare := func(percent int, tolerance float64) {
 		c.awaitRound()

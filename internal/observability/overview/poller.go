@@ -116,19 +116,27 @@ type result struct {
 // queryAll queries the live members concurrently. The results are indexed like m.Members.
 func (p *Poller) queryAll(ctx context.Context, m *Mesh) []result {
 	results := make([]result, len(m.Members))
+	forEachLive(m, func(i int) {
+		a := &results[i]
+		name := m.Members[i].Name
+		req := adminrpc.ActivityRequest{After: p.byMember[name].forBoot(m.Members[i].Boot).seq}
+		req.Backlog = name == p.backlog.member
+		a.reply, a.err = adminrpc.Activity.Call(ctx, p.cfg.Caller, &req, p.options(rpc.Peer(name))...)
+		if a.err == nil && !validReply(a.reply, name) {
+			a.reply, a.err = nil, rpc.Errorf(rpc.Internal, "its answer makes no sense")
+		}
+	})
+	return results
+}
+
+// forEachLive calls query concurrently with the index of each live member, and waits for all calls.
+func forEachLive(m *Mesh, query func(i int)) {
 	next := make(chan int)
 	var workers sync.WaitGroup
 	for range min(maxConcurrent, len(m.Members)) {
 		workers.Go(func() {
 			for i := range next {
-				a := &results[i]
-				name := m.Members[i].Name
-				req := adminrpc.ActivityRequest{After: p.byMember[name].forBoot(m.Members[i].Boot).seq}
-				req.Backlog = name == p.backlog.member
-				a.reply, a.err = adminrpc.Activity.Call(ctx, p.cfg.Caller, &req, p.options(rpc.Peer(name))...)
-				if a.err == nil && !validReply(a.reply, name) {
-					a.reply, a.err = nil, rpc.Errorf(rpc.Internal, "its answer makes no sense")
-				}
+				query(i)
 			}
 		})
 	}
@@ -139,7 +147,6 @@ func (p *Poller) queryAll(ctx context.Context, m *Mesh) []result {
 	}
 	close(next)
 	workers.Wait()
-	return results
 }
 
 // validReply reports whether a reply is safe to aggregate and to encode as JSON. The member may be

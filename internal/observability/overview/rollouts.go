@@ -16,12 +16,16 @@ type (
 	// Rollout is a service's rollout and its effect.
 	Rollout struct {
 		admin.Rollout
-		Versions []Version `json:"versions"` // of the members in the service's table, sorted
-		Warning  string    `json:"warning,omitempty"`
+		Versions []Version `json:"versions"`          // of the members in the service's table, sorted
+		Warning  string    `json:"warning,omitempty"` // about the division of the keys
+		// Schema is the newest one that all members could read when the rollout was set, or 0 if none is declared.
+		Schema         uint32   `json:"schema,omitempty"`
+		SchemaWarnings []string `json:"schema_warnings,omitempty"`
 	}
 	// Version is the part of a service that the members of one app version serve.
 	Version struct {
-		Version string   `json:"version"` // empty: the members have none, or have never responded
+		Version string   `json:"version"`          // empty: the members have none, or have never responded
+		Schema  uint32   `json:"schema,omitempty"` // 0 unless a member has declared one, and responded
 		Members []string `json:"members"`
 		Share   float64  `json:"share"` // of the service's keys, 0 to 1
 		Served  Rates    `json:"served"`
@@ -43,6 +47,10 @@ func (p *Poller) addPlacement(ctx context.Context, m *Mesh, contact rpc.CallOpti
 	m.Planner = records.Planner
 	m.Paused = records.Paused
 	m.Plans = records.Plans
+	if len(records.Rollouts) == 0 {
+		return nil
+	}
+	apps := p.queryApps(ctx, m)
 	for _, service := range slices.Sorted(maps.Keys(records.Rollouts)) {
 		ring, err := adminrpc.Ring.Call(ctx, p.cfg.Caller, &adminrpc.RingRequest{Service: service}, p.options(contact)...)
 		if rpc.CodeOf(err) == rpc.NotFound {
@@ -51,7 +59,9 @@ func (p *Poller) addPlacement(ctx context.Context, m *Mesh, contact rpc.CallOpti
 			return err
 		}
 		want := records.Rollouts[service]
-		m.Rollouts = append(m.Rollouts, p.rolloutOf(admin.Rollout{Service: service, Version: want.Version, Percent: want.Percent}, ring.Shares, served))
+		r := p.rolloutOf(admin.Rollout{Service: service, Version: want.Version, Percent: want.Percent, Migrate: want.Migrate}, ring.Shares, served)
+		apps.addSchemas(&r, records.Rollouts)
+		m.Rollouts = append(m.Rollouts, r)
 	}
 	return nil
 }

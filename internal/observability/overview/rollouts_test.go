@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 )
 
 func TestRolloutWarnings(t *testing.T) {
@@ -31,5 +32,14 @@ func TestVersionsCountEachRequestOnce(t *testing.T) {
 	got := New(Config{}).rolloutOf(admin.Rollout{Service: "web", Version: "v2"}, []adminrpc.ShareInfo{{Name: "a"}, {Name: "b", Canary: true}}, sum.versions).Versions
 	if old, next := got[0].Served, got[1].Served; old.Calls != 5 || old.Errors != 1 || next.Calls != 8 || next.Errors != 3 {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestRolloutWarnsOfAVersionBelowItsLimit(t *testing.T) {
+	r := Rollout{Rollout: admin.Rollout{Service: "cart", Version: "v2"}, Versions: []Version{{Version: "v1", Members: []string{"a", "silent"}}}}
+	members := apps{"a": {Version: "v1", Schemas: map[string]uint32{"cart": 1}}}
+	members.addSchemas(&r, map[string]placement.Rollout{"cart": {Version: "v2", Schema: 2}})
+	if len(r.SchemaWarnings) != 1 || !strings.Contains(r.SchemaWarnings[0], `"v1" cannot read schema 2`) {
+		t.Errorf("%+v", r)
 	}
 }

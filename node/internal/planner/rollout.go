@@ -74,13 +74,30 @@ func (c *rolloutChange) services() ([]string, error) {
 	slices.Sort(known)
 	known = slices.Compact(known)
 	covered := slices.DeleteFunc(slices.Clone(known), func(service string) bool { return !c.covers(service) })
-	switch {
-	case len(covered) > 0 || c.Version == "":
+	if c.Version == "" || c.continues() {
 		return covered, nil
-	case slices.ContainsFunc(known, c.endsByMistake):
-		return nil, c.mistypedVersion(known...)
 	}
-	return nil, rpc.Errorf(rpc.NotFound, "no member serves a service of an app; start the app first")
+	running := slices.DeleteFunc(known, func(service string) bool { return !c.endsByMistake(service) })
+	splitsApp := slices.ContainsFunc(c.members, func(m surveyed) bool {
+		return slices.ContainsFunc(covered, m.serves) && slices.ContainsFunc(running, m.serves)
+	})
+	switch {
+	case splitsApp, len(covered) == 0 && len(running) > 0:
+		return nil, c.mistypedVersion(running...)
+	case len(covered) == 0:
+		return nil, rpc.Errorf(rpc.NotFound, "no member is known to serve a service for version %q; start the app first, or name one with --service", c.Version)
+	}
+	return covered, nil
+}
+
+// continues reports whether a service already has a rollout of the version.
+func (c *rolloutChange) continues() bool {
+	for _, r := range c.current {
+		if r.Version == c.Version {
+			return true
+		}
+	}
+	return false
 }
 
 // covers reports whether a request without a Service applies to a service.
@@ -93,6 +110,8 @@ func (c *rolloutChange) covers(service string) bool {
 	case current == c.Version, len(canaries.serving(service)) > 0:
 		return true
 	case len(canaries.services()) > 0:
+		return false
+	case current != "" && c.continues(): // an abort must not replace the rollout that awaits another app's members
 		return false
 	}
 	// The version's app has not started or does not answer, so any service may be one of its own.

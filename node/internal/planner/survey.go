@@ -65,11 +65,13 @@ func (s survey) silent() survey {
 }
 
 func (s survey) serving(service string) survey {
-	return s.filter(func(m surveyed) bool {
-		_, answered := m.app.Schemas[service]
-		gossiped, _ := m.Services.Has(wire.ServiceID(service))
-		return answered || m.silent && gossiped
-	})
+	return s.filter(func(m surveyed) bool { return m.serves(service) })
+}
+
+func (m surveyed) serves(service string) bool {
+	_, answered := m.app.Schemas[service]
+	gossiped, _ := m.Services.Has(wire.ServiceID(service))
+	return answered || m.silent && gossiped
 }
 
 // services returns the sorted services of the members that have answered.
@@ -104,7 +106,7 @@ func (s survey) requireAllVersions(kind string) error {
 	for _, m := range serving.silent() {
 		answersForIt := func(other surveyed) bool { return !other.silent && other.Placement.Version == m.Placement.Version }
 		if !slices.ContainsFunc(serving, answersForIt) {
-			return rpc.Errorf(rpc.Unavailable, "member %s does not answer, so its schema of %s is unknown, and this might migrate entities; "+
+			return rpc.Errorf(rpc.FailedPrecondition, "member %s does not answer, so its schema of %s is unknown, and this might migrate entities; "+
 				"try again when it answers or has left", m.Name, kind)
 		}
 	}

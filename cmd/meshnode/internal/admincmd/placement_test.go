@@ -8,7 +8,9 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/inspectcmd"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
@@ -18,14 +20,21 @@ import (
 )
 
 func TestPlacementCommands(t *testing.T) {
+	t.Setenv("MESHNODE_MIGRATE", "true") // has no effect
 	var seeds []string
-	for _, version := range []string{"v1", "v2"} {
+	for i, version := range []string{"v1", "v2"} {
 		n, err := node.New(node.Config{Name: "on-" + version, AppVersion: version, Profile: membership.Local, Seeds: seeds})
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(n.Close)
-		rpc.NewMethod[int, int]("cart.Add").Handle(n, func(_ context.Context, req *int) (*int, error) { return req, nil })
+		for kind, schema := range map[string]uint32{"cart": uint32(i + 1), "user": 1} {
+			rpc.NewMethod[int, int](kind+".Add").Handle(n, func(_ context.Context, req *int) (*int, error) { return req, nil })
+			extension.Of(n).DeclareSchema(kind, schema)
+		}
+		entityrpc.Of("cart").Count.Handle(n, func(context.Context, *struct{}) (*entityrpc.Counts, error) {
+			return &entityrpc.Counts{Schemas: []entityrpc.SchemaCount{{Schema: 1, Entities: 1200}, {Schema: 2, Entities: 36}}, Partial: true}, nil
+		})
 		if err := n.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -37,11 +46,18 @@ func TestPlacementCommands(t *testing.T) {
 	}
 	clitest.WaitFor(t, func() bool { return strings.Contains(run("explain k --service cart"), "all 2 members agree") })
 	for _, step := range [][2]string{
-		{"rollout set cart v2", "want a version and --percent"},
-		{"rollout set cart v2 --percent 100", `v1 +0.0% .* on-v1\nv2 +100.0% .* on-v2\nwarning: .* 2.0 times`},
+		{"rollout set v2", "want a version and --percent"},
+		{"rollout set cart v2 --percent 10", "rollout set v2 --percent N.*--service cart"},
+		{"rollout set v2 --percent 10", "cart from 1 to 2.*--migrate"},
+		{"rollout set v2 --percent 0 --service cart", `1,200 with schema 1, 36 with schema 2, and more(?s).*"v2" is held.*no rollout covers user.*need the members`},
+		{"rollout clear cart", "--service NAME"},
+		{"rollout clear --service=", "want a name"},
+		{"rollout clear", "cart from 1 to 2.*--migrate"},
+		{"rollout set v2 --percent 100 --migrate", `v1 +1 +0.0% .* on-v1\nv2 +2 +100.0% .* on-v2\n(?s).* 2.0 times.*user: 100%.*entities: not counted.*cannot be undone`},
 		{"ring", "changes this for cart"},
 		{"explain k --service cart", `the owner has that version\nlast change .* rollout of v2 at 100%`},
-		{"rollout clear cart", "no rollout"},
+		{"rollout clear --service user", "user has no rollout"},
+		{"rollout clear", "no rollout is set"},
 		{"rollout status -o json", `^\[\]`},
 		{"ring --service cart", "rollout cleared"},
 		{"rebalance pause", "is paused"},

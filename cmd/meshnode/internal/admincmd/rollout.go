@@ -2,8 +2,8 @@ package admincmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,94 +11,94 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const rolloutLong = `Gives a percentage of a service's keys to the members with one --app-version, and the other keys to the
+const rolloutLong = `Gives a percentage of an app's keys to the members with one --app-version, and the other keys to the
 other members. Raising the percentage moves no key back. If either group is empty, the other serves
-all keys. Calls without a key ignore the rollout. Each kind of entity is a service.
+all keys. Calls without a key ignore the rollout. It covers all services and kinds of the app.
 
 Set the rollout to 0 percent before you start the new members, or they take their share at once.
-Lowering it does not undo a migration: states with a newer schema still need a member that knows it.`
+A version that raises a schema gets keys only with --migrate. At 0 percent, no entity is migrated,
+but those that already have the newer schema still need a member that knows it.`
+
+const migrateWarning = "warning: a migration cannot be undone, and transactions spread it beyond the percentage; --percent 0 stops it"
+
+// countAfterSet is the timeout of the counts that "rollout set" prints. It is short, because the command may be an abort.
+const countAfterSet = 2 * time.Second
 
 func newRollout(a *cli.App) *cobra.Command {
 	return cli.Parent(&cobra.Command{
 		Use: "rollout", Short: "Move keys to a new app version step by step", Long: rolloutLong,
-		Example: "  meshnode rollout set cart v2 --percent 10\n  meshnode rollout status\n  meshnode rollout clear cart",
-	}, newRolloutSet(a), clientCommand(a, &cobra.Command{
-		Use: "status [SERVICE]", Short: "Show the keys, errors and latency of each version",
-		Long:    "Shows each rollout, and what the members of each version own and serve. It measures for a second.",
-		Example: "  meshnode rollout status\n  meshnode rollout status cart -o json | jq '.[].versions'",
-		Args:    cli.ArgCount(0, 1, "want at most one service"),
-	}, func(ctx context.Context, c rpc.Caller, args []string) error {
-		return printRollouts(ctx, a, c, args)
-	}), clientCommand(a, &cobra.Command{
-		Use: "clear SERVICE", Short: "End a rollout",
-		Long:    "Spreads the keys over all members again, whatever their versions. Stop the unwanted version first.",
-		Example: "  meshnode rollout clear cart",
-		Args:    cli.ArgCount(1, 1, "want one service"),
-	}, func(ctx context.Context, c rpc.Caller, args []string) error {
-		if _, err := admin.SetRollout.Call(ctx, c, &admin.Rollout{Service: args[0]}); err != nil {
-			return err
+		Example: "  meshnode rollout set v2 --percent 10\n  meshnode rollout status\n  meshnode rollout clear",
+	}, newRolloutSet(a), newRolloutStatus(a), newRolloutClear(a))
+}
+
+func rolloutFlags(cmd *cobra.Command, req *admin.Rollout) {
+	cli.Flag(cmd, &req.Service, "service", "", "", "change only the rollout of the service or kind with this `name`", func(name string) (string, error) {
+		if name == "" {
+			return "", errors.New("want a name; omit the flag to select all services")
 		}
-		return a.Print(map[string]string{"service": args[0], "result": "cleared"}, args[0]+" has no rollout now, so all its members share its keys")
-	}))
+		return name, nil
+	})
+	cmd.Flags().BoolVar(&req.Migrate, "migrate", false, "let entities get a newer schema, which cannot be undone")
+	cli.IgnoreEnv(cmd, "service", "migrate") // a variable for another command must not narrow an abort
 }
 
 func newRolloutSet(a *cli.App) *cobra.Command {
-	percent := -1
+	req := admin.Rollout{Percent: -1}
 	cmd := &cobra.Command{
-		Use: "set SERVICE VERSION --percent N", Short: "Give a percentage of a service's keys to a version", Long: rolloutLong,
-		Example: "  meshnode rollout set cart v2 --percent 10",
-		Args:    cli.ArgCount(2, 2, "want a service and an app version"),
+		Use: "set VERSION --percent N", Short: "Give a percentage of an app's keys to a version", Long: rolloutLong,
+		Example: "  meshnode rollout set v2 --percent 10\n  meshnode rollout set v2 --percent 10 --migrate\n  meshnode rollout set v2 --percent 50 --service cart",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 2 {
+				return fmt.Errorf("want only the version: 'meshnode rollout set %s --percent N' covers the whole app, and '--service %s' limits it",
+					render.ShellQuote(args[1]), render.ShellQuote(args[0]))
+			}
+			return cli.ArgCount(1, 1, "want one app version")(cmd, args)
+		},
 	}
-	cli.Flag(cmd, &percent, "percent", "", "", "give the version `N` percent of the keys, from 0 to 100 (required)", cli.ParseCount(0, 100))
+	cli.Flag(cmd, &req.Percent, "percent", "", "", "give the version `N` percent of the keys, from 0 to 100 (required)", cli.ParseCount(0, 100))
+	rolloutFlags(cmd, &req)
 	return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
-		if percent < 0 || args[1] == "" { // an empty version would clear the rollout
-			return cli.Usagef("want a version and --percent, as in 'meshnode rollout set cart v2 --percent 10'")
+		req.Version = args[0]
+		if req.Percent < 0 || req.Version == "" { // an empty version would clear the rollout
+			return cli.Usagef("want a version and --percent, as in 'meshnode rollout set v2 --percent 10'")
 		}
-		if _, err := admin.SetRollout.Call(ctx, c, &admin.Rollout{Service: args[0], Version: args[1], Percent: percent}); err != nil {
+		if _, err := admin.SetRollout.Call(ctx, c, &req); err != nil {
 			return err
 		}
-		if err := printRollouts(ctx, a, c, args[:1]); err != nil {
+		if req.Migrate && req.Percent > 0 {
+			fmt.Fprintln(a.Stderr, migrateWarning)
+		}
+		if err := printRollouts(ctx, a, c, req.Service, countAfterSet); err != nil {
 			return fmt.Errorf("the rollout is set, but its status is unknown: %w", err)
 		}
 		return nil
 	})
 }
 
-// printRollouts prints the rollouts of the given services, or of all.
-func printRollouts(ctx context.Context, a *cli.App, c rpc.Caller, services []string) error {
-	poller := overview.New(overview.Config{Caller: c})
-	m, err := poller.Poll(ctx)
-	if err == nil && len(m.Rollouts) > 0 && pause.For(ctx, time.Second) { // rates need two polls
-		m, err = poller.Poll(ctx)
+func newRolloutClear(a *cli.App) *cobra.Command {
+	var req admin.Rollout
+	cmd := &cobra.Command{
+		Use: "clear", Short: "End the rollouts",
+		Long: `Spreads the keys over all members again, whatever their versions. Stop the unwanted version first.
+While a rollout holds back a newer schema, and older members still run, this needs --migrate.`,
+		Example: "  meshnode rollout clear\n  meshnode rollout clear --service cart",
+		Args:    cli.ArgCount(0, 0, "want no argument: 'meshnode rollout clear' ends all rollouts, and '--service NAME' limits it"),
 	}
-	if err != nil {
-		return err
-	}
-	list := slices.DeleteFunc(m.Rollouts, func(r overview.Rollout) bool { return len(services) > 0 && !slices.Contains(services, r.Service) })
-	if len(list) == 0 && len(services) > 0 {
-		return a.Print(list, services[0]+" has no rollout")
-	} else if len(list) == 0 {
-		return a.Print(list, "no rollout is set")
-	}
-	var lines []string
-	for _, r := range list {
-		t := render.NewTable("VERSION", ">KEYS", ">CALLS/S", ">ERRORS/S", ">P50", ">P99", "MEMBERS")
-		for _, v := range r.Versions {
-			t.Add(render.Dash(render.OneLine(v.Version)), render.Percent(v.Share), render.Rate(v.Served.Calls), render.Rate(v.Served.Errors),
-				render.Millis(v.Served.P50), render.Millis(v.Served.P99), render.Join(v.Members, render.MaxNames))
+	rolloutFlags(cmd, &req)
+	return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, _ []string) error {
+		if _, err := admin.SetRollout.Call(ctx, c, &req); err != nil {
+			return err
 		}
-		lines = append(append(lines, "", fmt.Sprintf("%s: %d%% to %s", r.Service, r.Percent, render.Printable(r.Version))), t.Lines()...)
-		if r.Warning != "" {
-			lines = append(lines, "warning: "+r.Warning)
+		if req.Migrate {
+			fmt.Fprintln(a.Stderr, "warning: members with a newer schema now migrate the entities that they use, which cannot be undone")
 		}
-	}
-	for _, s := range m.Silent {
-		fmt.Fprintf(a.Stderr, "warning: the calls of %s are not counted: %s\n", s.Node, render.OneLine(s.Error))
-	}
-	return a.Print(list, lines[1:]...)
+		text := "no rollout is set now, so all members share the keys"
+		if req.Service != "" {
+			text = req.Service + " has no rollout now, so all its members share its keys"
+		}
+		return a.Print(map[string]string{"service": req.Service, "result": "cleared"}, text)
+	})
 }

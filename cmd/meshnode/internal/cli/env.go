@@ -12,7 +12,18 @@ import (
 
 const EnvPrefix = "MESHNODE_"
 
-const exclusive = "meshnode_exclusive"
+// The annotations of flags.
+const (
+	exclusive = "meshnode_exclusive"
+	ignoreEnv = "meshnode_ignore_env"
+)
+
+// IgnoreEnv makes cmd take the named flags only from the command line.
+func IgnoreEnv(cmd *cobra.Command, names ...string) {
+	for _, name := range names {
+		annotate(cmd.Flags().Lookup(name), ignoreEnv, "true")
+	}
+}
 
 // MarkExclusive makes cmd ignore the environment variables of the named flags if one of those flags
 // is on the command line. It does not reject a command line that has several of them.
@@ -38,10 +49,13 @@ func EnvName(flag string) string {
 // environment variable, because a variable that is meant for one command applies to all of them.
 func IsDestructive(flag string) bool { return flag == "force" || flag == "keep" || flag == "renew" }
 
+// HasEnv reports whether a flag has an environment variable.
+func HasEnv(f *pflag.Flag) bool { return !IsDestructive(f.Name) && f.Annotations[ignoreEnv] == nil }
+
 // visitEnvFlags calls visit for each flag that has an environment variable.
 func visitEnvFlags(flags *pflag.FlagSet, visit func(*pflag.Flag)) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		if !IsDestructive(f.Name) {
+		if HasEnv(f) {
 			visit(f)
 		}
 	})

@@ -580,6 +580,16 @@
       old: return append(slices.DeleteFunc(owners, func(m int) bool { return !o.eligible(partition, m) }), others...)
       new: return append(owners, others[:0]...)
 
+- name: rollout-checks-only-its-service
+  why: A rollout of one service looks only at that service's schema.
+  package: node
+  test: TestRolloutOfANewSchemaNeedsMigrate
+  reports: Service:user .* was not refused
+  edits:
+    - file: node/internal/planner/rollout.go
+      old: if newest > common {
+      new: if newest > common && (c.Service == "" || c.Service == kind) {
+
 - name: rollout-saved-only-by-author
   why: The member that took the command saves it, which seems enough.
   package: entity

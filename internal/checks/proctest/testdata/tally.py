@@ -28,4 +28,10 @@ async def add_to(ctx, *, to):
     return await to.Add()
 
 
+@tally.method("Transfer", participants={"to": "tally"})
+async def transfer(ctx, *, to):
+    ctx.state[FIELD] -= 1
+    return await to.Add()
+
+
 serve(tally)

@@ -4,7 +4,8 @@ import { Bar, Name } from "./cluster";
 import { millis, rate } from "./format";
 import { HotKeys } from "./hotkeys";
 import { Loads } from "./load";
-import { Balancing, Rollouts } from "./placement";
+import { Balancing } from "./placement";
+import { Rollouts } from "./rollouts";
 import type { State } from "./state";
 import type { Mesh } from "./types";
 

@@ -76,7 +76,18 @@ export interface Rollout {
   service: string;
   version: string;
   percent: number;
-  versions: { version: string; members: string[]; share: number; served: Rates }[];
+  migrate?: boolean;
+  versions: { version: string; schema?: number; members: string[]; share: number; served: Rates }[];
+  warning?: string;
+  schema_warnings?: string[];
+  entities?: RolloutEntities; // only from v1/rollouts
+}
+
+export interface RolloutEntities {
+  at: string;
+  schemas: { schema: number; entities: number }[];
+  partial?: boolean;
+  error?: string;
   warning?: string;
 }
 
