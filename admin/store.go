@@ -13,9 +13,20 @@ var (
 	// StoreInit creates the store. It fails with AlreadyExists if a member knows one, and with
 	// Unavailable if a member does not answer. The store is writable once it has enough voters.
 	StoreInit = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreInit", rpc.MethodTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
+	// StoreConfirmTime makes timers with a time of day follow the majority's wall clocks; see
+	// StoreStatusReply.Unconfirmed. It fails with FailedPrecondition if they differ from the request by over a minute.
+	StoreConfirmTime = rpc.NewMethod[ConfirmTimeRequest, ConfirmTimeReply]("mesh.StoreConfirmTime", rpc.Requires(rpc.RoleAdmin))
 )
 
 type (
+	// ConfirmTimeRequest states the true time.
+	ConfirmTimeRequest struct {
+		Now time.Time `json:"now"`
+	}
+	// ConfirmTimeReply says how far the time of day has moved forward, in seconds.
+	ConfirmTimeReply struct {
+		Step float64 `json:"step_seconds"`
+	}
 	// StoreStatusReply is the state of the store. Replicas is 0 unless it is the built-in one.
 	StoreStatusReply struct {
 		ID     string `json:"id,omitempty"`     // 16 hex digits; empty before StoreInit
@@ -28,9 +39,16 @@ type (
 		Warnings []string `json:"warnings,omitempty"`
 		// Skew is how far the wall clock of SkewOf is ahead of the members' median, in seconds. No other
 		// member or database differs more.
-		Skew     float64 `json:"skew_seconds"`
-		SkewOf   string  `json:"skew_of,omitempty"`
-		Replicas int     `json:"replicas"` // the requested number of voters
+		Skew   float64 `json:"skew_seconds"`
+		SkewOf string  `json:"skew_of,omitempty"`
+		// Unconfirmed is how far the majority's wall clocks have leapt ahead of the time of day that timers follow, in
+		// seconds. Unless it is 0, there is a warning.
+		Unconfirmed float64 `json:"unconfirmed_seconds,omitempty"`
+		// Late is how much of the latest long stop, or of the age of a restored backup, has not counted toward the
+		// delays that began before LateBefore, in seconds. See entity.MaxDowntime.
+		Late       float64 `json:"late_seconds,omitempty"`
+		LateBefore string  `json:"late_before,omitempty"` // in RFC 3339
+		Replicas   int     `json:"replicas"`              // the requested number of voters
 		// Tolerates is how many more voters can fail before the store stops. It is negative if too
 		// many have failed.
 		Tolerates int         `json:"tolerates"`

@@ -2,6 +2,7 @@ package entity
 
 import (
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -45,6 +46,20 @@ func Retention(d time.Duration) HostOption {
 		panic(fmt.Sprintf("entity: a retention of %v; want at least a minute", d))
 	}
 	return func(h *Host) { h.cfg.Retention = d }
+}
+
+// UnlimitedDowntime, as the argument of MaxDowntime, trusts the wall clocks. Use it only during development.
+const UnlimitedDowntime time.Duration = math.MaxInt64
+
+// MaxDowntime limits how much of a stop of all nodes, or of the age of a restored backup, counts toward delays and
+// expiry. Only wall clocks can measure those, so wrong ones end a delay early by at most d. If they move ahead by
+// more than d, At and Cron follow them only after the database's clock or admin.StoreConfirmTime has confirmed them.
+// The default is an hour. It panics if d is less than a second.
+func MaxDowntime(d time.Duration) HostOption {
+	if d < time.Second {
+		panic(fmt.Sprintf("entity: a maximum downtime of %v; want at least a second", d))
+	}
+	return func(h *Host) { h.cfg.MaxDowntime = d }
 }
 
 // Faults makes the host do on every call what a crash does rarely. Use it in tests and during development, never in

@@ -248,6 +248,15 @@ groups:
           summary: 'The {{ $labels.clock }} clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off.'
           description: 'Timers with a time of day fire at the wrong time if a majority of the clocks is wrong.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeclockskew
+      - alert: MeshnodeClocksUnconfirmed
+        expr: max by (job) (meshnode_clock_unconfirmed_seconds) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The clocks of most nodes have leapt ahead by {{ $value | humanizeDuration }}.'
+          description: 'Timers with a time of day stay behind until you confirm or correct the clocks.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeclocksunconfirmed
       - alert: MeshnodeDeadLetters
         expr: max by (job) (meshnode_queue_dead_letters) > 0
         labels:

@@ -106,6 +106,8 @@ tests:
         values: 1+0x70
       - series: 'meshnode_clock_skew_seconds{job="meshnode", instance="b", clock="database"}'
         values: 0+0x50 -60+0x20
+      - series: 'meshnode_clock_unconfirmed_seconds{job="meshnode", instance="a"}'
+        values: 0+0x50 7200+0x20
       - series: 'meshnode_queue_dead_letters{job="meshnode", instance="a"}'
         values: 2+0x70
       - series: 'meshnode_queue_dead_letters{job="meshnode", instance="b"}'
@@ -309,6 +311,14 @@ tests:
               summary: 'The database clock of b is 1m 0s off.'
               description: 'Timers with a time of day fire at the wrong time if a majority of the clocks is wrong.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeclockskew
+      - eval_time: 1h
+        alertname: MeshnodeClocksUnconfirmed
+        exp_alerts:
+          - exp_labels: {job: meshnode, severity: warning}
+            exp_annotations:
+              summary: 'The clocks of most nodes have leapt ahead by 2h 0m 0s.'
+              description: 'Timers with a time of day stay behind until you confirm or correct the clocks.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeclocksunconfirmed
       - eval_time: 1h
         alertname: MeshnodePlacementErrors
         exp_alerts:

@@ -150,6 +150,9 @@ func TestTimeOfDayFollowsTheMajorityBothWays(t *testing.T) {
 		a.arm("cron", alarm{Cron: "* * * * *"})
 		c.skew(year, "b", "c")
 		time.Sleep(time.Minute)
+		a.want(map[string]int{"soon": 0})
+		c.confirmTime(time.Now().Add(year), nil)
+		time.Sleep(10 * time.Second)
 		a.want(map[string]int{"soon": 1, "later": 0})
 
 		c.skew(-time.Hour, "b", "c")
@@ -175,7 +178,7 @@ func TestDowntimeCountsAsTheMajoritySays(t *testing.T) {
 			a.arm("passed", alarm{In: 50 * time.Minute})
 			a.arm("pending", alarm{In: 70 * time.Minute})
 			c.crash(voters...)
-			time.Sleep(time.Hour)
+			time.Sleep(55 * time.Minute)
 			c.skew(second, "a")
 			c.start("a", "b")
 			a.arm("new", alarm{In: 10 * time.Minute})

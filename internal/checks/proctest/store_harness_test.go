@@ -71,11 +71,12 @@ func (c *storeCluster) start(observer string) {
 	c.storeObserver = startObserver(c.t, cfg, c.where, "log", len(c.addrs))
 }
 
-func (c *storeCluster) startMember(i int) {
+func (c *storeCluster) startMember(i int, flags ...string) {
 	c.t.Helper()
 	p := &process{name: c.names[i], addr: c.addrs[i], log: &testkit.Log{}, done: make(chan struct{})}
 	args := []string{entityWorker, "-name", p.name, "-bind", p.addr, "-join", strings.Join(c.addrs, ","), "-store", c.where.of(p.name)}
 	args = append(args, "-probe-timeout", c.probeTimeout.String())
+	args = append(args, flags...)
 	if c.hosts != nil {
 		args = append([]string{"ip", "netns", "exec", c.hosts[i].ns}, args...)
 	}

@@ -155,8 +155,8 @@ func (a *attempt) deliver(header *Header) (rejection *rpc.Error) {
 		policy:  policy,
 		err:     rpc.AsError(err),
 		ran:     (answered || timedOut) && policyKnown,
-		now:     a.store.Now(),
-		upSince: a.upSince,
+		now:     a.store.DataTime(a.store.Now()),
+		upSince: a.store.DataTime(a.upSince),
 	}, answered)
 	return nil
 }

@@ -30,7 +30,7 @@ const (
 	rolloutTimeout = 10 * time.Minute
 )
 
-// failure is a failed attempt to deliver a message. Times are on the store's clock.
+// failure is a failed attempt to deliver a message. Its times are in data time, because its history is stored.
 type failure struct {
 	message *store.Message // as claimed
 	header  *Header

@@ -37,7 +37,7 @@ const (
 type release struct {
 	status string
 	detail string
-	// due is the store time at which the run resumes, or 0.
+	// due is the data time at which the run resumes, or 0.
 	due int64
 	// postpone makes it resume after a backoff at the latest.
 	postpone bool
@@ -50,7 +50,7 @@ type release struct {
 func (r *release) apply(t *txn) {
 	t.release(r.status, r.detail)
 	t.AttemptsLost = t.AttemptsLost || r.abandons
-	now := t.w.now().Store
+	now := t.w.now().Data
 	due := r.due
 	if r.postpone {
 		later := now + machine.Backoff(firstPostponement, maxPostponement, t.Postponed, t.run.Key())
@@ -115,9 +115,9 @@ func isProgress(c machine.Change) bool { return c.Action == machine.Append && !c
 // renew keeps the run's timer from firing, so that two nodes which reach the store but not each other do not take the
 // run from each other. It also ends an execution that was replaced, or whose run was deleted.
 func (x *execution) renew() {
-	if x.w.now().Store >= x.renewAt {
+	if x.w.now().Data >= x.renewAt {
 		x.access(readWrite, func(t *txn) { t.setTimer(schedule.After(checkInterval)) })
-		x.renewAt = x.w.now().Store + renewInterval.Milliseconds()
+		x.renewAt = x.w.now().Data + renewInterval.Milliseconds()
 	}
 }
 

@@ -171,7 +171,7 @@ func (w *Workflow) Configure(cfg Config) {
 }
 
 func (w *Workflow) now() machine.Instant {
-	return machine.Instant{Store: w.kind.Clock().Now().UnixMilli(), Wall: w.kind.Clock().Wall().UnixMilli()}
+	return machine.Instant{Data: w.kind.Clock().Now().UnixMilli(), Wall: w.kind.Clock().Wall().UnixMilli()}
 }
 
 func (w *Workflow) ownerOf(key string) string {

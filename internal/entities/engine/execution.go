@@ -18,11 +18,11 @@ const (
 	maxLinger      = 30 * time.Second
 	// maxQueued is the number of a workflow's queued steps from which further runs wait in the store, not in memory.
 	maxQueued = 2000
-	// dueAtOnce is a store time that has always passed.
+	// dueAtOnce is a data time that has always passed.
 	dueAtOnce = 1
 )
 
-// execution drives the machine of one run, until the run ends, waits for long, or moves. Its times are store times, in
+// execution drives the machine of one run, until the run ends, waits for long, or moves. Its times are data times, in
 // Unix milliseconds.
 //
 // Invariant: a step starts only while the machine has no uncommitted change. The function itself runs ahead of the
@@ -78,7 +78,7 @@ type execution struct {
 
 func (x *execution) run() {
 	defer x.close()
-	x.renewAt = x.w.now().Store + renewInterval.Milliseconds()
+	x.renewAt = x.w.now().Data + renewInterval.Milliseconds()
 	x.m = new(machine.Machine)
 	for x.ctx.Err() == nil {
 		changed := x.w.node.Changed()
@@ -105,7 +105,7 @@ func (x *execution) run() {
 
 // sleep waits until a time, or until a step, the inbox or the cluster has news.
 func (x *execution) sleep(until int64, changed <-chan struct{}) {
-	wait := time.Duration(until-x.w.now().Store) * time.Millisecond
+	wait := time.Duration(until-x.w.now().Data) * time.Millisecond
 	if wait <= 0 {
 		return
 	}
@@ -165,10 +165,10 @@ func (x *execution) mustMove() bool {
 // plan returns until when the execution may wait, or else how it ends.
 func (x *execution) plan(now machine.Instant, settled bool) (until int64, _ *release) {
 	if x.m.Uncommitted() > 0 {
-		x.lastCommit = now.Store
+		x.lastCommit = now.Data
 	}
 	waits := x.m.Waits(now)
-	nextCheck := now.Store + maxLinger.Milliseconds()
+	nextCheck := now.Data + maxLinger.Milliseconds()
 	lingerUntil := x.lastCommit + min(time.Duration(x.m.Entries())*lingerPerEntry, maxLinger).Milliseconds()
 	switch {
 	case x.halt != nil && len(x.attempts) == 0:
@@ -176,16 +176,16 @@ func (x *execution) plan(now machine.Instant, settled bool) (until int64, _ *rel
 	case x.halt != nil && x.instance == nil:
 		return nextCheck, nil
 	case x.m.Over() || x.instance == nil:
-		return now.Store + x.reloadDelay().Milliseconds(), nil
+		return now.Data + x.reloadDelay().Milliseconds(), nil
 	case !settled:
 		return 0, nil
 	case waits.Step && len(x.attempts) == 0 && x.w.steps.areCrowded(x.m.Steps(now)):
 		detail := fmt.Sprintf("%s, behind %d queued steps", x.m.Describe(), maxQueued)
-		turn := now.Store + x.w.steps.reserveResumeDelay().Milliseconds()
+		turn := now.Data + x.w.steps.reserveResumeDelay().Milliseconds()
 		return 0, &release{status: wf.Waiting, detail: detail, due: min(cmp.Or(waits.Due, turn), turn), postpone: true, idle: true}
 	case waits.Step || waits.Due != 0 && waits.Due <= lingerUntil:
 		return cmp.Or(waits.Due, nextCheck), nil
-	case waits.Inbox && now.Store < lingerUntil:
+	case waits.Inbox && now.Data < lingerUntil:
 		return lingerUntil, nil
 	}
 	return 0, &release{status: wf.Waiting, detail: x.m.Describe(), due: waits.Due, idle: true}

@@ -40,7 +40,7 @@ func signalSize(v wf.Value) int { return max(len(v), maxBuffered/maxSignals) }
 
 // receive adds a new item to the inbox.
 func (t *txn) receive(it machine.Item) {
-	it.Arrived = t.w.now().Store
+	it.Arrived = t.w.now().Data
 	it.Error = machine.Bounded(it.Error)
 	t.putItem(it)
 }
@@ -178,7 +178,7 @@ func (x *execution) needsInbox(now machine.Instant) bool {
 	received := x.noteReceived(0)
 	// Before a timeout, read it in any case: another node may have accepted the signal.
 	waits := x.m.Waits(now)
-	mayTimeOut := waits.Inbox && x.readAt < waits.Due && waits.Due <= now.Store
+	mayTimeOut := waits.Inbox && x.readAt < waits.Due && waits.Due <= now.Data
 	mayHaveSignals := received > 0 && len(x.m.SignalsToRead()) > 0
 	// Under a flood, new items must not keep the machine from those that it has.
 	hasNews := received > x.seen && !x.justRead
@@ -191,7 +191,7 @@ func (x *execution) readInbox() {
 	x.mu.Lock()
 	x.received = x.seen // A probe may name an item before its commit, and the next one must wake the execution again.
 	x.mu.Unlock()
-	x.readAt = x.w.now().Store
+	x.readAt = x.w.now().Data
 	x.justRead = true
 
 	inbox := x.m.Inbox()

@@ -37,6 +37,8 @@ type HostConfig struct {
 	IDFile    string
 	Retention time.Duration
 	Faults    bool
+
+	MaxDowntime time.Duration
 }
 
 // Host runs the kinds of one node. It is safe for concurrent use.
@@ -62,13 +64,13 @@ func NewHost(n *node.Node, env Env, cfg HostConfig) *Host {
 	h := &Host{node: n, env: env, retention: cmp.Or(cfg.Retention, DefaultRetention), faults: cfg.Faults}
 	env.Metrics.Add(h.collect)
 	if cfg.Store != nil {
-		h.useStore(cfg.Store, cfg.IDFile)
+		h.useStore(cfg.Store, cfg.IDFile, cmp.Or(cfg.MaxDowntime, storeclient.DefaultMaxDowntime))
 	}
 	return h
 }
 
 // useStore starts the services that only a node with a store has.
-func (h *Host) useStore(s store.Store, idFile string) {
+func (h *Host) useStore(s store.Store, idFile string, maxDowntime time.Duration) {
 	n := h.node
 	env := &h.env
 	h.store = storeclient.New(env.Lifetime, s, n.Logger())
@@ -83,6 +85,8 @@ func (h *Host) useStore(s store.Store, idFile string) {
 		IDFile:  idFile,
 		Wall:    env.Wall,
 		Retime:  delivery.Retime,
+
+		MaxDowntime: maxDowntime,
 	})
 	delivery.Start(env.Lifetime, n, delivery.Config{
 		Store:     h.store,
@@ -94,7 +98,7 @@ func (h *Host) useStore(s store.Store, idFile string) {
 
 		ReportBacklog: env.ReportBacklog,
 	})
-	backup.Serve(n, s)
+	backup.Serve(n, s, maxDowntime)
 	h.loans = loan.Serve(env.Lifetime, n, loan.Config{
 		Store:          h.store,
 		BackendOf:      h.durableBackend,

@@ -2,12 +2,14 @@ package runtime
 
 import (
 	"context"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -31,8 +33,14 @@ func (h *Host) Node() *node.Node { return h.node }
 // Env returns the argument of NewHost.
 func (h *Host) Env() Env { return h.env }
 
-// Clock returns the clock of the kind's timers.
-func (k *Kind) Clock() schedule.Clock { return k.backend }
+// Clock returns the clock of a durable kind's layer. It tells data time instead of store time, so the layer may
+// record any of its readings. See storeclient.Client.DataTime.
+func (k *Kind) Clock() schedule.Clock { return dataClock{k.host.store} }
+
+type dataClock struct{ client *storeclient.Client }
+
+func (c dataClock) Now() time.Time  { return c.client.DataTime(c.client.Now()) }
+func (c dataClock) Wall() time.Time { return c.client.Wall() }
 
 // PendingMessages returns the oldest undelivered messages and timers of a durable entity, without their bodies.
 func (k *Kind) PendingMessages(ctx context.Context, key string, limit int) ([]store.Message, error) {

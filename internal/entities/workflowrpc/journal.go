@@ -89,7 +89,7 @@ type Entry struct {
 	Error   *Failure `json:"error,omitempty"`
 	Began   int64    `json:"began,omitempty"`    // of a step's attempt
 	Delay   int64    `json:"delay_ms,omitempty"` // until the wait ends, or the next attempt begins
-	Due     int64    `json:"due,omitempty"`      // the end of Delay, in store time; 0: never
+	Due     int64    `json:"due,omitempty"`      // the end of Delay, in data time; 0: never
 	ID      string   `json:"id,omitempty"`
 	Target  *Target  `json:"target,omitempty"`
 	Ops     []Op     `json:"ops,omitempty"`

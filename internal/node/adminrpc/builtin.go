@@ -120,3 +120,6 @@ const (
 
 // LossWarning starts the warnings of admin.StoreStatus about lost commits. They come last, and do not keep a node from stopping.
 const LossWarning = "the store has lost commits"
+
+// ClockWarning starts the warning about unconfirmed clocks. It does not keep a node from stopping, which may correct them.
+const ClockWarning = "the clocks are unconfirmed"

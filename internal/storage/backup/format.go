@@ -3,7 +3,7 @@
 // A backup is the line "meshnode backup 2" and then a Zstandard stream. The stream holds the items
 // in the order of Store.Export, each after its length as a uvarint; then a length of 0; and then
 // the SHA-256 of all the stream's bytes before it. fields defines the encoding of an item.
-// The first item names the store, and one may hold its storeclient.Clock. Neither is restored.
+// The first item names the store and its time, and one may hold its storeclient.Clock. Neither is restored.
 // Format 1 is the same without rows, Meta and index entries.
 package backup
 
@@ -47,9 +47,13 @@ type Summary struct {
 	Checksum   string        `json:"checksum"`        // in hex; it identifies the backup
 	Store      string        `json:"store,omitempty"` // the id of its store, 16 hex digits; empty in a backup of version 0.1
 	Offset     time.Duration `json:"offset_ns"`       // its store time plus Offset is wall time
+	Shift      time.Duration `json:"shift_ns"`        // its store time minus Shift is data time
+	// Taken is the latest store time that had certainly passed, in Unix microseconds. Before version 0.3, only the
+	// backup's last write tells.
+	Taken int64 `json:"taken_us"`
 }
 
-// storeKind is the kind of the item whose state is Summary.Store.
+// storeKind is the kind of the item whose state is Summary.Store, and whose version is the store time.
 const storeKind = "mesh.store"
 
 // isData reports whether an item holds data of the app.
@@ -101,7 +105,8 @@ func Write(ctx context.Context, s store.Store, w io.Writer) error {
 		_, err := out.Write(data)
 		return err
 	}
-	if err := write(store.Item{Entity: store.EntityID{Kind: storeKind}, Record: &store.Record{State: fmt.Appendf(nil, "%016x", info.ID)}}); err != nil {
+	origin := &store.Record{Version: store.Version(max(info.Now.UnixMicro(), 0)), State: fmt.Appendf(nil, "%016x", info.ID)}
+	if err := write(store.Item{Entity: store.EntityID{Kind: storeKind}, Record: origin}); err != nil {
 		return err
 	}
 	if err := s.Export(ctx, write); err != nil {
@@ -202,11 +207,19 @@ func (d *decoder) next() (item store.Item, more bool, err error) {
 		return item, false, err
 	}
 	d.sum.Write(data)
-	switch item, err = parseItem(data); {
+	item, err = parseItem(data)
+	if item.Record != nil {
+		d.summary.Taken = max(d.summary.Taken, int64(item.Record.Version))
+	} else if item.Message != nil {
+		d.summary.Taken = max(d.summary.Taken, item.Message.Created.UnixMicro())
+	}
+	switch {
 	case item.Record != nil && item.Entity.Kind == storeKind:
 		d.summary.Store = string(item.Record.State[:min(len(item.Record.State), 16)])
 	case item.Record != nil && item.Entity.Kind == storeclient.ClockKind:
-		d.summary.Offset = storeclient.ParseClock(item.Record).Offset
+		clock := storeclient.ParseClock(item.Record)
+		d.summary.Offset = clock.Offset
+		d.summary.Shift = clock.Shift
 	case !isData(&item):
 	case item.Record != nil:
 		d.summary.Entities++

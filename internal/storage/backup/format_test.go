@@ -92,7 +92,8 @@ func TestReadsAllFormats(t *testing.T) {
 		if !reflect.DeepEqual(got, c.items) {
 			t.Errorf("got %+v", got)
 		}
-		if want := (Summary{1, c.rows, 1, 2, 1 << 50, summary.Checksum, summary.Store, 0}); summary != want || len(summary.Checksum) != 64 {
+		lastWrite := c.items[len(c.items)-1].Message.Created.UnixMicro()
+		if want := (Summary{1, c.rows, 1, 2, 1 << 50, summary.Checksum, summary.Store, 0, 0, lastWrite}); summary != want || len(summary.Checksum) != 64 {
 			t.Errorf("got %+v", summary)
 		}
 	}

@@ -11,10 +11,13 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
+var errClockConflict = errors.New("the restore keeps conflicting with changes of the clock")
+
 // prepare empties the store if that was requested, and relates its time to that of the backup.
 //
 // Store time must reach that of the backup, so that new versions exceed the old ones. If it is further
-// ahead, all times of the backup are shifted, so that each delay keeps the rest of its duration.
+// ahead, all times of the backup are shifted, so that each delay keeps the rest of its duration. Those
+// inside opaque bytes are in data time, so the Clock shifts them all at once.
 func (re *restorer) prepare(ctx context.Context) (err error) {
 	var resultsExpire time.Time
 	if re.replace {
@@ -29,36 +32,65 @@ func (re *restorer) prepare(ctx context.Context) (err error) {
 		}
 		clock := storeclient.ParseClock(&values[0].Record)
 		now := values[0].Now
-		backupNow := latest(now.Add(clock.Offset-re.report.Offset), time.UnixMicro(int64(re.report.MaxVersion)))
-		target := latest(now, backupNow, resultsExpire)
-		if re.shift = target.Sub(backupNow); target.Equal(now) {
+		next, target := re.planClock(clock, now, resultsExpire)
+		re.shift = next.Shift - re.report.Shift
+		movesTimesOfDay := next.Offset+re.shift != re.report.Offset
+		re.announces = next != clock || movesTimesOfDay || target.After(now)
+		if !re.announces {
 			return nil
 		}
-		// First the offset, because after a failure in between, timers are late instead of early.
-		clock.Offset -= target.Sub(now)
-		outcomes, err := re.commit(ctx, []store.Txn{clock.Txn()})
+		// First the clock, because after a failure in between, timers are late instead of early.
+		outcomes, err := re.commit(ctx, []store.Txn{re.fenced(next.Txn())})
 		if err != nil {
 			return err
 		}
 		if outcomes[0].Err == nil {
-			re.advanced = true
 			return re.store.Advance(ctx, target)
 		}
 	}
-	return errors.New("the restore keeps conflicting with changes of the clock")
+	return errClockConflict
 }
 
-// announceClock waits until the nodes have read the offset that prepare has changed, and makes them move
+// planClock returns the Clock for the restored data, and the store time from which it holds. It sets Report.Late.
+func (re *restorer) planClock(clock storeclient.Clock, now, resultsExpire time.Time) (next storeclient.Clock, target time.Time) {
+	now = latest(now, clock.Restored) // An interrupted restore may have saved the Clock without advancing.
+	taken := time.UnixMicro(re.report.Taken)
+	backupNow := latest(now.Add(clock.Offset-re.report.Offset), taken)
+	// Only wall clocks tell the backup's age, so it counts like downtime.
+	re.report.Late = 0
+	if age := backupNow.Sub(taken); re.report.Taken != 0 && age > re.maxDowntime {
+		re.report.Late = age - re.maxDowntime
+		backupNow = taken.Add(re.maxDowntime)
+	}
+	target = latest(now, backupNow, resultsExpire)
+
+	next = clock
+	next.Offset -= target.Sub(now)
+	next.Shift = re.report.Shift + target.Sub(backupNow)
+	next.Late = re.report.Late
+	if next != clock {
+		next.Restored = target
+		next.LateBefore = target
+	}
+	return next, target
+}
+
+// announceClock waits until the nodes have read the Clock that prepare has changed, and makes them move
 // the restored timers to it.
 func (re *restorer) announceClock(ctx context.Context) error {
 	pause.For(ctx, storeclient.RestoreGrace)
-	values, err := re.load(ctx, []store.Read{{Entity: storeclient.ClockID()}})
-	if err == nil {
+	for range maxRounds {
+		values, err := re.load(ctx, []store.Read{{Entity: storeclient.ClockID()}})
+		if err != nil {
+			return err
+		}
 		clock := storeclient.ParseClock(&values[0].Record)
 		clock.Changed = values[0].Now
-		_, err = re.commit(ctx, []store.Txn{clock.Txn()})
+		if done, err := re.apply(ctx, clock.Txn()); done || err != nil {
+			return err
+		}
 	}
-	return err
+	return errClockConflict
 }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
@@ -68,9 +100,7 @@ func (re *restorer) shifted(item store.Item) store.Item {
 	if r := item.Result; r != nil {
 		r.Expires = r.Expires.Add(re.shift)
 	} else if m := item.Message; m != nil {
-		// Due must stay after an attempt, because the ids of the calls that it has made derive from it.
-		neverAttempted := m.Attempts == 0 || !m.Claimed && m.Code == 0
-		if due := m.Due.Add(re.shift); neverAttempted && due.Year() <= 9999 { // a store accepts no later year
+		if due := m.Due.Add(re.shift); due.Year() <= 9999 { // a store accepts no later year
 			m.Due = due
 		}
 		m.NextAttempt = m.NextAttempt.Add(re.shift)

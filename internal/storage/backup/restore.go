@@ -23,6 +23,8 @@ type Report struct {
 	Resumed bool `json:"resumed"` // it has completed an interrupted restore
 	// Overwritten counts the entities that a call wrote during the restore. Those writes are lost.
 	Overwritten int `json:"overwritten"`
+	// Late is the part of the backup's age that exceeds the maximum downtime. Its delays end that much later.
+	Late time.Duration `json:"late_ns"`
 }
 
 // replaceSuffix follows the checksum in the marker if a repeat must also empty the store first.
@@ -41,12 +43,13 @@ func errIncomplete() error {
 // backup's checksum and has this restorer's version. The marker keeps nodes from using the store.
 // A later restore rewrites it, which stops this one.
 type restorer struct {
-	store    store.Store
-	version  store.Version
-	report   Report
-	replace  bool          // it first deletes what the store holds
-	shift    time.Duration // from the store time of the backup to that of the store
-	advanced bool          // it has moved store time forward
+	store       store.Store
+	version     store.Version
+	report      Report
+	replace     bool          // it first deletes what the store holds
+	shift       time.Duration // from the store time of the backup to that of the store
+	announces   bool          // it must call announceClock
+	maxDowntime time.Duration // how much of the backup's age may count toward its delays
 
 	batch   []store.Item // all of one type
 	size    int          // of batch, in bytes
@@ -58,9 +61,17 @@ type restorer struct {
 // FailedPrecondition, unless replace is set. After any other failure, nodes may reject calls until a Restore succeeds.
 //
 // Entities get new, greater versions. Messages get a new Created, and their Attempts become 0.
-// Expired results and replies are skipped.
+// Expired results and replies are skipped. At most storeclient.DefaultMaxDowntime of the backup's age counts as passed.
 func Restore(ctx context.Context, s store.Store, r io.Reader, want Summary, replace bool) (Report, error) {
-	re := &restorer{store: s, replace: replace, report: Report{Summary: want}}
+	re := &restorer{store: s, replace: replace, maxDowntime: storeclient.DefaultMaxDowntime}
+	return re.run(ctx, r, want)
+}
+
+func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report, error) {
+	if want.Taken == 0 && want.MaxVersion != 0 {
+		return Report{}, rpc.Errorf(rpc.FailedPrecondition, "this command is older than the node; restore with the node's version of meshnode")
+	}
+	re.report.Summary = want
 	if err := re.begin(ctx); err != nil {
 		return Report{}, err
 	}
@@ -74,7 +85,7 @@ func Restore(ctx context.Context, s store.Store, r io.Reader, want Summary, repl
 	if err == nil {
 		err = re.flush(ctx)
 	}
-	if err == nil && re.advanced {
+	if err == nil && re.announces {
 		err = re.announceClock(ctx)
 	}
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -27,8 +28,8 @@ type chunk struct {
 // the smallest limit that the built-in store allows.
 const chunkSize = 7 << 10
 
-// Serve lets admins call Download and Upload for s.
-func Serve(r rpc.Registrar, s store.Store) {
+// Serve lets admins call Download and Upload for s. At most maxDowntime of a backup's age counts as passed.
+func Serve(r rpc.Registrar, s store.Store, maxDowntime time.Duration) {
 	backupStream.Handle(r, func(ctx context.Context, stream *rpc.ServerStream[struct{}, chunk]) error {
 		return toRPC(Write(ctx, s, chunkWriter(stream.Send)))
 	})
@@ -37,7 +38,8 @@ func Serve(r rpc.Registrar, s store.Store) {
 		if err != nil {
 			return err
 		}
-		report, err := Restore(ctx, s, &chunkReader{recv: stream.Recv}, first.Summary, first.Replace)
+		re := &restorer{store: s, replace: first.Replace, maxDowntime: maxDowntime}
+		report, err := re.run(ctx, &chunkReader{recv: stream.Recv}, first.Summary)
 		if err != nil {
 			return toRPC(err)
 		}

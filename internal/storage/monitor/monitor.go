@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
@@ -48,8 +49,10 @@ type monitor struct {
 	disk    disk.FS
 	idFile  string // may be empty
 
+	maxDowntime time.Duration
+
 	gateOpen atomic.Bool
-	resumed  atomic.Bool                 // a check has found the store resumed since the timekeeper's latest step
+	resumed  atomic.Bool                 // a check has found the store resumed since the timekeeper last read a majority
 	latest   atomic.Pointer[observation] // nil until a check has passed
 	checks   atomic.Uint64               // that have begun
 
@@ -90,6 +93,8 @@ type Config struct {
 	Disk   disk.FS
 	Wall   func() time.Time // reads the node's wall clock
 	Retime retimeFunc       // delivery.Retime
+	// MaxDowntime is the longest step forward for which the wall clocks of the members are trusted.
+	MaxDowntime time.Duration
 }
 
 // Start sets the gate of cfg.Client, and monitors its store until ctx is done. It serves admin.StoreStatus and
@@ -104,6 +109,8 @@ func Start(ctx context.Context, n *node.Node, cfg Config) {
 		disk:    cfg.Disk,
 		idFile:  cfg.IDFile,
 		lock:    make(chan struct{}, 1),
+
+		maxDowntime: cfg.MaxDowntime,
 	}
 	m.client.Gate = m.gate
 	m.state.Down = "it has not answered yet"
@@ -112,6 +119,7 @@ func Start(ctx context.Context, n *node.Node, cfg Config) {
 	cfg.Metrics.Add(m.collect)
 	serveAdmin(n, m.storage, m.client, cfg.Backend)
 	readClockVersion.Handle(n, m.serveClockVersion)
+	admin.StoreConfirmTime.Handle(n, m.confirmTime)
 	go m.run(ctx)
 	go (&timekeeper{monitor: m, retime: cfg.Retime}).run(ctx)
 }
@@ -261,7 +269,7 @@ func (m *monitor) saveID() {
 func (m *monitor) observe(info store.Info, clock storeclient.Clock) {
 	o := &observation{clock: clock}
 	if !info.Wall.IsZero() && !info.Resumed {
-		o.serverSkew = new(info.Wall.Sub(info.Now.Add(clock.Offset)))
+		o.serverSkew = new(info.Wall.Sub(info.Now.Add(clock.Majority())))
 	}
 	m.latest.Store(o)
 	m.resumingSince = time.Time{}
@@ -296,9 +304,10 @@ func (m *monitor) collect(s *metrics.Sink) {
 	} else {
 		s.Gauge(0)
 	}
+	m.collectDowntime(s)
 	s.Family("meshnode_clock_skew_seconds", "How far the wall clock of this node, or of its database, is ahead of the majority's. Stored data is not affected. Alert on more than a few seconds in either direction.", "clock")
 	if o := m.latest.Load(); o != nil {
-		s.Gauge(m.wall().Sub(m.client.Wall()).Seconds(), "node")
+		s.Gauge(m.wall().Sub(m.client.Wall().Add(o.clock.Unconfirmed)).Seconds(), "node")
 		if o.serverSkew != nil {
 			s.Gauge(o.serverSkew.Seconds(), "database")
 		}

@@ -24,6 +24,7 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 	if status.Problem == "" && isRestoring(ctx, s) {
 		status.Problem = "a restore is in progress; if it was interrupted, run it again"
 	}
+	describeDowntime(ctx, s, status)
 	var r readings
 	var names []string
 	now := time.Now()

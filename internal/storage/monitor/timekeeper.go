@@ -2,6 +2,7 @@ package monitor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -25,6 +26,8 @@ const (
 	shrinkAfter = 10 * time.Minute
 	// lateCommits is how long after a change of the offset a timer may still be committed with the old one.
 	lateCommits = 30 * time.Second
+	// recordsPerDowntime is how often recordTime writes within maxDowntime.
+	recordsPerDowntime = 60
 )
 
 // ping asks all members for their clocks and storage. It omits those that do not answer.
@@ -47,8 +50,8 @@ func (m *monitor) poll(ctx context.Context) (r readings, now time.Time, members 
 	return r, now, len(m.node.Members().Members)
 }
 
-// resume advances the clock of a store that has resumed by its downtime. The node must not write before:
-// the step would shorten the delays and expiries of those writes.
+// resume advances the clock of a store that has resumed by its downtime, up to maxDowntime. The node must not
+// write before: the step would shorten the delays and expiries of those writes.
 func (m *monitor) resume(ctx context.Context, info store.Info, clock storeclient.Clock) error {
 	waiting := fmt.Errorf("%w: after downtime, it waits for a majority of the members to agree on the time", store.ErrUnavailable)
 	if ready, _ := m.node.Ready(); !ready {
@@ -57,13 +60,10 @@ func (m *monitor) resume(ctx context.Context, info store.Info, clock storeclient
 	if m.resumingSince.IsZero() {
 		m.resumingSince = time.Now()
 	}
-	var server readings
-	if !info.Wall.IsZero() {
-		server = readings{info.Wall.Sub(info.Now)}
-	}
+	server := serverReading(info)
 	began := time.Now()
 	r, now, members := m.poll(ctx)
-	downtime, ok := r.downtime(clock.Offset, max(clock.Members, members), server, time.Since(m.resumingSince) >= resumeTimeout)
+	downtime, ok := r.downtime(clock.Majority(), max(clock.Members, members), server, time.Since(m.resumingSince) >= resumeTimeout)
 	if !ok {
 		return waiting
 	}
@@ -71,10 +71,19 @@ func (m *monitor) resume(ctx context.Context, info store.Info, clock storeclient
 	if info, _, err := m.client.Inspect(ctx); err != nil || !info.Resumed {
 		return err
 	}
-	if err := m.client.Advance(ctx, now.Add(downtime+time.Since(began))); err != nil {
+	next, credited := creditDowntime(clock, now, downtime, m.maxDowntime, server)
+	if next != clock {
+		if _, err := m.client.SaveClock(ctx, next); errors.Is(err, store.ErrFull) {
+			credited = 0 // A full store must serve deletions. Without the record, each restart would credit again.
+		} else if err != nil {
+			return fmt.Errorf("%w: cannot record its downtime: %s", store.ErrUnavailable, err.Error())
+		}
+		m.log.Warn().Dur("late_ms", next.Late).Msg("the wall clocks show a stop longer than --max-downtime; the rest does not count toward delays")
+	}
+	if err := m.client.Advance(ctx, now.Add(credited+time.Since(began))); err != nil {
 		return err
 	}
-	m.log.Info().Dur("downtime_ms", downtime).Int("clocks", len(r)).Msg("resumed the store's clock")
+	m.log.Info().Dur("downtime_ms", credited).Int("clocks", len(r)).Msg("resumed the store's clock")
 	_, _, err := m.client.Inspect(ctx) // reads the new time
 	return err
 }
@@ -88,9 +97,10 @@ type timekeeper struct {
 	*monitor
 	retime retimeFunc
 
-	stepped    bool      // step has run
-	wrongSince time.Time // since when the majority differs from the offset; zero if it does not
-	shortSince time.Time // since when members are missing; zero if none are
+	stepped         bool      // step has run
+	unrecordedSince time.Time // see recordTime
+	wrongSince      time.Time // since when the majority differs from the offset; zero if it does not
+	shortSince      time.Time // since when members are missing; zero if none are
 
 	retiming time.Time // the Clock.Changed that the fields below refer to
 	began    time.Time // the store time at which the latest pass over the timers began
@@ -110,11 +120,22 @@ func (k *timekeeper) run(ctx context.Context) {
 			}
 			continue
 		}
-		if _, clock, err := k.client.Inspect(ctx); err == nil && k.gateOpen.Load() {
-			k.step(ctx, clock, k.resumed.Swap(false) || clock.Version == 0 && !k.stepped)
+		// Before Clock.Restored, the offset anticipates a step of store time.
+		if info, clock, err := k.client.Inspect(ctx); err == nil && k.gateOpen.Load() && !info.Now.Before(clock.Restored) {
+			k.step(ctx, clock, serverReading(info))
 			k.stepped = true
+			k.recordTime(ctx, info)
 		}
 		pause.For(ctx, pollInterval)
+	}
+}
+
+// recordTime regularly makes store time durable. A store without a server resumes from its last write, so its idle
+// time would otherwise count as downtime.
+func (k *timekeeper) recordTime(ctx context.Context, info store.Info) {
+	needed := info.Wall.IsZero() && !info.Resumed
+	if lasted(&k.unrecordedSince, needed, k.maxDowntime/recordsPerDowntime) && k.client.Advance(ctx, info.Now) == nil {
+		k.unrecordedSince = time.Now()
 	}
 }
 
@@ -133,26 +154,46 @@ func lasted(since *time.Time, holds bool, d time.Duration) bool {
 	return holds && time.Since(*since) >= d
 }
 
-// step updates the clock's entity. If atOnce is set, it does not wait for followAfter: the store may be new,
-// or may have resumed without its downtime.
-func (k *timekeeper) step(ctx context.Context, clock storeclient.Clock, atOnce bool) {
+// step updates the clock's entity. It does not wait for followAfter if the store is new, or may have resumed
+// without its downtime.
+func (k *timekeeper) step(ctx context.Context, clock storeclient.Clock, server readings) {
 	r, now, members := k.poll(ctx)
 	next := clock
 	if lasted(&k.shortSince, members < clock.Members, shrinkAfter) || members > max(clock.Members, 1) {
 		next.Members = members
 	}
-	offset := r.follow(clock.Offset, max(next.Members, members))
-	if lasted(&k.wrongSince, offset != clock.Offset, followAfter) || atOnce && offset != clock.Offset {
-		next.Offset = offset
-		next.Changed = now
+	expected := max(next.Members, members)
+	_, _, hasMajority := r.bounds(expected)
+	resumed := hasMajority && k.resumed.Swap(false)
+	isNew := clock.Version == 0 && !k.stepped
+	majority := r.follow(clock.Majority(), expected)
+	moved := majority != clock.Majority()
+	if lasted(&k.wrongSince, moved, followAfter) || moved && (resumed || isNew) {
+		next = followMajority(next, majority, k.maxDowntime)
 		k.wrongSince = time.Time{}
+		if resumed && majority > clock.Majority() { // Too few clocks have measured the downtime.
+			next.Late = majority - clock.Offset
+			next.LateBefore = now
+		}
+	}
+	if confirms(server, next.Majority()) {
+		next = confirmed(next)
+	}
+	if next.Offset != clock.Offset {
+		next.Changed = now
 	} else if !clock.Changed.IsZero() && k.retimeTimers(ctx, clock.Changed) {
 		next.Changed = time.Time{}
 	}
 	if next == clock {
 		return
 	}
-	if _, err := k.client.SaveClock(ctx, next); err == nil && next.Offset != clock.Offset { // the next step retries
+	if _, err := k.client.SaveClock(ctx, next); err != nil {
+		return // The next step retries.
+	}
+	if next.Unconfirmed > clock.Unconfirmed {
+		k.log.Warn().Dur("step_ms", next.Unconfirmed).Msg("the majority's wall clocks have leapt ahead; correct them, or run 'meshnode store confirm-time'")
+	}
+	if next.Offset != clock.Offset {
 		k.log.Warn().Dur("step_ms", next.Offset-clock.Offset).Msg("the majority's wall clocks have moved; timers with a time of day follow them")
 		k.retimeTimers(ctx, next.Changed)
 	}

@@ -1,7 +1,6 @@
 package storeclient
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"time"
@@ -14,8 +13,13 @@ const ClockKind = "mesh.clock"
 
 func ClockID() store.EntityID { return store.EntityID{Kind: ClockKind} }
 
-// Clock relates store time to the wall clocks of the members. It is stored as JSON. Without the entity,
-// it is zero.
+// DefaultMaxDowntime limits how much time counts as passed on the word of wall clocks alone.
+const DefaultMaxDowntime = time.Hour
+
+// Clock relates store time to data time, and to the wall clocks of the members. It is stored as JSON. Without
+// the entity, it is zero.
+//
+// Invariant: a step of store time is recorded here before it is made.
 type Clock struct {
 	Version store.Version `json:"-"`      // of the entity
 	Offset  time.Duration `json:"offset"` // store time plus Offset is wall time
@@ -23,7 +27,21 @@ type Clock struct {
 	Members int `json:"members"`
 	// Changed is the store time at which Offset last changed. It is zero once all timers follow it.
 	Changed time.Time `json:"changed,omitzero"`
+	// Unconfirmed is how far the majority's wall clocks are ahead of wall time, which does not follow them yet.
+	Unconfirmed time.Duration `json:"unconfirmed,omitempty"`
+
+	// Late is the part of the latest long stop, or of a restored backup's age, that has not counted as passed. It
+	// concerns the delays that began before the store time LateBefore.
+	Late       time.Duration `json:"late,omitempty"`
+	LateBefore time.Time     `json:"late_before,omitzero"`
+
+	// Shift is store time minus data time. The latest restore has set it, for the store times from Restored on.
+	Shift    time.Duration `json:"shift,omitempty"`
+	Restored time.Time     `json:"restored,omitzero"`
 }
+
+// Majority returns how far the majority's wall clocks were ahead of store time when they were last read.
+func (c Clock) Majority() time.Duration { return c.Offset + c.Unconfirmed }
 
 // ParseClock decodes the record of the Clock. A damaged one reads as zero, and is then rewritten.
 func ParseClock(r *store.Record) (c Clock) {
@@ -39,8 +57,22 @@ func (c Clock) Txn() store.Txn {
 }
 
 // Now estimates store time. It lags by the latency of the latest response. Before the first response it
-// is the local time.
+// is the local time. A restore makes it jump, so store it only in the time fields of package store. See DataTime.
 func (c *Client) Now() time.Time { return time.Unix(0, c.clock.Load()).Add(time.Since(c.start)) }
+
+// DataTime converts a recent store time to the only clock for delays that a state, a row, or any other bytes that
+// are opaque to the store may record. Data time belongs to the data: a backup carries it, and it continues in the
+// store that is restored. So a restore need not know who records a time, or where.
+func (c *Client) DataTime(t time.Time) time.Time {
+	clock := c.wallClock.Load()
+	if clock == nil {
+		return t
+	}
+	if t.Before(clock.Restored) { // The restore has yet to advance store time, or the node to notice.
+		t = clock.Restored
+	}
+	return t.Add(-clock.Shift)
+}
 
 // Offset returns the latest Clock.Offset that the client has read or saved.
 func (c *Client) Offset() time.Duration {
@@ -68,10 +100,29 @@ func (c *Client) ToWall(t time.Time) time.Time {
 	return t.Add(c.Offset())
 }
 
+// observeClock takes note of the store time in a response. If that has jumped by more than any latency, it takes
+// the time together with the Clock instead, because data time and wall time must not jump with it.
 func (c *Client) observeClock(now time.Time) {
-	if !now.IsZero() {
-		c.clock.Store(now.Add(-time.Since(c.start)).UnixNano())
+	if now.IsZero() {
+		return
 	}
+	atStart := now.Add(-time.Since(c.start)).UnixNano()
+	jumped := time.Duration(atStart-c.clock.Load()) > timeout
+	if jumped && c.wallClock.Load() != nil {
+		_, _, _ = c.Inspect(c.ctx) // After a failure, the next response tries again.
+		return
+	}
+	c.clock.Store(atStart)
+}
+
+// observeRecord takes note of the Clock and then of store time, from a read of ClockID.
+func (c *Client) observeRecord(v *store.Value) Clock {
+	clock := ParseClock(&v.Record)
+	c.adopt(clock)
+	if !v.Now.IsZero() {
+		c.clock.Store(v.Now.Add(-time.Since(c.start)).UnixNano())
+	}
+	return clock
 }
 
 // Inspect reads the store's Info and Clock. Like SaveClock and Advance, it bypasses the gate.
@@ -84,9 +135,7 @@ func (c *Client) Inspect(ctx context.Context) (info store.Info, clock Clock, err
 	})
 	c.reportLoss(info.Lost)
 	if err == nil {
-		clock = ParseClock(&values[0].Record)
-		c.observeClock(values[0].Now)
-		c.adopt(clock)
+		clock = c.observeRecord(&values[0])
 	}
 	return info, clock, err
 }
@@ -97,8 +146,11 @@ func (c *Client) SaveClock(ctx context.Context, clock Clock) (store.Version, err
 		outcomes, err := c.store.Commit(ctx, []store.Txn{clock.Txn()})
 		return checkLength(outcomes, err, 1)
 	})
-	if err != nil || outcomes[0].Err != nil {
-		return 0, cmp.Or(err, store.ErrConflict)
+	if err != nil {
+		return 0, err
+	}
+	if outcomes[0].Err != nil {
+		return 0, outcomes[0].Err
 	}
 	clock.Version = outcomes[0].Version
 	c.adopt(clock)

@@ -46,6 +46,11 @@ func (c *Client) checkRestore(ctx context.Context, maxAge time.Duration) error {
 		if values[0].Record.Version != 0 {
 			check.err = errRestoring
 		}
+		if last := c.restore.Load(); check.err == nil && last != nil && last.err != nil {
+			if _, _, err := c.Inspect(ctx); err != nil { // The restored data needs its Clock.
+				return nil, err
+			}
+		}
 		c.restore.Store(check)
 		return nil, check.err
 	})

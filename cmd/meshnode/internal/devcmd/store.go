@@ -23,7 +23,7 @@ func storeArgs(nodes int, dataDir string) []string {
 	if nodes < 3 {
 		replicas = "1"
 	}
-	return []string{"--data-dir", dataDir, "--store", "builtin", "--store-replicas", replicas, "--store-replace-after", "10s"}
+	return []string{"--data-dir", dataDir, "--store", "builtin", "--store-replicas", replicas, "--store-replace-after", "10s", "--max-downtime", "unlimited"}
 }
 
 // openDataDir locks --data-dir, or creates a temporary directory that closeDir removes. The nodes' own locks would not keep

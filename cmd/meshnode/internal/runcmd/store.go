@@ -34,6 +34,7 @@ import (
 // storeFlags select the node's store. url may contain a password, so no message quotes it.
 type storeFlags struct {
 	url, passwordFile, schema string
+	maxDowntime               time.Duration
 	retention                 time.Duration
 	builtin                   builtin.Config
 	faults                    bool
@@ -68,6 +69,19 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 		}
 		return d, nil
 	})
+	cli.Flag(cmd, &f.maxDowntime, "max-downtime", "", "1h",
+		"count at most this `duration` of a stop of all nodes, or of a backup's age, toward delays and expiry, in case the clocks are wrong; or unlimited", parseMaxDowntime)
+}
+
+func parseMaxDowntime(text string) (time.Duration, error) {
+	if text == "unlimited" {
+		return entity.UnlimitedDowntime, nil
+	}
+	d, err := duration.Parse(text)
+	if err != nil || d < time.Second {
+		return 0, errors.New("want a duration of at least 1s, such as 1h, or unlimited")
+	}
+	return d, nil
 }
 
 // check rejects conflicting flags and an unreadable password.
@@ -109,7 +123,7 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 	if err != nil {
 		return nil, nil, err
 	}
-	options := []entity.HostOption{entity.WithStore(s), entity.RememberStore(idFile), entity.Retention(f.retention)}
+	options := []entity.HostOption{entity.WithStore(s), entity.RememberStore(idFile), entity.Retention(f.retention), entity.MaxDowntime(f.maxDowntime)}
 	if f.faults {
 		cfg.Logger.Warn().Msg("faults are on: handlers and steps run twice")
 		options = append(options, entity.Faults())

@@ -149,7 +149,11 @@ func restore(ctx context.Context, a *cli.App, c rpc.Caller, path string, force b
 		e := rpc.AsError(err)
 		return cli.Failf(e.Code, "%s; run the command again to complete the restore", e.Message)
 	}
-	if err := a.Print(report, "restored "+counts(summary)); err != nil || report.Overwritten == 0 {
+	lines := []string{"restored " + counts(summary)}
+	if report.Late > 0 {
+		lines = append(lines, fmt.Sprintf("its delays are late by %v, because the backup is older than --max-downtime", report.Late.Round(time.Second)))
+	}
+	if err := a.Print(report, lines...); err != nil || report.Overwritten == 0 {
 		return err
 	}
 	return cli.Failf(rpc.FailedPrecondition, "the restore is complete, but has replaced %s that calls wrote meanwhile",

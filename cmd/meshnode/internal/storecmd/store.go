@@ -47,7 +47,8 @@ the log entries that a replica is behind, and FREE the space on its volume. A sp
 node with a data directory that holds no copy.
 
 The exit status is 1 if the store does not accept writes, or if there is a warning: a copy
-is missing, behind or short of space, or a member cannot use the store.`
+is missing, behind or short of space, the clocks await confirm-time, or a member
+cannot use the store.`
 
 const compactLong = `Rewrites the database of each replica of the built-in store without its free space, one
 after the other. Calls continue meanwhile. A replica needs room for a second copy of its data.
@@ -89,6 +90,7 @@ func Commands(a *cli.App) []*cobra.Command {
 	}
 	addStoreCommands(a, add)
 	addBackupCommands(a, add)
+	addConfirmTime(a, add)
 	return []*cobra.Command{parent}
 }
 
@@ -251,6 +253,9 @@ func statusLines(s *admin.StoreStatusReply) []string {
 		}
 	}
 	t.Add("clocks", describeSkew(s))
+	if s.Late > 0 {
+		t.Add("delays", describeLateness(s))
+	}
 	for _, warning := range s.Warnings {
 		t.Add("warning", render.OneLine(warning))
 	}

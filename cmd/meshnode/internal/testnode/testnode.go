@@ -162,7 +162,7 @@ func start(cfg Config, clock *clock) (t *testNode, appConn net.Conn, err error) 
 	if err != nil {
 		return nil, nil, err
 	}
-	host := runtime.HostOf(entity.NewHost(t.node, entity.WithStore(t.records)))
+	host := runtime.HostOf(entity.NewHost(t.node, entity.WithStore(t.records), entity.MaxDowntime(entity.UnlimitedDowntime)))
 	if cfg.Policy != nil {
 		host.Env().Policy.Set(cfg.Policy)
 	}

@@ -320,11 +320,28 @@
   reports: '(kept|week|delay|rate) has'
   edits:
     - file: internal/storage/monitor/timekeeper.go
-      old: |-
-        next.Offset = offset
-        next.Changed = now
-        k.wrongSince = time.Time{}
-      new: _ = k.client.Advance(ctx, now.Add(offset))
+      old: next = followMajority(next, majority, k.maxDowntime)
+      new: _ = k.client.Advance(ctx, now.Add(majority))
+
+- name: downtime-has-no-limit
+  why: A majority of clocks that agree seems to be right.
+  package: store/builtin
+  test: TestWrongClocksAtBootEndNothingEarly
+  reports: '(kept|week) has'
+  edits:
+    - file: internal/storage/monitor/downtime.go
+      old: credited = min(downtime, limit)
+      new: credited = downtime
+
+- name: journal-records-store-time
+  why: A run seems to need the same clock as its timer.
+  package: internal/storage/backup
+  test: TestRestoreShortensNoDelay
+  reports: has ended early
+  edits:
+    - file: internal/entities/runtime/layer.go
+      old: c.client.DataTime(c.client.Now())
+      new: c.client.Now()
 
 - name: full-disk-rejects-deletes
   why: A delete is a write too.

@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 )
@@ -38,7 +39,11 @@ func main() {
 	location := flag.String("store", "", "URL of PostgreSQL, or directory of the built-in store")
 	flag.BoolVar(&cfg.Rebalance, "rebalance", false, "balance by load")
 	work := flag.Duration("work", 0, "how long an increment in memory occupies the process's only worker")
+	skew := flag.Duration("skew", 0, "how far the wall clock is ahead; Go does not use libfaketime")
 	flag.Parse()
+	if *skew != 0 {
+		cfg.Network = simhook.Network{Hooks: &simhook.Hooks{Skew: func() time.Duration { return *skew }}}
+	}
 	if *location != "" { // the test restarts members repeatedly
 		cfg.Limits.Damping = -1
 	}

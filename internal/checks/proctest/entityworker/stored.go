@@ -45,6 +45,7 @@ func serveStored(ctx context.Context, n *node.Node, location string) error {
 	host := entity.NewHost(n, entity.WithStore(db))
 	collections.Serve(host)
 	transactions.Serve(host)
+	serveDelays(host)
 	storedBump.Handle(host, add)
 	appendLog.Handle(host, appendEntry)
 	readLog.Handle(host, func(_ *entity.Context, l *Log, _ *struct{}) (*Log, error) { return l, nil })

@@ -9,7 +9,7 @@ import (
 // Item is a row of a run's inbox: a signal, which has a Name, or the outcome of the message with an ID.
 type Item struct {
 	Seq     int64       `json:"seq"`
-	Arrived int64       `json:"arrived"` // in store time
+	Arrived int64       `json:"arrived"` // in data time
 	Name    string      `json:"name,omitempty"`
 	ID      string      `json:"id,omitempty"`
 	Value   wf.Value    `json:"value,omitempty"`
@@ -118,7 +118,7 @@ func shift(items *[]Item) *Item {
 // that of every wait for a signal is.
 func (m *Machine) firstExpired(now Instant) (first *operation) {
 	for _, o := range m.pending {
-		timedOut := !o.isStep() && o.due != 0 && o.due <= now.Store
+		timedOut := !o.isStep() && o.due != 0 && o.due <= now.Data
 		inboxClosed := m.closed && o.Op.Type() == wf.OpSignal
 		if (timedOut || inboxClosed) && (first == nil || o.due < first.due) {
 			first = o

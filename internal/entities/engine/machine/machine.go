@@ -22,8 +22,8 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// Instant is one moment on both clocks, in Unix milliseconds. Delays count in store time.
-type Instant struct{ Store, Wall int64 }
+// Instant is one moment on both clocks, in Unix milliseconds. Delays count in data time.
+type Instant struct{ Data, Wall int64 }
 
 // Machine is the state of one run. The zero value has nothing to do; Replay returns one that has.
 //
@@ -69,7 +69,7 @@ type Machine struct {
 // operation is a Command with its progress. All but Command and childNotified follows from its entries.
 type operation struct {
 	Command
-	// due is the store time of its timeout or of its next attempt, or 0.
+	// due is the data time of its timeout or of its next attempt, or 0.
 	due int64
 	// message is the Item.ID of its outcome, if that comes through the inbox.
 	message string
@@ -211,7 +211,7 @@ func (m *Machine) Over() bool { return m.over }
 
 // Waits summarizes the pending operations.
 type Waits struct {
-	// Due is the store time at which the next timeout or backoff ends, or 0.
+	// Due is the data time at which the next timeout or backoff ends, or 0.
 	Due int64
 	// Step means that a step is running, or is ready to.
 	Step bool
@@ -222,7 +222,7 @@ type Waits struct {
 // Waits returns what the run waits for.
 func (m *Machine) Waits(now Instant) (w Waits) {
 	for _, o := range m.pending {
-		if o.isStep() && o.due <= now.Store {
+		if o.isStep() && o.due <= now.Data {
 			w.Step = true
 		} else if o.due != 0 {
 			w.Due = min(cmp.Or(w.Due, o.due), o.due)

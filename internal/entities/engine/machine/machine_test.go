@@ -91,7 +91,7 @@ func (s *script) apply(verb string, args []string) string {
 	case "retry":
 		return s.retry(strings.Join(args, ""))
 	case "at":
-		s.now.Store = number(args[0])
+		s.now.Data = number(args[0])
 	case "function":
 		err = s.m.React(s.now, reactionOf(args))
 	case "ignores":
@@ -145,7 +145,7 @@ func (s *script) start(old bool, results []string) {
 func (s *script) receive(it Item) {
 	s.received++
 	it.Seq = s.received
-	it.Arrived = s.now.Store
+	it.Arrived = s.now.Data
 	s.m.inbox.Add([]Item{it})
 }
 

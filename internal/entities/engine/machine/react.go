@@ -143,7 +143,7 @@ func (m *Machine) recordWait(now Instant, event *Event, o *operation) {
 		e.ID = callid.Digest(m.ids.seed, string(o.Op), strconv.Itoa(m.entries)) // A retry of the run sends a new message.
 	case kind != wf.OpStep && o.Timeout != nil:
 		e.Delay = min(max(*o.Timeout, 0), maxDelay.Milliseconds())
-		e.Due = now.Store + e.Delay + 1 // now is rounded down
+		e.Due = now.Data + e.Delay + 1 // now is rounded down
 	}
 
 	o.Request = nil // It may be large.

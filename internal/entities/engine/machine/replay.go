@@ -113,7 +113,7 @@ func (h *history) addOperationEntry(e placed) {
 // after Replay.
 func (m *Machine) LoseAttempts(now Instant) {
 	for _, o := range m.history.remaining() {
-		if o.isStep() && !o.ended && !o.reopened && o.due <= now.Store {
+		if o.isStep() && !o.ended && !o.reopened && o.due <= now.Data {
 			m.lose(now, &o.operation, "the attempt was lost with its node, if it had started")
 		}
 	}

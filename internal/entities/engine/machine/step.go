@@ -64,7 +64,7 @@ type Step struct {
 func (m *Machine) Steps(now Instant) iter.Seq[Step] {
 	return func(yield func(Step) bool) {
 		for _, o := range m.pending {
-			if o.isStep() && o.due <= now.Store && !yield(m.stepOf(o)) {
+			if o.isStep() && o.due <= now.Data && !yield(m.stepOf(o)) {
 				return
 			}
 		}
@@ -130,7 +130,7 @@ func (m *Machine) entryOfFailure(now Instant, o *operation, f wf.Failure) wf.Ent
 	milliseconds := min(max(cmp.Or(o.Backoff, defaultBackoff.Milliseconds()), 1), maxDelay.Milliseconds()/maxBackoffFactor)
 	first := time.Duration(milliseconds) * time.Millisecond
 	delay := Backoff(first, max(maxBackoffFactor*first, time.Minute), o.failures, m.ids.of(o.Op))
-	return wf.Entry{Type: wf.EntryAttempt, Error: &f, Delay: delay, Due: now.Store + delay}
+	return wf.Entry{Type: wf.EntryAttempt, Error: &f, Delay: delay, Due: now.Data + delay}
 }
 
 // Lost records that an attempt of a pending step may have run, but has no outcome. It runs again with the same number.

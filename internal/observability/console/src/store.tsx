@@ -1,6 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import { get, Refused } from "./api";
-import { count, plural, size } from "./format";
+import { age, count, plural, size } from "./format";
 import type { StoreNode, StoreStatus } from "./types";
 
 const pollInterval = 2000; // in milliseconds; each poll probes all members
@@ -102,10 +102,12 @@ export function Store() {
 
 function Clocks({ status }: { status: StoreStatus }) {
   const seconds = Math.abs(status.skew_seconds);
+  const agreement = seconds < 1 ? "Agree" : `${count(Math.round(seconds))} s off`;
   return (
     <div>
       <dt>Clocks</dt>
-      <dd>{seconds < 1 ? "Agree" : `${count(Math.round(seconds))} s off`}</dd>
+      <dd>{status.unconfirmed_seconds ? "Unconfirmed" : agreement}</dd>
+      {status.late_seconds && <dd class="note">Older delays: {age(status.late_seconds)} late</dd>}
       {seconds >= 1 && (
         <dd class="note warn">
           {status.skew_of} is {status.skew_seconds > 0 ? "ahead" : "behind"}

@@ -200,6 +200,8 @@ export interface StoreStatus {
   warnings?: string[];
   skew_seconds: number;
   skew_of?: string;
+  unconfirmed_seconds?: number;
+  late_seconds?: number;
   replicas: number; // 0 unless the store is the built-in one
   tolerates: number;
   nodes: StoreNode[];
