@@ -9,7 +9,9 @@ import (
 )
 
 // Context is the context of one run of a handler. Pass it to the calls and messages that the handler makes.
-// It is safe for concurrent use. Once the handler has returned, further effects fail and are logged.
+// It is safe for concurrent use. Wait for the goroutines that use it: if the handler returns while one of
+// their operations is pending, the call fails with Internal. Later effects fail and are logged, and fail the call too
+// unless its commit has begun.
 type Context struct {
 	context.Context
 	run *runtime.Run

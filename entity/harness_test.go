@@ -51,6 +51,7 @@ type harness struct {
 	retention  time.Duration     // 0: the default
 	partitions uint32
 	profile    membership.Profile
+	hostOpts   []entity.HostOption
 	extra      func(*node.Node)      // registers additional handlers
 	log        testkit.Log           // of all nodes
 	client     rpc.ClientInterceptor // of each node; may be nil
@@ -107,7 +108,7 @@ func (h *harness) serve(n *node.Node) *entity.Host {
 	if h.retention > 0 {
 		opts = append(opts, entity.Retention(h.retention))
 	}
-	host := entity.NewHost(n, opts...)
+	host := entity.NewHost(n, append(opts, h.hostOpts...)...)
 	h.balance.Handle(host, func(_ *entity.Context, a *Account, _ *struct{}) (*int, error) { return &a.Balance, nil })
 	h.add.Handle(host, func(ctx *entity.Context, a *Account, amount *int) (*Account, error) {
 		before := a.Balance

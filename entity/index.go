@@ -120,6 +120,9 @@ type Filter[V any] struct {
 	Reverse   bool   // start at the highest value
 	Limit     int    // the default and the maximum is 1,000
 	Cursor    string // the Next of the previous page
+	// Independent lets a method search its own kind, or that of a participant, although the result misses the
+	// transaction's writes. Without it, such a search fails with FailedPrecondition.
+	Independent bool
 }
 
 // Match is an entity with its value in an Index.
@@ -161,7 +164,11 @@ func (x Index[V]) Find(ctx context.Context, c rpc.Caller, f Filter[V]) (_ *Page[
 	if valueType.Kind() == reflect.String {
 		req.Type = "string"
 	}
-	found, err := x.kind.builtin.Find.Call(ctx, c, req, rpc.Key(f.KeyPrefix))
+	opts := []rpc.CallOption{rpc.Key(f.KeyPrefix)}
+	if f.Independent {
+		opts = append(opts, rpc.Independent())
+	}
+	found, err := x.kind.builtin.Find.Call(ctx, c, req, opts...)
 	if err != nil {
 		return nil, err
 	}

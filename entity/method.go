@@ -119,6 +119,7 @@ func (m Method[S, Req, Reply]) untyped(fn func(*Context, *S, *Req) (*Reply, erro
 			*raw = slices.Clone(*raw)
 		}
 		reply, err := fn(&Context{r, r}, state.(*S), req.(*Req))
+		r.NoteReturn()
 		if reply == nil {
 			reply = new(Reply)
 		}
@@ -181,8 +182,9 @@ func (q Query[S, Req, Reply]) Name() string { return q.method.Name() }
 func (q Query[S, Req, Reply]) RPC() rpc.Method[Req, Reply] { return q.method.rpc }
 
 // Call queries the entity with the given key. One that does not exist has the zero state. Errors are those
-// of rpc.Method.Call. A handler may query any entity, and sees its own as it was before the call.
-// c may be nil only for one of its [Participants].
+// of rpc.Method.Call. A handler's query of one of its [Participants] sees the transaction's writes, and c may be nil.
+// Any other query of an entity in the transaction, such as the method's own, fails with FailedPrecondition unless it
+// is [rpc.Independent]. An entity outside the transaction may change between the query and the commit.
 func (q Query[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (*Reply, error) {
 	return q.method.Call(ctx, c, key, req, opts...)
 }

@@ -18,7 +18,8 @@ import (
 //
 // When the handler calls a participant with its context, that call runs on the same node, takes no options, and
 // commits together with the handler's own effects or not at all. If it fails, it has no effect, and the handler may
-// go on. Transactions are strictly serializable, never deadlock, and do not nest.
+// go on. Transactions are strictly serializable, never deadlock, and do not nest. That covers the called entity and its
+// participants. Whatever else the handler reads, with a query or Index.Find, may change before the commit.
 //
 // A call fails with InvalidArgument if a key is empty or longer than 1,024 bytes, if there are more than 100
 // participants, or if a method names its own entity. A repeated key is one participant. All effects together have at most

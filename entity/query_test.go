@@ -29,7 +29,7 @@ func TestQueryDoesNotWaitForALongCall(t *testing.T) {
 		h.actions["think"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {
 			a.Balance++
 			time.Sleep(8 * time.Second)
-			own, err := h.balance.Call(ctx, n, "x", nil)
+			own, err := h.balance.Call(ctx, n, "x", nil, rpc.Independent())
 			return fmt.Sprint(*own), err
 		}
 		n := h.start("a")

@@ -110,7 +110,7 @@ func TestUsersReachOnlyTheirRoutesAndParameters(t *testing.T) {
 		add := public + "/v1/call/cart.Add?key=alice"
 		l.wantStatus(401, "POST", add)
 		l.wantStatus(401, "POST", add, bearerOf(rpc.RoleAdmin)...)
-		for _, name := range []string{"peer", "any", "priority", "hedge", "idempotent", "owner-only", "from-handler"} {
+		for _, name := range []string{"peer", "any", "priority", "hedge", "idempotent", "owner-only", "from-handler", "transaction"} {
 			l.wantStatus(403, "POST", add+"&"+name, signedIn("alice")...)
 		}
 		l.wantStatus(403, "POST", add, signedIn("alice", "Mesh-Meta-User", "bob")...)

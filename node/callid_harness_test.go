@@ -133,7 +133,10 @@ type fakeParent struct {
 	gate func(ctx context.Context) error
 }
 
-func (p *fakeParent) Returned() bool { return false }
+func (p *fakeParent) Returned() bool                  { return false }
+func (p *fakeParent) BeginOperation()                 {}
+func (p *fakeParent) EndOperation()                   {}
+func (p *fakeParent) Transaction() callid.Transaction { return "" }
 
 func (p *fakeParent) AwaitCommits(ctx context.Context) error {
 	if p.gate == nil {

@@ -185,8 +185,7 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 		if call.Spec.ServiceID() != routing.MeshService() { // built-in methods alone do not start the watch
 			c.startWatch()
 		}
-		deadline := c.deadline(ctx, call)
-		return c.caller.IDs().ThroughContact(ctx, call, deadline, func() error { return c.callContact(ctx, call, deadline) })
+		return c.callAny(ctx, call)
 	case rpc.ToKey, rpc.ToPeer:
 		if call.OneWay && !c.contactOnly {
 			// Wait for the members, or a later direct call could overtake this forwarded one.
@@ -203,6 +202,23 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 		return c.forward(ctx, call, forwardBy)
 	}
 	return rpc.Errorf(rpc.InvalidArgument, "the call has many destinations; use Gather")
+}
+
+// callAny makes the attempts of a call to rpc.Any. If an entity's handler makes the call, it is one of its operations.
+func (c *Client) callAny(ctx context.Context, call *rpc.Call) error {
+	marked, parent, err := dispatch.MarkFromHandler(ctx, call)
+	if err != nil {
+		return err
+	}
+	if parent != nil {
+		parent.BeginOperation()
+		defer parent.EndOperation()
+	}
+	own := call.Metadata
+	defer func() { call.Metadata = own }()
+	call.Metadata = marked
+	deadline := c.deadline(ctx, call)
+	return c.caller.IDs().ThroughContact(ctx, call, deadline, func() error { return c.callContact(ctx, call, deadline) })
 }
 
 // callContact sends a call to rpc.Any to the contact node, which serves it itself.

@@ -85,6 +85,9 @@ func (v *Invoker) prepare(ctx context.Context, who *auth.Principal, a Admitted) 
 	if req.FromHandler {
 		call.SetMetadata(callid.FromHandlerKey, "")
 	}
+	if req.Transaction != "" {
+		call.SetMetadata(callid.TransactionKey, req.Transaction)
+	}
 	var kind *entityrpc.Kind
 	if req.Dest.Kind == rpc.ToKey {
 		if req.Timeout == 0 { // a joining node does not know the kind's timeout yet

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -58,8 +59,10 @@ func (v *Invoker) List(ctx context.Context, who *auth.Principal, kind string, re
 	return page, problem.FromCall(err)
 }
 
-// Find is List for the matches in an index.
-func (v *Invoker) Find(ctx context.Context, who *auth.Principal, kind string, req *entityrpc.FindRequest) (*entityrpc.Matches, error) {
+// Find is List for the matches in an index. transaction is the parameter of that name, and may be empty.
+func (v *Invoker) Find(
+	ctx context.Context, who *auth.Principal, kind, transaction string, req *entityrpc.FindRequest,
+) (*entityrpc.Matches, error) {
 	methods, err := v.MethodsOf(ctx, who, kind, "")
 	if err != nil {
 		return nil, err
@@ -70,6 +73,13 @@ func (v *Invoker) Find(ctx context.Context, who *auth.Principal, kind string, re
 	if strings.HasPrefix(who.Name, dispatch.AppPrefix) { // During a deploy, the serving node may declare another version.
 		req.Expect(v.Catalog.KindOf(ctx, methods.Find.Name()))
 	}
-	matches, err := methods.Find.Call(ctx, v.CallerFor(who), req, rpc.Key(req.KeyPrefix))
+	if _, err := parseTransaction(transaction); err != nil {
+		return nil, problem.BadRequest("the header Mesh-Transaction: " + err.Error())
+	}
+	opts := []rpc.CallOption{rpc.Key(req.KeyPrefix)}
+	if transaction != "" {
+		opts = append(opts, rpc.WithMetadata(callid.TransactionKey, transaction))
+	}
+	matches, err := methods.Find.Call(ctx, v.CallerFor(who), req, opts...)
 	return matches, problem.FromCall(err)
 }

@@ -67,6 +67,10 @@ func Parameters() []Parameter {
 			Summary: "The running handler of an entity makes the call. It is refused if it is a message, or calls an entity's method.",
 			Choices: flag,
 		},
+		{
+			Name:    "transaction",
+			Summary: "The token of the transaction that makes the call, from the app connection. The call is refused if it would miss its writes.",
+		},
 	}
 }
 
@@ -105,6 +109,8 @@ func (r *Request) Set(name, value string) (err error) {
 		r.Retry, err = ParseFlag(value)
 	case "from-handler":
 		r.FromHandler, err = ParseFlag(value)
+	case "transaction":
+		r.Transaction, err = parseTransaction(value)
 	default:
 		err = fmt.Errorf("unknown parameter; choose from %s, meta-*", strings.Join(ParameterNames(), ", "))
 	}
@@ -180,6 +186,13 @@ func parseMessageID(value string) (string, error) {
 	}
 	if value == "true" || value == "false" { // all such calls would share one id
 		return "", errors.New("want the call's id, or no value to generate one")
+	}
+	return value, nil
+}
+
+func parseTransaction(value string) (string, error) {
+	if len(value) > callid.MaxTransaction {
+		return "", fmt.Errorf("a token of %d bytes; want at most %d", len(value), callid.MaxTransaction)
 	}
 	return value, nil
 }

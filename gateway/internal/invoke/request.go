@@ -33,6 +33,7 @@ type Request struct {
 	CallID      callid.ID
 	Retry       bool
 	FromHandler bool
+	Transaction string // a callid.Transaction
 
 	Message   bool
 	MessageID string

@@ -80,7 +80,7 @@ func (api *API) findEntities(w http.ResponseWriter, r *route.Request) (err error
 			return problem.BadRequest("the query parameter reverse: " + err.Error())
 		}
 	}
-	matches, err := api.Invoker.Find(r.Context(), &r.Who, r.PathValue("kind"), req)
+	matches, err := api.Invoker.Find(r.Context(), &r.Who, r.PathValue("kind"), r.Header.Get("Mesh-Transaction"), req)
 	if err != nil {
 		return err
 	}

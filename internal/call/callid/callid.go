@@ -123,6 +123,11 @@ type Parent interface {
 	AwaitCommits(ctx context.Context) error
 	// Returned reports whether the handler has returned. The calls of a goroutine that outlives it are independent.
 	Returned() bool
+	// BeginOperation and EndOperation enclose work that the handler must wait for. If it returns in between, it fails.
+	BeginOperation()
+	EndOperation()
+	// Transaction returns the entities that the handler's calls must not read.
+	Transaction() Transaction
 }
 
 // FromHandlerKey is the metadata key that marks a call that a running Parent makes without

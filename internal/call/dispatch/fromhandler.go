@@ -9,16 +9,45 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// MarkFromHandler returns the metadata to send with a call, which has callid.FromHandlerKey if the call must not
-// reach an entity's method. It fails if the declaration shows that it would, because the sender of a one-way call
-// does not learn of a server's refusal.
-func MarkFromHandler(ctx context.Context, call *rpc.Call) (map[string]string, error) {
-	if call.Dest.Kind != rpc.ToKey || call.Spec.IsStream() || !rpcstate.OfCall(call).FromHandler(ctx) {
-		return call.Metadata, nil
-	} else if rpcstate.OfSpec(call.Spec).Mailbox {
-		return nil, MarkNotExecuted(rpc.Errorf(rpc.FailedPrecondition, callid.OnlyQueries, call.Spec.Name()), true)
+// MarkFromHandler returns the metadata to send with a call, and the running handler that must wait for it, or nil.
+//
+// The metadata has callid.FromHandlerKey if the call must not reach an entity's method. MarkFromHandler fails if the
+// declaration shows that it would, because the sender of a one-way call does not learn of a server's refusal.
+// It has callid.TransactionKey if a transaction waits for the call, also through plain services.
+func MarkFromHandler(ctx context.Context, call *rpc.Call) (map[string]string, callid.Parent, error) {
+	parent, inEntity := ctx.Value(callid.ParentKey{}).(callid.Parent)
+	if rpcstate.OfCall(call).Independent || call.Spec.IsStream() || inEntity && parent.Returned() {
+		return call.Metadata, nil, nil
 	}
-	marked := map[string]string{callid.FromHandlerKey: ""}
+	onlyQueries := inEntity && call.Dest.Kind == rpc.ToKey
+	if onlyQueries && rpcstate.OfSpec(call.Spec).Mailbox {
+		return nil, nil, MarkNotExecuted(rpc.Errorf(rpc.FailedPrecondition, callid.OnlyQueries, call.Spec.Name()), true)
+	}
+	transaction := waitingTransaction(ctx, call, parent)
+	if !onlyQueries && transaction == "" {
+		return call.Metadata, parent, nil
+	}
+	marked := map[string]string{}
+	if onlyQueries {
+		marked[callid.FromHandlerKey] = ""
+	}
+	if transaction != "" {
+		marked[callid.TransactionKey] = transaction
+	}
 	maps.Copy(marked, call.Metadata)
-	return marked, nil
+	return marked, parent, nil
+}
+
+// waitingTransaction returns the callid.Transaction that waits for a call, or "". parent may be nil.
+func waitingTransaction(ctx context.Context, call *rpc.Call, parent callid.Parent) string {
+	if call.OneWay {
+		return ""
+	}
+	if parent != nil {
+		return string(parent.Transaction())
+	}
+	if served, ok := rpc.InfoFrom(ctx); ok {
+		return served.Metadata[callid.TransactionKey]
+	}
+	return ""
 }

@@ -207,7 +207,7 @@ const ownMetadata = "mesh-"
 
 func (r *Request) checkMetadata() error {
 	for k := range r.Metadata {
-		if strings.HasPrefix(k, ownMetadata) && k != callid.FromHandlerKey { // that one grants nothing
+		if strings.HasPrefix(k, ownMetadata) && k != callid.FromHandlerKey && k != callid.TransactionKey { // those grant nothing
 			return rpc.Errorf(rpc.InvalidArgument, "the metadata %.64q: the prefix %s is reserved", k, ownMetadata)
 		}
 	}

@@ -39,10 +39,14 @@ func (s Sender) attempt(ctx context.Context, call *rpc.Call, priority rpc.Priori
 		dispatch.SetPeer(call, "")
 	}
 	req := NewRequest(call, body, priority)
-	if req.Metadata, err = dispatch.MarkFromHandler(ctx, call); err != nil {
+	if req.Metadata, _, err = dispatch.MarkFromHandler(ctx, call); err != nil {
 		return nil, err
 	}
-	reply, err := Method.Call(ctx, s.Caller, req, rpc.CallPriority(priority))
+	opts := []rpc.CallOption{rpc.CallPriority(priority)}
+	if rpcstate.OfCall(call).Independent {
+		opts = append(opts, rpc.Independent())
+	}
+	reply, err := Method.Call(ctx, s.Caller, req, opts...)
 	if err != nil {
 		if !rpc.NotExecuted(err) {
 			rpcstate.OfCall(call).MarkReached()

@@ -60,6 +60,7 @@ func (indexRun) Call(context.Context, *appproto.Message, appproto.Process) ([]by
 }
 
 func (indexRun) Rows(*appproto.RowsRequest) ([]byte, error) { return nil, errIndexRun }
+func (indexRun) Transaction() callid.Transaction            { return "" }
 func (indexRun) DiscardStaged()                             {}
 
 func (indexRun) Presence(context.Context) ([]entityrpc.PresenceEntry, error) { return nil, errIndexRun }

@@ -258,6 +258,9 @@ func (c *call) handle(ctx context.Context, text []byte) (*appproto.Response, err
 		var version uint64
 		version, err = c.run.Version(ctx)
 		reply = `,"reply":` + strconv.FormatUint(version, 10)
+		if token := c.run.Transaction(); token != "" {
+			reply = `,"transaction":` + strconv.Quote(string(token)) + reply
+		}
 	}
 
 	if err == nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
+	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
@@ -43,6 +44,8 @@ type Run interface {
 	Emit(event []byte) error
 	Query(ctx context.Context, query *Message) (reply []byte, err error)
 	Presence(ctx context.Context) ([]entityrpc.PresenceEntry, error)
+	// Transaction returns the token that the handler passes with its calls over HTTP. It may be empty.
+	Transaction() callid.Transaction
 	// Call calls a participant.
 	Call(ctx context.Context, call *Message, in Process) (reply []byte, err error)
 	// Rows returns the JSON text of the reply, or nil. After Unavailable, the run cannot succeed.

@@ -65,6 +65,9 @@ func (k *Kind) list(ctx context.Context, req *entityrpc.ListRequest) (*entityrpc
 	if err := k.host.env.Policy.CheckCaller(ctx, k.builtin.List.Name(), req.Prefix); err != nil {
 		return nil, err
 	}
+	if err := k.checkSearch(ctx); err != nil {
+		return nil, err
+	}
 	req.Limit = pageLimit(req.Limit)
 	entities, err := k.backend.List(ctx, *req)
 	if err != nil {

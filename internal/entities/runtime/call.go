@@ -84,7 +84,7 @@ func (k *Kind) admit(ctx context.Context, c *backend.Call) error {
 	case inbound.Of(info).Refused(): // an interceptor calls again, but the new owner will run the call
 		return k.redirect(c)
 	}
-	return nil
+	return checkOutsideTransaction(info, store.EntityID{Kind: k.cfg.Name, Key: c.Key})
 }
 
 // identify reads the id or the receipt of a call to a durable entity.

@@ -168,6 +168,8 @@ func (r *Run) Publish(event []byte) error {
 
 // Emit sends a transient event, once the earlier calls are committed. That of a participant waits for its own call too.
 func (r *Run) Emit(event []byte) error {
+	r.BeginOperation()
+	defer r.EndOperation()
 	if len(event) > maxEventSize {
 		return errTooLarge("an event", len(event), maxEventSize)
 	}

@@ -114,6 +114,7 @@ func (r *Run) StateError(err *rpc.Error) error {
 
 // errReturned logs and returns the error for a use of the run after its handler has returned.
 func (r *Run) errReturned() error {
+	r.abandon()
 	c := r.call
 	c.kind.log.Error().Str("method", c.Info.Method).Str("key", c.Key[:min(len(c.Key), 128)]).Msg("effect rejected: the entity's handler has already returned")
 	return rpc.Errorf(rpc.FailedPrecondition, "the handler of %s has returned, so it can have no more effects; wait for its goroutines first", c.Info.Method)

@@ -61,6 +61,9 @@ func (r *Run) markEntries(d *declared) {
 }
 
 func (k *Kind) find(ctx context.Context, req *entityrpc.FindRequest) (*entityrpc.Matches, error) {
+	if err := k.checkSearch(ctx); err != nil {
+		return nil, err
+	}
 	if err := k.host.env.Policy.CheckCaller(ctx, k.builtin.Find.Name(), req.KeyPrefix); err != nil {
 		return nil, err
 	} else if !k.cfg.Durable {

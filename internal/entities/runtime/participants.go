@@ -80,6 +80,9 @@ func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error
 	}
 	all = append(make([]store.EntityID, 0, 1+len(ids)), c.entityID())
 	for _, id := range ids {
+		if err := checkOutsideTransaction(c.Info, id); err != nil {
+			return nil, nil, err
+		}
 		if id != all[0] {
 			all = append(all, id)
 		} else if !c.method.Query { // the handler's own copy of the state would overwrite the participant's
@@ -223,6 +226,8 @@ func (r *Run) MethodOf(name string) *Method {
 // CallParticipant runs m on a participant, and returns the encoded reply. The effects become part of r's, unless the
 // call fails. Concurrent calls run one at a time. ctx must derive from r.
 func (r *Run) CallParticipant(ctx context.Context, m *Method, key string, request []byte) ([]byte, error) {
+	r.BeginOperation()
+	defer r.EndOperation()
 	name := m.Spec.Name()
 	t := r.txn
 	id := store.EntityID{Kind: m.Spec.Service(), Key: key}
@@ -301,6 +306,10 @@ func (r *Run) participate() (err error) {
 	}
 	if result == changed {
 		r.txn.parent.txn.changed = true
+	}
+	r.operations.staged.Store(true)
+	if err := r.checkAbandoned(); err != nil {
+		return err
 	}
 	return r.txn.Stage(c.entityID(), &c.Call, &r.effects, r.txn.emitted)
 }

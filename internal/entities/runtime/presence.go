@@ -16,6 +16,11 @@ import (
 
 // Presence returns the entity's presence set, sorted by connection. Do not modify its values.
 func (r *Run) Presence(ctx context.Context) ([]entityrpc.PresenceEntry, error) {
+	r.BeginOperation()
+	defer r.EndOperation()
+	if r.Returned() {
+		return nil, r.errReturned()
+	}
 	k := r.call.kind
 	if !r.isParticipant() && !r.call.servesAsReader() || k.Owns(r.Info().Partition) {
 		return k.rosters.Get(r.Key()), nil

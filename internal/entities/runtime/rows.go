@@ -20,6 +20,8 @@ type collections struct {
 
 // ReadRows calls read with the entity's collections, and returns its error. Such calls run one at a time.
 func (r *Run) ReadRows(read func(*rows.Txn) error) error {
+	r.BeginOperation()
+	defer r.EndOperation()
 	cs := r.lockCollections()
 	if cs == nil {
 		return r.errReturned()

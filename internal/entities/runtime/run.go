@@ -29,6 +29,7 @@ type Run struct {
 	txn         *transaction   // nil without participants
 	reply       any
 	replyBuffer [16]byte // saves an allocation
+	operations  operations
 
 	mu            sync.Mutex
 	returned      bool
@@ -82,6 +83,12 @@ func (r *Run) CallID() string {
 
 // Version waits until the run's state is committed, and returns its version.
 func (r *Run) Version(ctx context.Context) (uint64, error) {
+	r.BeginOperation()
+	defer r.EndOperation()
+	return r.version(ctx)
+}
+
+func (r *Run) version(ctx context.Context) (uint64, error) {
 	c := r.call
 	version := r.input.Version
 	err := error(nil)
@@ -98,7 +105,7 @@ func (r *Run) Version(ctx context.Context) (uint64, error) {
 
 // AwaitCommits implements callid.Parent.
 func (r *Run) AwaitCommits(ctx context.Context) error {
-	if _, err := r.Version(ctx); !r.Returned() {
+	if _, err := r.version(ctx); !r.Returned() {
 		return err
 	}
 	return nil
@@ -113,6 +120,8 @@ func (r *Run) Returned() bool {
 
 // SendChunk sends a part of a streamed reply, if the caller wants them.
 func (r *Run) SendChunk(chunk []byte) error {
+	r.BeginOperation()
+	defer r.EndOperation()
 	if err := r.checkWritable(); err != nil || r.chunks == nil {
 		return err
 	}
@@ -172,7 +181,10 @@ func (r *Run) handle() (err error) {
 	if r.effects.Reply, err = c.method.Spec.Reply().Encode(r.replyBuffer[:0], r.reply, c.kind.maxBody); err != nil {
 		return err
 	}
-	return r.complete()
+	if err := r.complete(); err != nil {
+		return err
+	}
+	return r.checkAbandoned()
 }
 
 // commit is backend.Entity.Commit for the run's effects.
@@ -202,15 +214,7 @@ func (r *Run) invoke() (err error) {
 	if r.call.kind.host.faults {
 		r.input.Cache = nil
 	}
-	defer func() {
-		r.mu.Lock()
-		r.returned = true
-		r.mu.Unlock()
-		r.awaitParticipants()
-		if failed := r.awaitReads(); failed != nil {
-			err = failed
-		}
-	}()
+	defer func() { err = r.finish(err) }()
 	r.reply, err = r.call.method.Handle(r, req)
 	return visibility.Show(err)
 }

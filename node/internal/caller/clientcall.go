@@ -81,9 +81,13 @@ func (cc *clientCall) run(ctx context.Context) error {
 		return cc.contextError(ctx)
 	}
 	if served != nil {
-		marked, err := dispatch.MarkFromHandler(ctx, call)
+		marked, parent, err := dispatch.MarkFromHandler(ctx, call)
 		if err != nil {
 			return err
+		}
+		if parent != nil {
+			parent.BeginOperation()
+			defer parent.EndOperation()
 		}
 		own := call.Metadata
 		defer func() { call.Metadata = own }()

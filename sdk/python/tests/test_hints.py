@@ -168,7 +168,7 @@ class HintsTest(NodeTest):
         def get(ctx: Context[Any]) -> UUID:
             return UUID(int=ctx.state.id.int)
 
-        kind.method("Ask")(lambda ctx: ctx.query("x.Id", ctx.key).version)
+        kind.method("Ask")(lambda ctx: ctx.query("x.Id", "other").version)
         self.assertEqual(self.subject(kind, state={}).call("Ask"), 4)
 
     def test_an_absent_request_selects_the_default(self) -> None:

@@ -10,7 +10,7 @@ import unittest
 from typing import Any
 from unittest import mock
 
-from meshnode import Client, Context, EffectError, Entity, serve, serving
+from meshnode import Client, Context, Entity, serve, serving
 from meshnode._app.connection import _Cache
 
 kind = Entity[Any]("x", state=[])
@@ -61,6 +61,7 @@ async def blocking(ctx: Context[Any]) -> None:
 @kind.method("Leak")
 async def leak(ctx: Context[Any]) -> None:
     async def change(items: list[int]) -> None:
+        await asyncio.sleep(0.001)
         items.append(1)
 
     asyncio.create_task(change(ctx.state))  # noqa: RUF006 (the mistake under test)
@@ -180,17 +181,12 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
         self.write({"id": 1, "seq": 3, "reply": 8})
         self.assertEqual(await self.read(), {"id": 1, "done": {"reply": [None, 7, [], 8]}})
 
-    async def test_an_unawaited_push_applies_and_a_task_that_still_waits_fails(self) -> None:
-        with self.assertNoLogs():
-            self.assertEqual(
-                [
-                    line["rows"]["value"]
-                    for line in (await self.call("Unawaited"), await self.read())
-                ],
-                [1, 2],
-            )
-            self.assertEqual(await self.read(), {"id": 1, "done": {}})
-        with self.assertRaisesRegex(EffectError, "after the handler returned"):
+    async def test_a_task_that_still_waits_for_a_push_fails_the_call(self) -> None:
+        with self.assertLogs("meshnode"):
+            lines = (await self.call("Unawaited"), await self.read())
+            self.assertEqual([line["rows"]["value"] for line in lines], [1, 2])
+            self.assertIn("was pending", (await self.read())["error"]["detail"])
+        with self.assertRaises(asyncio.CancelledError):
             await pushers.pop()
 
     async def test_a_blocking_client_waits_for_the_commit(self) -> None:
@@ -217,7 +213,7 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
         await self.call("Stuck", [7])
         self.write({"id": 1, "cancel": True})
         await self.read()
-        with mock.patch("meshnode._entity.run._MAX_THREADS", 1), self.assertLogs("meshnode"):
+        with mock.patch("meshnode._entity.threads.MAX_THREADS", 1), self.assertLogs("meshnode"):
             self.assertRegex(str(await self.call("Thread")), "503.*threads are stuck")
         seen: queue.Queue[object] = queue.Queue()
         release.put(seen)

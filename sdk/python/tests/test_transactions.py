@@ -300,8 +300,8 @@ class TransactionTest(NodeTest):
         kind.method("Ask")(lambda ctx: ctx.query("x.Key", "b", full.wait()))
         kind.query("Key")(lambda ctx: ctx.key)
         with (
-            mock.patch("meshnode._entity.run._MAX_THREADS", 2),
-            mock.patch.dict("meshnode._entity.run._pools", clear=True),
+            mock.patch("meshnode._entity.threads.MAX_THREADS", 2),
+            mock.patch.dict("meshnode._entity.threads.pools", clear=True),
         ):
             for method, keys in (("Write", ["b"] * 4), ("Read", ["cc", "dd", "ee", "ff"])):
                 self.assertEqual(asyncio.run(fill(method)), keys)

@@ -151,11 +151,11 @@ test("rows are copies, also of a part of a buffer", async (t) => {
 test("a call finishes without the answers that it does not need", async (t) => {
   const handler = async (ctx: Context<number>) => {
     await ctx.map("m").set("a", 1);
-    void [ctx.list("l").push(1), ctx.list("l").last(1), ctx.map("m").get("a")];
+    void ctx.list("l").push(1);
   };
   const { node } = await connect(t, kind(handler));
   node.send(call(1, "Method"));
-  for (const op of ["set", "push", "range", "get"]) assert.equal((await node.next()).rows.op, op);
+  for (const op of ["set", "push"]) assert.equal((await node.next()).rows.op, op);
   assert.deepEqual([await node.next(), await node.rest()], [{ id: 1, done: {} }, []]);
 });
 

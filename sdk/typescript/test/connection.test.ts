@@ -20,7 +20,7 @@ const x = entity("x", {
     Count: (ctx) => (ctx.cache = (ctx.cache ?? 0) + 1),
     Ask: (ctx) => ctx.query("y.Get", "k"),
     Nested: () => new Client({ retryFor: 0 }).call("y.Set", "k"),
-    Detached: () => void new Client().call("y.Set", "k"),
+    Detached: () => void new Client().call("y.Set", "k", 1, { independent: true }),
     async *Endless() {
       try {
         for (;;) yield "x";

@@ -107,7 +107,7 @@ async function transact(t: TestContext, handler: (...to: Participant<typeof targ
   const mesh = await start(t, [x, target]);
   const status = await mesh.call("x.Run", "a", { to: [..."abcdef"] }).then(
     () => 200,
-    (error) => (/has returned before a task/.test(error.message) ? "abandoned" : error.status),
+    (error) => (/returned while .* was pending/.test(error.message) ? "abandoned" : error.status),
   );
   const first = mesh.entity(target, "a");
   const state = await first.state();

@@ -52,7 +52,7 @@ func TestBadLineFailsOnlyItsCall(t *testing.T) {
 		var other sync.WaitGroup
 		other.Go(func() { e.expect(a.call("Add", "other", "5s"), "1") })
 		const write = `{"id": ID, "done": {"state": 7}}`
-		slowQuery := `{"id": ID, "seq": 1, "query": {"method": "counter.Get", "key": "k", "request": "1s"}}` + "\n"
+		slowQuery := `{"id": ID, "seq": 1, "query": {"method": "counter.Get", "key": "slow", "request": "1s"}}` + "\n"
 		for lines, want := range map[string]string{
 			`{"id": ID, "done": {"state": 7,}}`:                                                 "the body: not JSON",
 			`{"id": ID, "done": {"state": 7}, "error": {}}`:                                     "want exactly one of",
@@ -228,10 +228,11 @@ func TestLongCallDoesNotDelayTheSuccessor(t *testing.T) {
 func TestHandlerQueriesOtherEntities(t *testing.T) {
 	forBothStores(t, func(e *entityTest) {
 		a, _ := e.startSDK("a", 1), e.startSDK("b", 1)
-		for key := range 5 { // the first is the handler's own
+		for key := range 5 {
 			a.call("Add", fmt.Sprint(key), "")
-			e.expect(a.call("Ask", "0", fmt.Sprintf(`"query": {"method": "counter.Get", "key": "%d"}`, key)), `"seq":1,"reply":1}`)
+			e.expect(a.call("Ask", "asker", fmt.Sprintf(`"query": {"method": "counter.Get", "key": "%d"}`, key)), `"seq":1,"reply":1}`)
 		}
+		e.expect(a.call("Ask", "0", `"query": {"method": "counter.Get", "key": "0"}`), "would miss")
 		e.expect(a.call("Ask", "0", `"query": {"method": "counter.Add", "key": "1"}`), "counter.Add is not a query")
 		e.expect(a.call("Ask", "0", `"query": {"method": "mesh.Leave", "key": "1"}`), "cannot query mesh.Leave")
 	})
@@ -313,7 +314,8 @@ func TestHotKeyIsPipelinedButRequestsAwaitCommits(t *testing.T) {
 		}
 		time.Sleep(500 * time.Millisecond)
 		e.expect(a.call("Get", "k", ""), "0")
-		e.expect(a.call("Ask", "k", `"query": {"method": "counter.Get", "key": "k"}`), `"reply":50}`)
+		calls.Go(func() { a.call("Add", "other", "") }) // commits before the last calls to k
+		e.expect(a.call("Ask", "k", `"query": {"method": "counter.Get", "key": "other"}`), `"reply":1}`)
 		calls.Go(func() { a.call("Add", "k", "") })
 		time.Sleep(500 * time.Millisecond)
 		answer := a.call("Ask", "k", `"committed": true`)

@@ -516,6 +516,26 @@
         v, _ = b.Store.Load(ctx, store.Read{Entity: v.Record.Entity})
         for _, old := range v.Record.Indexes {
 
+- name: pending-operation-commits
+  why: The run waits for a read that outlasts its handler, so it seems safe to commit afterwards.
+  package: entity
+  test: TestPendingReadOfRowsCommitsNothing
+  reports: want Internal with "returned while an operation was pending"
+  edits:
+    - file: internal/entities/runtime/pending.go
+      old: if r.operations.pending.Load() > 0 {
+      new: if false {
+
+- name: nested-query-forgets-transaction
+  why: A query writes nothing, so its own reads seem to have no writes to miss.
+  package: entity
+  test: TestNoReadMissesTheWritesOfItsTransaction
+  reports: want FailedPrecondition with "would miss
+  edits:
+    - file: internal/entities/runtime/isolation.go
+      old: t := transactionOf(r.Info())
+      new: var t callid.Transaction
+
 - name: txn-trusts-loan
   why: Nobody else can change a borrowed entity, so its write may take whichever version the store has.
   package: entity

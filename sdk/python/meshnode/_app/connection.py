@@ -188,7 +188,7 @@ class _Call:
         # Each has a seq, a line, and a future that completes when the line is written.
         self._queued: deque[tuple[int, bytes, asyncio.Future[Any] | None]] = deque()
         self._unanswered: dict[int, int] = {}  # the sizes of the written lines, by seq
-        self._replies: dict[int, tuple[asyncio.Future[Any], Until]] = {}
+        self._replies: dict[int, asyncio.Future[Any]] = {}
         self._seq = self._queued_bytes = 0
         self._result: bytes | None = None
         self._cancelled = False
@@ -227,15 +227,6 @@ class _Call:
         if run.cache is not None and not self._cancelled:
             connection.cache.put(key, self._id, run.cache, max(len(line), len(result)))
             result += b',"cache":true'
-        for future, until in self._replies.values():
-            if not future.done():
-                detail = "a task was still waiting for the node"
-                future.set_exception(
-                    run.late(detail, stack=False)
-                    if until == "reply"
-                    else EffectError(f"{detail} after the handler returned")
-                )
-                future.exception()  # asyncio then logs it only if it ends a task
         return result
 
     def is_silent(self) -> bool:
@@ -258,7 +249,7 @@ class _Call:
 
     def _finish(self, result: bytes) -> None:
         self._result = result
-        for future, _ in self._replies.values():
+        for future in self._replies.values():
             future.cancel()
         self._write_ready()
 
@@ -271,7 +262,7 @@ class _Call:
         future = self._connection.loop.create_future()
         has_reply = until != "written"
         if has_reply:
-            self._replies[self._seq] = future, until
+            self._replies[self._seq] = future
         line = b'{"id":%d,"seq":%d,"%b":%b}' % (self._id, self._seq, member.encode(), text)
         self._queued.append((self._seq, line, None if has_reply else future))
         self._queued_bytes += len(line)
@@ -280,10 +271,11 @@ class _Call:
 
     def answer(self, message: dict[str, Any]) -> None:
         self._unanswered.pop(message["seq"], None)
-        future, _ = self._replies.pop(message["seq"], (None, None))
-        if future and not future.done():
+        future = self._replies.pop(message["seq"], None)
+        if self._run and future and not future.done():
+            self._run.transaction = message.get("transaction", self._run.transaction)
             if "error" in message:
-                future.set_exception(problem_error(message["error"], "answered"))
+                self._run.operations.fail(future, problem_error(message["error"], "answered"))
             else:
                 future.set_result(message.get("reply"))
         self._write_ready()

@@ -13,8 +13,9 @@ from .._entity.index import IndexValue, Match, Page, conditions
 from .._entity.run import current_run
 from .._workflow.workflow import Workflow
 from .handle import AsyncWorkflowHandle
+from .handler import Messages, call_headers
 from .nodes import Nodes, Token
-from .requests import NDJSON, Messages, Requests
+from .requests import NDJSON, Requests
 from .subscription import Notice, follow
 from .transport import percent_encode
 
@@ -113,7 +114,7 @@ class AsyncClient:
         handler unless it has an idempotency_key.
         """
         codec = cached_codec_of(returns, "reply")
-        headers = _call_headers("application/json", independent)
+        headers = call_headers("application/json", independent)
         messages = self._requests.post(method, key, request, timeout, headers, idempotency_key)
         return convert(codec.load, await _reply(messages), "reply")
 
@@ -128,7 +129,7 @@ class AsyncClient:
         independent: bool = False,
     ) -> AsyncStream:
         """Like call, but yield the chunks. It never retries after the first chunk."""
-        headers = _call_headers(NDJSON, independent)
+        headers = call_headers(NDJSON, independent)
         messages = self._requests.post(method, key, request, timeout, headers, idempotency_key)
         return AsyncStream(messages)
 
@@ -184,6 +185,7 @@ class AsyncClient:
         limit: int | None = None,
         cursor: str | None = None,
         timeout: float | None = None,
+        independent: bool = False,
     ) -> Page:
         """Return a page of the entities whose value in an index matches, ordered by value and then
         by key.
@@ -191,6 +193,9 @@ class AsyncClient:
         Give equals, or any of prefix, from_ (inclusive) and to (exclusive). With none, all entities
         that have a value match. limit is at most 1,000, the default. cursor is the next of the
         previous page.
+
+        It sees only committed states, so a method needs independent to search its own kind or a
+        participant's.
         """
         options = present(
             key_prefix=key_prefix,
@@ -203,7 +208,8 @@ class AsyncClient:
             f"{name}={percent_encode(str(value), name)}" for name, value in parameters.items()
         )
         path = f"/v1/entities/{percent_encode(kind, 'kind')}?{query}"
-        page = await _reply(self._requests.get(path, timeout))
+        headers = call_headers("application/json", independent)
+        page = await _reply(self._requests.get(path, timeout, headers))
         matches = [Match(match["key"], match["value"]) for match in page["entities"] or ()]
         return Page(matches, page["next"], page["incomplete"], page.get("reason", ""))
 
@@ -223,10 +229,3 @@ class AsyncClient:
 
 async def _reply(messages: Messages) -> Any:
     return [message async for message in messages][-1]["reply"]
-
-
-def _call_headers(accept: str, independent: bool) -> dict[str, str]:
-    headers = {"accept": accept}
-    if current_run() and not independent:
-        headers["mesh-from-handler"] = "true"
-    return headers

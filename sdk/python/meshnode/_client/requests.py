@@ -4,7 +4,6 @@ import itertools
 import math
 import secrets
 import time
-from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Any
 from urllib.parse import quote
@@ -12,9 +11,10 @@ from urllib.parse import quote
 from .._common.errors import CallError
 from .._common.hints import export
 from .._common.json import ABSENT
-from .._entity.run import await_committed
+from .._entity.run import await_committed, current_run
 from .._workflow.attempt import current_attempt
 from .._workflow.loop import Loop
+from .handler import FROM_HANDLER, Messages, tracked
 from .nodes import Nodes
 from .retry import Retries, RetryBudget, is_transient
 from .transport import BinaryReply, Endpoint, parse_json, percent_encode, problem_error
@@ -26,8 +26,6 @@ CLIENT_IN_WORKFLOW = "the function uses a client; use run.call, or do that in a 
 _MAX_DEADLINE_LAG = 1.0  # lets the node report a timeout first, because it may know the outcome
 _MAX_METHOD_TIMEOUT = 3600
 _ID_EXPIRES_EARLY = 428  # the status of a call whose method may run for longer than its id is valid
-
-Messages = AsyncGenerator[dict[str, Any], None]  # any number of {"chunk": …}, then one {"reply": …}
 
 
 class Requests:
@@ -45,8 +43,8 @@ class Requests:
         self._retry_for = retry_for
         self._budget = RetryBudget(retry_budget)
 
-    def get(self, path: str, timeout: float | None) -> Messages:
-        return self._request("GET", path, b"", timeout, {"accept": "application/json"}, None)
+    def get(self, path: str, timeout: float | None, headers: dict[str, str]) -> Messages:
+        return tracked(self._request("GET", path, b"", timeout, headers, None), headers)
 
     def post(
         self,
@@ -61,7 +59,8 @@ class Requests:
         path = f"/v1/call/{percent_encode(method, 'method')}?key={percent_encode(key, 'key')}"
         body = b"" if request is ABSENT else export(request, "request")
         headers = {"content-type": "application/json", **headers}
-        return self._request("POST", path, body, timeout, headers, idempotency_key)
+        messages = self._request("POST", path, body, timeout, headers, idempotency_key)
+        return tracked(messages, headers)
 
     async def _prepare(self) -> dict[str, str]:
         """Wait until the caller may make a request, and return the headers that identify it."""
@@ -85,6 +84,8 @@ class Requests:
         """Make the attempts of one request."""
         nodes = self._nodes
         headers.update(await self._prepare())
+        if FROM_HANDLER in headers and (run := current_run()) and run.transaction:
+            headers["mesh-transaction"] = run.transaction
         endpoints = nodes.endpoints
         timeout = self._timeout if timeout is None else timeout
         start = time.monotonic()

@@ -245,6 +245,7 @@ class Client:
         limit: int | None = None,
         cursor: str | None = None,
         timeout: float | None = None,
+        independent: bool = False,
     ) -> Page:
         """Return a page of the entities whose value in an index matches. See AsyncClient.find."""
         return _wait(
@@ -259,6 +260,7 @@ class Client:
                 reverse=reverse,
                 limit=limit,
                 cursor=cursor,
+                independent=independent,
                 timeout=timeout,
             )
         )

@@ -182,6 +182,7 @@ class List(_Collection, Generic[V]):
     def last(self, n: int) -> Any:
         """Return the last n values, oldest first."""
         if self._integer("n", n, 0, MAX_ROWS) == 0:
+            self._run.check_running("ctx.list")
             return self._run.then(None, lambda _: [])
         return self._read(
             {"op": "range", "reverse": True, "limit": n},

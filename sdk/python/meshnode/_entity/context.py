@@ -262,6 +262,9 @@ class Context(Generic[S]):
         """Run a query such as "stock.Level", and return its reply. Raise CallError if it fails.
 
         The reply has the type returns, or else the declared one if this app serves the kind.
+
+        The entity may change before this call commits. A method cannot query its own entity or a
+        participant this way.
         """
         target = self._target(method)
         codec = reply_codec(target, returns)

@@ -190,9 +190,11 @@ class ParticipantCalls:
             return decode(_reply(answer))
 
         run.check_running("a participant")
-        answer: asyncio.Future[Any] = (
-            self._send(text) if running_loop() is run.loop else run.submit(answered()).result()
-        )
+        if running_loop() is run.loop:
+            answer = self._send(text)
+        else:
+            with run.operations.waiting("a call to a participant"):
+                answer = run.submit(answered()).result()
         if running_loop():
             return call_participant()
         if not run.returned:  # or nobody has waited for this thread
@@ -208,14 +210,13 @@ class ParticipantCalls:
         self._unseen[answer] = None
         return answer
 
-    async def settle(self) -> None:
-        """After the handler has returned, wait for all answers, and raise the first error that it
-        has not seen.
-        """
-        await asyncio.sleep(0)  # starts the tasks that the handler has just created
+    async def wait(self) -> None:
+        """After the handler has returned, wait for all answers."""
         if self._unseen:
             await asyncio.wait(list(self._unseen))
-            await asyncio.sleep(0)  # passes the errors of tasks on to their gather
+
+    def check(self) -> None:
+        """After wait, raise the first error that the handler has not seen."""
         for answer in list(self._unseen):
             _reply(answer)
         if self.run.first_late:  # a task has done only a part of its work

@@ -5,42 +5,26 @@ import concurrent.futures
 import contextvars
 import inspect
 import weakref
-from collections import defaultdict
 from collections.abc import Callable, Coroutine, Generator, Mapping
-from contextlib import aclosing, closing, suppress
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Any, Literal, Protocol
 
 from .._common.errors import EffectError, EntityError, log
 from .._common.json import ABSENT, LARGE, dumps, loads
+from . import threads
 from .context import Context, running_loop
 from .entity import Entity
 from .method import Method
+from .operations import Operations, run_ready_tasks
 from .participants import ParticipantCalls
 
 Until = Literal["written", "reply", "optional-reply"]
 """When a request's future completes. A handler may return without waiting for an optional reply."""
 
 _WATCH_DELAYS = (0.05, 1, 10, 60)  # seconds between the checks for a late change of the state
-_MAX_THREADS = 1024  # of each pool
 _INDEX_STATE = Method(lambda ctx: None, {"query": True})  # for backfills and migrations
-
-
-class _Pool:
-    """Threads start on demand.
-
-    With asyncio's small default pool, a few slow keys would block the rest.
-    """
-
-    def __init__(self) -> None:
-        self.threads = concurrent.futures.ThreadPoolExecutor(_MAX_THREADS, "meshnode")
-        self.runs: set[Run] = set()
-
-
-# By whether a handler has participants, and whether it is a query. Transactions wait for
-# participants, which have none of their own, and methods for queries. In one pool, the waiting
-# handlers could hold all threads.
-_pools: defaultdict[tuple[bool, bool], _Pool] = defaultdict(_Pool)
+_OPERATION_NAMES = {"rows": "ctx.map or ctx.list", "call": "a call to a participant"}
 
 
 class Node(Protocol):
@@ -90,6 +74,9 @@ class Run:
         self.used_cache = False
         self.wrote_rows = False
         self.is_committed = False
+        self.transaction: str | None = None  # the node's token, once is_committed is set
+        self.operations = Operations()
+        self.abandoned: str | None = None  # an operation that the handler has not waited for
         self.first_late: EffectError | None = None
         self._scope: Callable[[], Scope | None] = lambda: None  # a weak reference
         # The errors of these tasks fail the call, unless they are retrieved.
@@ -114,19 +101,49 @@ class Run:
         finally:
             self.returned = True
             scope.reset(token)
-        if calls:
-            await calls.settle()
-        while self.children:
-            # Only this private flag tells whether nobody has retrieved a task's exception.
-            if (task := self.children.pop()).done() and getattr(task, "_log_traceback", True):
-                task.result()
+            tasks = self.operations.take_tasks()
+        await self._settle(calls, tasks)
         state = self.entity._encode(self.state)
         before = self.state_at_delete or migrated
         changed = state != before if before else self._differs_from_stored(state)
         result = self._result(reply, state, changed)
+        self._check_complete()  # threads have run meanwhile
         if self._scope():
             self.loop.call_later(_WATCH_DELAYS[0], self._watch, hash(state), 1)
         return result
+
+    async def _settle(
+        self, calls: ParticipantCalls | None, tasks: "dict[asyncio.Task[Any], str]"
+    ) -> None:
+        """After the handler has returned, raise if a commit could miss a part of its work."""
+        self.abandoned = self.abandoned or self.operations.unanswered_read()
+        self._check_complete()
+        if calls:
+            await calls.wait()
+        if current := self._scope():
+            await run_ready_tasks(scope, current)  # starts new tasks, and ends cancelled ones
+        if calls:
+            calls.check()
+        self.abandoned = self.abandoned or self.operations.awaited()
+        for task, name in tasks.items():
+            if not task.done():
+                self.abandoned = f"a task that uses {name}"
+            self.children.append(task)
+        tasks.clear()  # they keep the scope alive
+        self._check_complete()
+        while self.children:
+            # Only this private flag tells whether nobody has retrieved a task's exception.
+            if (child := self.children.pop()).done() and getattr(child, "_log_traceback", True):
+                child.result()
+
+    def _check_complete(self) -> None:
+        if self.abandoned:
+            raise EffectError(
+                f"the handler of {self.call['method']} returned while {self.abandoned} was "
+                "pending, so the call has no effect; wait for every task and thread that it starts"
+            )
+        if self.first_late:
+            raise self.first_late
 
     async def _invoke(
         self, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]
@@ -134,10 +151,12 @@ class Run:
         if self.method.is_async:
             result = self.method.handler(ctx, *arguments, **handles)
         else:
-            pool = _pools[bool(handles), self.method.is_query]
-            if len(pool.runs) >= _MAX_THREADS and all(run.cancelled for run in pool.runs.copy()):
+            pool = threads.pools[bool(handles), self.method.is_query]
+            if len(pool.runs) >= threads.MAX_THREADS and all(
+                run.cancelled for run in pool.runs.copy()
+            ):
                 detail = (
-                    f"all {_MAX_THREADS} threads are stuck in cancelled handlers; "
+                    f"all {threads.MAX_THREADS} threads are stuck in cancelled handlers; "
                     "give blocking calls a timeout, or poll ctx.cancelled"
                 )
                 log.error("%s: %s", self.call["method"], detail)
@@ -157,19 +176,21 @@ class Run:
         return await result if inspect.isawaitable(result) else result
 
     def _in_thread(
-        self, pool: _Pool, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]
+        self,
+        pool: threads.Pool,
+        ctx: Context[Any],
+        arguments: tuple[Any, ...],
+        handles: dict[str, Any],
     ) -> Any:
         pool.runs.add(self)
         try:
             result = self.method.handler(ctx, *arguments, **handles)
-            if not isinstance(result, Generator):
-                return result
-            with closing(result):
-                while True:
-                    try:
-                        ctx.chunk(next(result))
-                    except StopIteration as stop:
-                        return stop.value
+            if isinstance(result, Generator):
+                result = threads.drain(ctx, result)
+            if not inspect.isawaitable(result) and not inspect.isasyncgen(result):
+                self.returned = True  # other threads go on before the event loop learns of it
+                self.abandoned = self.abandoned or self.operations.awaited()
+            return result
         except (StopIteration, GeneratorExit, concurrent.futures.CancelledError) as error:
             # A future cannot carry these.
             raise RuntimeError(f"the handler raised {type(error).__name__}") from error
@@ -296,14 +317,21 @@ class Run:
         """
         self.check_running(f"ctx.{member}")
         loop = running_loop()
+        name = _OPERATION_NAMES.get(member) or f"ctx.{member}"
         if loop is self.loop:
-            return self._node.request(member, text, until)
+            answer = self._node.request(member, text, until)
+            self.operations.add(name, answer, is_read=until == "reply" and member != "call")
+            if member != "committed":  # independent calls need that too
+                self.operations.add_task(name)
+            return answer
 
         async def on_loop() -> Any:
             return await self.request(member, text, until)
 
-        future = self.submit(on_loop())
-        return asyncio.wrap_future(future) if loop else future.result()
+        if loop:
+            return asyncio.wrap_future(self.submit(on_loop()))
+        with self.operations.waiting(name):
+            return self.submit(on_loop()).result()
 
     def submit(self, coroutine: Coroutine[Any, Any, Any]) -> "concurrent.futures.Future[Any]":
         """Run a coroutine on the event loop from another thread, outside the handler's scope."""

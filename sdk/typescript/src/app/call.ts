@@ -19,6 +19,13 @@ interface Request {
   reject(error: Error): void;
 }
 
+interface Answer {
+  seq: number;
+  reply?: unknown;
+  error?: unknown;
+  transaction?: string;
+}
+
 /** The connection, as a call needs it. */
 export interface Output {
   write(line: string): void;
@@ -35,13 +42,14 @@ export class Call implements Host {
   run?: Scope & { cancel(): void };
   onClose?: () => void;
   finished = false;
+  transaction?: string;
   #requests?: Map<number, Request>; // unanswered, by seq; those after #sent are queued
   #seq = 0;
   #sent = 0;
   #sentCount = 0;
   #sentBytes = 0;
   #queuedBytes = 0;
-  // Holds back the result, or a client's call that the handler has not awaited would never start.
+  // Holds back the result, or an independent call that nothing awaits would never start.
   #awaitsCommit = false;
   #result?: string;
   #reportedLate = false;
@@ -101,13 +109,14 @@ export class Call implements Host {
   }
 
   /** Handles the node's answer to a request. */
-  answer({ seq, reply, error }: { seq: number; reply?: unknown; error?: unknown }) {
+  answer({ seq, reply, error, transaction }: Answer) {
     const request = this.#requests?.get(seq);
     if (!request) return;
     this.#requests!.delete(seq);
     this.#sentCount--;
     this.#sentBytes -= request.bytes;
     if (request.type === "committed") this.#awaitsCommit = false;
+    this.transaction ??= transaction;
     if (error) {
       request.reject(problemError(error, "answered"));
     } else {

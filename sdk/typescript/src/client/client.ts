@@ -122,21 +122,25 @@ export class Client<E extends Entity = Entity> {
     return id;
   }
 
-  /** Returns a page of the entities of a durable kind whose value in an index matches. */
+  /**
+   * Returns a page of the entities of a durable kind whose value in an index matches. It sees only
+   * committed states, so a method needs `independent` to search its own kind or a participant's.
+   */
   async find<K extends E["kind"], N extends keyof IndexesOf<E, K> & string>(
     kind: K,
     index: N,
     {
       timeout,
       signal,
+      independent,
       ...filter
-    }: Filter<IndexesOf<E, K>[N]> & Pick<CallOptions, "timeout" | "signal"> = {},
+    }: Filter<IndexesOf<E, K>[N]> & Pick<CallOptions, "timeout" | "signal" | "independent"> = {},
   ): Promise<Page<IndexesOf<E, K>[N]>> {
     let path = `/v1/entities/${percentEncode(kind, "kind")}?index=${percentEncode(index, "index")}`;
     for (const [name, value] of Object.entries(parametersOf(filter))) {
       if (value !== undefined) path += `&${name}=${percentEncode(`${value}`, name)}`;
     }
-    const { value: page } = await this.#requests.get(path, { timeout, signal }).next();
+    const { value: page } = await this.#requests.get(path, { timeout, signal, independent }).next();
     for (const match of page.entities) {
       if (typeof match.value === "bigint") {
         match.value = Number(match.value); // an index holds floats

@@ -110,12 +110,23 @@ export class Requests {
     }
   }
 
+  /** Makes one request. A handler must wait for it, unless it is independent. */
+  #request(request: Request, options: CallOptions, onChunk?: () => void): Answers {
+    const answers = this.#attempts(request, options, onChunk);
+    const run = runningHandler();
+    if (run && !options.independent) {
+      const next = answers.next.bind(answers);
+      answers.next = () => run.track("a client's request", "read", next());
+    }
+    return answers;
+  }
+
   /** Makes the attempts of one request. */
-  async *#request(request: Request, options: CallOptions, onChunk?: () => void): Answers {
+  async *#attempts(request: Request, options: CallOptions, onChunk?: () => void): Answers {
     const nodes = this.#nodes;
     const { timeout = this.#timeout, signal } = options;
     const run = runningHandler();
-    await run?.committed(); // the call must not reveal uncommitted state
+    const transaction = await run?.admitRequest();
 
     const start = performance.now();
     const left = (limit = Infinity) => limit - (performance.now() - start);
@@ -123,6 +134,7 @@ export class Requests {
     const streams = request.headers.accept === ndjson;
     const idLifetime = timeout ?? retryFor + (streams ? maxMethodTimeout : 0);
     const headers = headersOf(request, options, run !== undefined, nodes.clockOffset + idLifetime);
+    if (transaction && !options.independent) headers.set("mesh-transaction", transaction);
     const retries = new Retries(this.#budget, nodes.addresses.length);
     let extendedId = false;
     let renewedToken = false;

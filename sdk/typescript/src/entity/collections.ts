@@ -17,9 +17,9 @@ export interface Row<K = any> {
 
 /**
  * Sends the JSON text of a `rows` request. It throws if the run does not allow the operation that
- * `where` names.
+ * `where` names. Without a request, it is a read of no rows.
  */
-export type RowChannel = (where: string, op: string, request: string) => Promise<any>;
+export type RowChannel = (where: string, op: string, request?: string) => Promise<any>;
 
 /** Reports whether an operation changes its collection. */
 export function isWrite(op: string): boolean {
@@ -53,7 +53,11 @@ class Collection {
   protected send(op: string, members: object = {}, row = ""): Promise<any> {
     const operation = JSON.stringify({ op, ...members }).slice(1, -1);
     const request = `{${this.#member},${operation}${row}}`;
-    return handled(this.#channel(`${this.#where}.${op}`, op, request));
+    return this.#channel(`${this.#where}.${op}`, op, request);
+  }
+
+  protected none(): Promise<never[]> {
+    return this.#channel(`${this.#where}.range`, "range");
   }
 
   protected one(key: string | number): Promise<any> {
@@ -142,7 +146,7 @@ export class ListHandle extends Collection implements RowList {
   }
 
   last(n: number) {
-    if (this.integer("last", n, 0, maxRows) === 0) return Promise.resolve([]);
+    if (this.integer("last", n, 0, maxRows) === 0) return this.none();
     const newestFirst = this.range({ limit: n, reverse: true });
     return handled(newestFirst.then((rows) => rows.map(([, value]) => value).reverse()));
   }
@@ -160,10 +164,7 @@ export class ListHandle extends Collection implements RowList {
   }
 }
 
-/**
- * Lets a reply fail while the handler awaits another, or none. The node itself fails the call after
- * a failed write.
- */
+/** Lets a read fail while the handler awaits another. */
 function handled<T>(reply: Promise<T>): Promise<T> {
   reply.catch(() => {});
   return reply;

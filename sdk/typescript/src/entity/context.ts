@@ -146,7 +146,10 @@ export interface QueryContext<S> {
   map<V = any>(name: string): ReadonlyRowMap<V>;
   /** Returns one of the entity's lists. Its rows are read on demand. */
   list<V = any>(name: string): ReadonlyRowList<V>;
-  /** Calls a query, such as "stock.Level". It throws a CallError if the query fails. */
+  /**
+   * Calls a query, such as "stock.Level". It throws a CallError if the query fails. The entity may
+   * change before this call commits. A method cannot query its own entity or a participant this way.
+   */
   query<N extends string>(
     method: TargetName<N, "queries">,
     key: string,

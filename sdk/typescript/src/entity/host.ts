@@ -15,6 +15,8 @@ export interface Envelope {
 
 /** The node of one call. Values are passed as JSON text. */
 export interface Host {
+  /** The token of the call's transaction, once "committed" is answered. */
+  readonly transaction?: string;
   /** Reports whether the call's state had exactly this text. */
   isStored(state: string): boolean;
   /** Decodes the call's state again. */

@@ -1,9 +1,6 @@
 import type { App, Route } from "../app/app.js";
-import { EffectError, EntityError, isError } from "../common/errors.js";
+import { EntityError, isError } from "../common/errors.js";
 import type { Entity } from "./entity.js";
-
-// Taken now, before a test installs fake timers.
-const defer = globalThis.setImmediate ?? setTimeout;
 
 /** A field of a request that holds keys of a kind, as the manifest lists it. */
 export type ParticipantField = { field: string; kind: string; optional?: boolean };
@@ -68,64 +65,8 @@ function guardShape(handles: object, { handlers }: Entity, where: string): objec
   });
 }
 
-/** A promise that knows whether anything has awaited it: `await` calls the `then` of a subclass. */
-class Reply extends Promise<unknown> {
-  awaited = false;
-
-  // biome-ignore lint/suspicious/noThenProperty: it is a promise
-  override then(onFulfilled?: any, onRejected?: any): Promise<any> {
-    this.awaited = true;
-    return super.then(onFulfilled, onRejected);
-  }
-}
-
-/**
- * The calls of one handler to its participants.
- *
- * Invariant: `settle` succeeds only if all are answered, and the handler has awaited each failed
- * one.
- */
-export class ParticipantCalls {
-  #pending = new Map<Reply, Promise<unknown>>(); // with the node's answers
-  #failures = new Map<Reply, unknown>();
-  #count = 0;
-
-  /** Takes the node's answer, and returns the handler's promise for it. */
-  add(answer: Promise<unknown>): Promise<unknown> {
-    const reply: Reply = new Reply((resolve, reject) => {
-      const fail = (cause: unknown) => {
-        const error = isError(cause, "CallError")
-          ? new EntityError(cause.status, cause.message, cause.data)
-          : cause;
-        this.#failures.set(reply, error);
-        Promise.prototype.then.call(reply, undefined, () => {}); // the handler may await it later
-        reject(error);
-      };
-      answer.finally(() => this.#pending.delete(reply)).then(resolve, fail);
-    });
-    this.#pending.set(reply, answer);
-    this.#count++;
-    return reply;
-  }
-
-  /**
-   * Waits for the calls that the handler has left behind, and throws the first error that it cannot
-   * have handled.
-   */
-  async settle() {
-    const count = this.#count;
-    const left = [...this.#pending.keys()];
-    await Promise.allSettled(this.#pending.values());
-    // Lets an abandoned task fail the run with its unhandled rejection.
-    await new Promise((resolve) => defer(resolve));
-    for (const [reply, error] of this.#failures) {
-      if (!reply.awaited || left.includes(reply)) throw error;
-    }
-    if (this.#count > count || left.some((reply) => reply.awaited)) {
-      throw new EffectError(
-        "the handler has returned before a task that calls its participants; " +
-          "await all of its work first",
-      );
-    }
-  }
+/** Throws the failure of a participant's call as that participant has thrown it. */
+export function rethrow(cause: unknown): never {
+  if (!isError(cause, "CallError")) throw cause;
+  throw new EntityError(cause.status, cause.message, cause.data);
 }

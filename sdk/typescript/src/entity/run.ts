@@ -8,7 +8,8 @@ import { Effects } from "./effects.js";
 import type { Envelope, Host, Result } from "./host.js";
 import { encodeIndexes, encodeIndexState } from "./indexes.js";
 import { encodeMessage, encodeTimer, type MessageOptions } from "./messages.js";
-import { handlesOf, ParticipantCalls } from "./participants.js";
+import { microtasksDone, Operations, type OperationType, pendingError } from "./operations.js";
+import { handlesOf, rethrow } from "./participants.js";
 import { validate } from "./schema.js";
 import { isFrozenError, readOnly, WorkingState } from "./state.js";
 
@@ -30,6 +31,8 @@ export class Run implements Context<unknown> {
   #effects = new Effects();
   #cache: unknown;
   #usedCache = false;
+  #operations?: Operations; // created on first use
+  #settling = false; // the handler has returned, but the run has no result yet
   #returned = false;
   #canceled = false;
   #failure?: Error; // of a task that the handler does not await
@@ -89,16 +92,25 @@ export class Run implements Context<unknown> {
   }
 
   committed() {
-    this.#checkRunning("ctx.committed");
-    this.#committed ??= this.#host.ask("committed", "true");
-    return this.#committed;
+    return this.track("ctx.committed", "read", this.#awaitCommit());
+  }
+
+  /** Waits until a client may make a request, and returns the token of the run's transaction. */
+  async admitRequest(): Promise<string | undefined> {
+    await this.#awaitCommit(); // the request must not reveal uncommitted state
+    return this.#host.transaction;
+  }
+
+  /** Makes an operation a part of the handler's work, and returns the handler's promise for it. */
+  track<T>(name: string, type: OperationType, answer: Promise<T>): Promise<T> {
+    if (this.#settling) this.#failure ??= pendingError(this.#route.name, name);
+    this.#operations ??= new Operations();
+    return this.#operations.add(name, type, answer);
   }
 
   presence() {
     this.#checkRunning("ctx.presence");
-    const reply = this.#host.ask("presence", "true");
-    reply.catch(() => {}); // as in query
-    return reply;
+    return this.track("ctx.presence", "read", this.#host.ask("presence", "true"));
   }
 
   query(method: string, key: string, ...[request]: unknown[]) {
@@ -107,9 +119,7 @@ export class Run implements Context<unknown> {
       throw new TypeError("ctx.query: key: want a string that is not empty");
     }
     const reply = this.#host.ask("query", stringify({ method, key, request }, "query"));
-    // It may fail while the handler awaits another, which must not exit the process.
-    reply.catch(() => {});
-    return reply;
+    return this.track("ctx.query", "read", reply);
   }
 
   map(name: string) {
@@ -145,12 +155,13 @@ export class Run implements Context<unknown> {
 
   emit(event: unknown, audience?: Audience) {
     this.#checkEffect("ctx.emit");
-    return this.#host.push("emit", stringify(event, "event"), encodeAudience("ctx.emit", audience));
+    const text = stringify(event, "event");
+    const sent = this.#host.push("emit", text, encodeAudience("ctx.emit", audience));
+    return this.track("ctx.emit", "write", sent);
   }
 
   chunk(value: unknown) {
-    this.#checkEffect("ctx.chunk");
-    return this.#host.push("chunk", stringify(value, "chunk"));
+    return this.track("ctx.chunk", "write", this.#sendChunk(value));
   }
 
   delete() {
@@ -159,18 +170,15 @@ export class Run implements Context<unknown> {
     this.#effects.deleted = true;
   }
 
-  /**
-   * Validates the request and runs the handler, whose errors it throws. It awaits only promises,
-   * since most handlers need none.
-   */
+  /** Validates the request and runs the handler, whose errors it throws. */
   async execute(): Promise<Result> {
     const { entity, handler } = this.#route;
     try {
       if (handler === indexState) {
         return { text: encodeIndexState(entity, this.#call.schema, this.#state.value) };
       }
-      const calls = handler.participants && new ParticipantCalls();
-      const handles = calls && this.#handles(calls); // before a schema can change the request
+      const handles = handler.participants && this.#handles(); // a schema may change the request
+      if (handles) this.#operations = new Operations(true);
       let { request } = this.#call;
       if (handler.request) request = validate(handler.request, request);
       if (request instanceof Promise) request = await request;
@@ -179,9 +187,11 @@ export class Run implements Context<unknown> {
       if (typeof reply?.then === "function") reply = await reply;
       const isGenerator = typeof reply?.next === "function" && typeof reply.return === "function";
       if (isGenerator) reply = await this.#drain(reply);
-      if (calls) await calls.settle();
+      const members = reply === undefined ? [] : [`"reply":${stringify(reply, "reply")}`];
+      this.#settling = true;
+      await (this.#operations?.settle(this.#route.name) ?? microtasksDone());
       if (this.#failure) throw this.#failure;
-      return this.#result(reply);
+      return this.#result(members);
     } finally {
       this.#returned = true;
       this.#state.freeze();
@@ -220,24 +230,42 @@ export class Run implements Context<unknown> {
     return this.#returned || this.#canceled;
   }
 
-  #handles(calls: ParticipantCalls): object {
+  #awaitCommit(): Promise<number> {
+    this.#checkRunning("ctx.committed");
+    this.#committed ??= this.#host.ask("committed", "true");
+    return this.#committed;
+  }
+
+  #sendChunk(value: unknown): Promise<void> {
+    this.#checkEffect("ctx.chunk");
+    return this.#host.push("chunk", stringify(value, "chunk"));
+  }
+
+  #handles(): object {
     return handlesOf(this.#app, this.#route, this.#call.request, (call, isQuery) => {
+      const name = `a call to ${call.method}`;
       if (isQuery) {
-        this.#checkRunning(`a call to ${call.method}`);
+        this.#checkRunning(name);
       } else {
-        this.#checkEffect(`a call to ${call.method}`);
+        this.#checkEffect(name);
       }
-      return calls.add(this.#host.ask("call", stringify(call, "call")));
+      return this.track(
+        name,
+        "call",
+        this.#host.ask("call", stringify(call, "call")).catch(rethrow),
+      );
     });
   }
 
-  #requestRows(where: string, op: string, request: string): Promise<any> {
+  #requestRows(where: string, op: string, request?: string): Promise<any> {
     this.#checkRunning(where);
-    if (!isWrite(op)) return this.#host.ask("rows", request);
+    if (request === undefined) return this.track(where, "read", Promise.resolve([]));
+    if (!isWrite(op)) return this.track(where, "read", this.#host.ask("rows", request));
     this.#checkStored(where);
     this.#effects.wroteRows = true;
     const hasReply = op === "push";
-    return hasReply ? this.#host.ask("rows", request) : this.#host.push("rows", request);
+    const answer = hasReply ? this.#host.ask("rows", request) : this.#host.push("rows", request);
+    return this.track(where, "write", answer);
   }
 
   /** Sends a generator's values as chunks, and returns its result. */
@@ -246,7 +274,7 @@ export class Run implements Context<unknown> {
       for (;;) {
         const { done, value } = await generator.next();
         if (done) return value;
-        await this.chunk(value);
+        await this.#sendChunk(value);
       }
     } finally {
       await generator.return(undefined); // runs its finally blocks after a cancellation
@@ -254,8 +282,7 @@ export class Run implements Context<unknown> {
   }
 
   /** Omits an unchanged state, so that reads do not write. */
-  #result(reply: unknown): Result {
-    const members = reply === undefined ? [] : [`"reply":${stringify(reply, "reply")}`];
+  #result(members: string[]): Result {
     const state = stringify(this.#state.value, "state");
     const changed = this.#state.differs(state, this.#host, this.#route.handler.query);
     if (changed || this.#needsState()) {
