@@ -49,6 +49,20 @@ class MistakeTest(RunTest):
             }
         )
 
+    def test_a_wrong_await_pauses_the_run(self) -> None:
+        async def function(run: Run) -> None:
+            with suppress(Exception):
+                await mistakes[detail](run)
+
+        mistakes: dict[str, Callable[[Any], Any]] = {
+            "awaits run.continue_as_new": lambda run: run.continue_as_new(),
+            "pay needs a function": lambda run: run.step("pay", "its result"),
+            "ship needs a function": lambda run: run.step("ship"),
+        }
+        for detail in mistakes:
+            with self.subTest(detail):
+                self.pauses(self.begin(function), detail)
+
     def test_a_call_that_fails_after_the_return_pauses_the_run(self) -> None:
         async def function(run: Any) -> None:
             run.call("add", "ledger.Missing", "all")

@@ -144,7 +144,8 @@ class Branch(Work[Any], asyncio.Task[Any]):
     async def _run(self, function: Callable[[], Any]) -> Any:
         try:
             result = function()
-            value = await result if inspect.isawaitable(result) else result
+            is_pending = inspect.isawaitable(result) and not isinstance(result, Continuation)
+            value = await result if is_pending else result
             self.outcome = BranchOutcome("completed", value)
             self._refuse_forgotten()
         except (Dropped, GeneratorExit):

@@ -32,6 +32,10 @@ class Continuation:
     """The result of run.continue_as_new."""
 
     input: Any
+    pause: Callable[[str], Any]
+
+    def __await__(self) -> Any:
+        return self.pause("the function awaits run.continue_as_new; return it instead").__await__()
 
 
 def without_bytes(hint: Any) -> Any:

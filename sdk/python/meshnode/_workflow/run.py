@@ -73,7 +73,7 @@ class Run:
     def step(
         self,
         name: str,
-        function: Callable[..., Any],
+        function: Callable[..., Any] | None = None,
         *,
         timeout: Duration | None = None,
         attempts: int | None = None,
@@ -90,7 +90,8 @@ class Run:
         must be plain data or bytes.
         """
         if not callable(function):
-            raise TypeError(f"the step {name} needs a function, such as lambda: pay(order)")
+            self._refuse(f"the step {name} needs a function, such as lambda: pay(order)")
+            return cast("Pending[Any]", self._instance.loop.create_future())
         codec = cached_codec_of(without_bytes(returns or result_hint(function)), "state")
         members = present(
             timeout_ms=self._milliseconds(f"the step {name}: timeout", timeout),
@@ -297,7 +298,7 @@ class Run:
                 "run.continue_as_new was used in a branch; return to the function first"
             )
         self._instance.root.must_continue = True
-        return Continuation(input)
+        return Continuation(input, self._instance.loop.invalid)
 
     def _expect_await(self, name: str, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
         self._enter().combinators[coroutine] = name
