@@ -185,7 +185,7 @@ func TestBatchRevealsOnlyCommittedState(t *testing.T) {
 		counts, runs := entity.NewMap[int](h.kind, "counts"), new(atomic.Int32)
 		h.actions["check"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {
 			if runs.Add(1)%3 == 0 {
-				if committed, err := h.balance.Call(ctx, n, "x", nil); err != nil || *committed != a.Balance+1 {
+				if committed, err := h.balance.Call(ctx, n, "x", nil, rpc.Independent()); err != nil || *committed != a.Balance+1 {
 					t.Errorf("a query has left before the state was committed: %v", err)
 				}
 			}
@@ -243,7 +243,7 @@ func TestLoansAreRelayedPastACutLink(t *testing.T) {
 	})
 }
 
-// A query from a handler fails instead, because it could wait for that handler's entity.
+// A query from a handler fails instead, because its loans could wait for that handler's entity.
 func TestOvertakenSnapshotBorrows(t *testing.T) {
 	runTeller(t, func(t *testing.T, h *teller) {
 		counts, p := entity.NewMap[int](h.kind, "counts"), &payment{To: []string{"y"}, Then: "get"}
@@ -260,7 +260,7 @@ func TestOvertakenSnapshotBorrows(t *testing.T) {
 		if _, err := h.total.Call(t.Context(), h.a, "x", p); err != nil || h.count("loans") != 2 {
 			t.Errorf("%v, %d loans", err, h.count("loans"))
 		}
-		_, err := h.do.Call(t.Context(), h.a, "y", new("ask"))
+		_, err := h.do.Call(t.Context(), h.a, "z", new("ask"))
 		wantError(t, err, rpc.Aborted, "keep changing")
 	})
 }

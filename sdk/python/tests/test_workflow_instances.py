@@ -14,7 +14,7 @@ async def waiter(run: Run, waits_for: str) -> None:
 
 class InstancesTest(unittest.IsolatedAsyncioTestCase):
     async def test_an_idle_instance_stays_only_while_its_step_is_queued(self) -> None:
-        async def advance(id: str, event: dict[str, Any], **members: str) -> bytes:
+        async def advance(id: str, event: dict[str, Any], **members: Any) -> bytes:
             request = {"events": [{"time": 1000, **event}], **members}
             call = {"method": "w.Advance", "key": id, "call_id": id, "request": request}
             return await instances.serve(call, None)

@@ -189,8 +189,8 @@ test("a late effect is reported, and only other uncaught errors end the process"
   const { node, exited } = await start(
     t,
     `
-    Send: (ctx) => [1, 2].forEach(async () => { await 0; ctx.send("y.Set", "k"); }),
-    Push: ({ state }) => [1].forEach(async () => { await 0; state.push(1); }),
+    Send: (ctx) => [1, 2].forEach(async () => { await new Promise(setImmediate); ctx.send("y.Set", "k"); }),
+    Push: ({ state }) => [1].forEach(async () => { await new Promise(setImmediate); state.push(1); }),
     Timer: ({ state }) => void setTimeout(() => state[0]++),
     Reject: () => [1].forEach(async () => { await 0; throw new EntityError(400, "too late"); }),
     Refuse() { throw new EntityError(402, "no credit"); },

@@ -5,6 +5,9 @@ import { captureErrors, start } from "./mesh.js";
 
 type Body = (ctx: Context<number>, to: any[]) => unknown;
 
+/** Resolves without any I/O, but after an async handler's return. */
+const cached = () => Promise.resolve().then().then();
+
 /** Returns ways to run a body on the entity "a", whose participants are "b", "c" and "d". */
 async function setUp(t: TestContext) {
   captureErrors(t);
@@ -57,11 +60,7 @@ test("a handler that returns while an operation is pending fails", async (t) => 
     (ctx) => ctx.query("x.Get", "z"),
     (ctx) => ctx.presence(),
     (ctx) => ctx.committed(),
-    (ctx) =>
-      Promise.resolve("cached")
-        .then(String)
-        .then(String)
-        .then(() => ctx.presence()),
+    (ctx) => cached().then(() => ctx.presence()),
     () => client.call("x.Get", "z"),
     () => client.find("y", "value"),
     () => client.stream("x.Get", "z")[Symbol.asyncIterator]().next(),
@@ -71,6 +70,8 @@ test("a handler that returns while an operation is pending fails", async (t) => 
     (ctx) => ctx.list("l").push(1),
     (ctx) => ctx.emit(1),
     (ctx) => ctx.chunk(1),
+    (ctx) => cached().then(() => ctx.publish(1)),
+    (ctx) => cached().then(() => ctx.state++),
   ];
   const cases = {
     Run: [...reads, ...writes],

@@ -95,7 +95,7 @@ class Operations:
         self._held[future] = error
         if self._releaser:
             self._releaser.cancel()  # it may be waiting for this operation
-        self._releaser = contextvars.Context().run(asyncio.create_task, self._release())
+        self._releaser = contextvars.Context().run(lambda: asyncio.create_task(self._release()))
 
     async def raise_in_turn(self, error: Exception) -> None:
         """Like fail, for a client's request."""

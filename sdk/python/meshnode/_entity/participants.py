@@ -176,6 +176,7 @@ class ParticipantCalls:
         Return a coroutine if that thread runs an event loop, and otherwise block.
         """
         run = self.run
+        answer: asyncio.Future[Any]
 
         async def answered() -> "asyncio.Future[Any]":
             await asyncio.wait([answer := self._send(text)])

@@ -51,6 +51,7 @@ export class Run implements Context<unknown> {
   }
 
   get state() {
+    this.#failIfSettling("ctx.state");
     if (!this.#ended) return this.#state.value;
     this.#view ??= readOnly(this.#state.value, () => this.#refuse("a change of ctx.state"));
     return this.#view;
@@ -103,7 +104,7 @@ export class Run implements Context<unknown> {
 
   /** Makes an operation a part of the handler's work, and returns the handler's promise for it. */
   track<T>(name: string, type: OperationType, answer: Promise<T>): Promise<T> {
-    if (this.#settling) this.#failure ??= pendingError(this.#route.name, name);
+    this.#failIfSettling(name);
     this.#operations ??= new Operations();
     return this.#operations.add(name, type, answer);
   }
@@ -190,6 +191,7 @@ export class Run implements Context<unknown> {
       const members = reply === undefined ? [] : [`"reply":${stringify(reply, "reply")}`];
       this.#settling = true;
       await (this.#operations?.settle(this.#route.name) ?? microtasksDone());
+      this.#settling = false;
       if (this.#failure) throw this.#failure;
       return this.#result(members);
     } finally {
@@ -320,7 +322,12 @@ export class Run implements Context<unknown> {
     }
   }
 
+  #failIfSettling(use: string) {
+    if (this.#settling) this.#failure ??= pendingError(this.#route.name, `a task that uses ${use}`);
+  }
+
   #checkEffect(effect: string) {
+    this.#failIfSettling(effect);
     this.#checkRunning(effect);
     if (this.#route.handler.query) {
       throw new EffectError(
