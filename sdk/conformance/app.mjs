@@ -186,7 +186,10 @@ const shelf = entity("shelf", {
   state: { value: null },
   storage: process.env.STORAGE,
   schema: 2,
-  migrate: (value) => ({ value }),
+  migrate(value) {
+    if (value === "broken") throw new TypeError("cannot convert");
+    return { value };
+  },
   indexes:
     process.env.STORAGE === "memory" ? {} : { value: (state) => indexed(state.value), ...scaled },
   timeouts: { Run: "25s" },

@@ -237,9 +237,13 @@ def refuse(ctx, status):
     raise EntityError(status, "refused", [status])
 
 
-shelf = Entity(
-    "shelf", state={"value": None}, schema=2, migrate=lambda state, _: {"value": state}, **storage
-)
+def migrate_shelf(state, _):
+    if state == "broken":
+        raise TypeError("cannot convert")
+    return {"value": state}
+
+
+shelf = Entity("shelf", state={"value": None}, schema=2, migrate=migrate_shelf, **storage)
 shelf.method("Get")(lambda ctx: ctx.state["value"])
 
 

@@ -324,6 +324,10 @@ def problem(error: BaseException, call: dict[str, Any]) -> bytes:
     log.error("%s failed for key %r", call.get("method"), call.get("key"), exc_info=error)
     is_ours = isinstance(error, (JsonError, EffectError))
     detail = str(error) if is_ours else "the handler failed; see the app's log"
+    # Only jobs ask about a stored state, and only admins see their failures.
+    is_for_admin = call.get("schema") and call.get("method", "").endswith(".IndexState")
+    if is_for_admin and not is_ours:
+        detail = f"{type(error).__name__}: {error}"
     permanent = b',"permanent":true' if isinstance(error, JsonError) and error._permanent else b""
     return b'{"status":500,"detail":%b%b}' % (json.dumps(detail).encode(), permanent)
 

@@ -141,7 +141,9 @@ export class Call implements Host {
         error,
       );
     }
-    const { status, detail, data } = problemOf(error);
+    // Only jobs ask about a stored state, and only admins see their failures.
+    const isForAdmin = this.envelope.schema > 0 && this.envelope.method.endsWith(".IndexState");
+    const { status, detail, data } = problemOf(error, isForAdmin);
     try {
       this.finish(problem(status, detail, data, isPermanent(error)));
     } catch (invalidData) {

@@ -96,9 +96,13 @@ export class CallError extends Error {
 }
 
 /**
- * Returns a handler's error as its caller gets it. Only the SDK's own errors reveal their message.
+ * Returns a handler's error as its caller gets it. Only the SDK's own errors reveal their message,
+ * except to an admin.
  */
-export function problemOf(error: unknown): { status: number; detail: string; data?: unknown } {
+export function problemOf(
+  error: unknown,
+  isForAdmin = false,
+): { status: number; detail: string; data?: unknown } {
   if (isDeliberate(error)) {
     return {
       status: error.status >= 400 ? error.status : 503,
@@ -107,6 +111,9 @@ export function problemOf(error: unknown): { status: number; detail: string; dat
     };
   }
   const isOurs = isError(error, "JsonError") || isError(error, "EffectError");
+  if (isForAdmin && !isOurs && error instanceof Error) {
+    return { status: 500, detail: `${error.name}: ${error.message}` };
+  }
   return { status: 500, detail: isOurs ? error.message : "the handler failed; see the app's log" };
 }
 
