@@ -15,21 +15,27 @@ import (
 // an app that serves plain methods of the same service would otherwise receive. The error for an
 // unknown kind is NotFound, and names the known ones.
 func RequireKind(ctx context.Context, c rpc.Caller, name string) error {
+	_, err := FindKind(ctx, c, name)
+	return err
+}
+
+// FindKind returns one kind of ListKinds, or the error of RequireKind.
+func FindKind(ctx context.Context, c rpc.Caller, name string) (Kind, error) {
 	kinds, err := ListKinds(ctx, c)
 	if err != nil {
-		return err
+		return Kind{}, err
 	}
 	var names []string
 	for _, k := range kinds {
 		if k.Name == name {
-			return nil
+			return k, nil
 		}
 		names = append(names, k.Name)
 	}
 	if len(names) == 0 {
-		return rpc.Errorf(rpc.NotFound, "unknown kind %.128q; no node hosts entities", name)
+		return Kind{}, rpc.Errorf(rpc.NotFound, "unknown kind %.128q; no node hosts entities", name)
 	}
-	return rpc.Errorf(rpc.NotFound, "unknown kind %.128q; the kinds are %.512s", name, strings.Join(names, ", "))
+	return Kind{}, rpc.Errorf(rpc.NotFound, "unknown kind %.128q; the kinds are %.512s", name, strings.Join(names, ", "))
 }
 
 // Value is a state, or the value of a row.
@@ -38,9 +44,9 @@ type Value struct {
 	JSON bool   `json:"json,omitempty"` // it is an app's JSON text
 }
 
-// printable converts v for encoding/json. An app's JSON text is not decoded, so its numbers
+// Printable converts v for encoding/json. An app's JSON text is not decoded, so its numbers
 // and the order of its members are unchanged. A value that is invalid becomes a base64 string.
-func (v Value) printable() any {
+func (v Value) Printable() any {
 	switch {
 	case !v.JSON || len(v.Data) == 0:
 		return jsonpack.Printable(v.Data)
@@ -78,7 +84,7 @@ type Printable struct {
 
 // Printable converts the state for encoding/json.
 func (d *Details) Printable() Printable {
-	return Printable{d.Summary, d.State.printable(), d.Collections, append([]Timer{}, d.Timers...), PrintablePresence(d.Presence)}
+	return Printable{d.Summary, d.State.Printable(), d.Collections, append([]Timer{}, d.Timers...), PrintablePresence(d.Presence)}
 }
 
 // RowsRequest selects a page of a collection. Large rows end a page before Limit.
@@ -117,7 +123,7 @@ type PrintableRow struct {
 func (r *Rows) Printable() PrintableRows {
 	p := PrintableRows{make([]PrintableRow, len(r.Rows)), r.Next}
 	for i, row := range r.Rows {
-		value := row.Value.printable()
+		value := row.Value.Printable()
 		_, invalid := value.([]byte)
 		p.Rows[i] = PrintableRow{row.Key, value, invalid || value != nil && msgpcode.IsBin(row.Value.Data[0])}
 	}

@@ -52,6 +52,8 @@ With --app-command each node starts the app. dev shows the app's kinds of entiti
 a command that calls one, or why the app is unhealthy and its last lines of output.
 --once fails if an app exits or is not healthy when that wait ends. --watch restarts the
 apps when you save a file. The nodes keep running, so entities keep their state.
+If you have raised a schema, or added or shortened an expire, dev then does what
+'meshnode entity migrate' does, and shows the outcome.
 
 With --faults, every handler and step runs twice, as it may after a crash. An outside
 effect without an idempotency key then happens twice on your machine, and not first in

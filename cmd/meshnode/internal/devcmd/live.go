@@ -33,6 +33,8 @@ func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
 		watching.Go(func() { f.files.Run(ctx, func(reason string) { latest.Store(&restart{time.Now(), reason}) }) })
 	}
 	var kinds []entityrpc.Kind
+	var migrations migrator
+	defer migrations.stop()
 	began := time.Now()
 	storeStarted := false
 	for {
@@ -53,6 +55,10 @@ func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
 				fmt.Fprintln(a.Stderr, render.OneLine(err.Error()))
 			}
 		}
+		if i := s.firstReady(); i >= 0 {
+			migrations.update(ctx, w.clients[i], s)
+		}
+		s.migrations = migrations.current()
 		if ctx.Err() != nil {
 			return nil // interrupted by the user
 		}
@@ -216,6 +222,9 @@ func liveLines(s *snapshot) []render.Line {
 			lines = append(lines, render.Line{Text: text})
 		}
 	}
+	for _, note := range s.migrations {
+		lines = append(lines, note.lines()...)
+	}
 	if texts := s.entityLines(); texts != nil {
 		lines = append(lines, render.Line{}, render.Line{Text: texts[0]}, render.Line{Text: texts[1]})
 	}
@@ -234,6 +243,7 @@ type lineView struct {
 	known    map[string]string // the last printed state of each member, by name
 	summary  string
 	entities []string
+	notes    []migrationNote
 	restart  restart
 	reload   string      // the last printed reloadFailure
 	shown    *appFailure // last failure printed; nil once all apps are healthy
@@ -280,6 +290,12 @@ func (v *lineView) show(s *snapshot) error {
 		lines = append(lines, now+"  "+s.reloadFailure)
 	}
 	v.reload = s.reloadFailure
+	for _, note := range s.migrations {
+		if !slices.Contains(v.notes, note) {
+			lines = append(lines, now+"  "+note.Text)
+		}
+	}
+	v.notes = s.migrations
 	return v.app.PrintLines(append(lines, v.failureLines(s.app, now)...)...)
 }
 
@@ -304,6 +320,7 @@ type jsonView struct {
 	app     *cli.App
 	last    []liveRow
 	kinds   []string
+	notes   []migrationNote
 	restart restart
 	reason  string // of the last appFailure printed
 	reload  string // the last printed reloadFailure
@@ -319,6 +336,8 @@ type liveJSON struct {
 	Reload      string      `json:"reload_failure,omitempty"`
 	Kinds       []string    `json:"kinds,omitempty"`
 	RestartedAt time.Time   `json:"restarted_at,omitzero"` // of the latest restart by --watch
+
+	Migrations []migrationNote `json:"migrations,omitempty"`
 }
 
 func (v *jsonView) show(s *snapshot) error {
@@ -330,12 +349,14 @@ func (v *jsonView) show(s *snapshot) error {
 	unchanged := slices.Equal(rows, v.last) &&
 		reason == v.reason &&
 		slices.Equal(s.kindNames(), v.kinds) &&
+		slices.Equal(s.migrations, v.notes) &&
 		s.restart == v.restart &&
 		s.reloadFailure == v.reload
 	if unchanged {
 		return nil
 	}
 	v.last = rows
+	v.notes = s.migrations
 	v.reason = reason
 	v.kinds = s.kindNames()
 	v.restart = s.restart
@@ -351,5 +372,6 @@ func (v *jsonView) show(s *snapshot) error {
 		Reload:      v.reload,
 		Kinds:       v.kinds,
 		RestartedAt: s.restart.at.UTC(),
+		Migrations:  v.notes,
 	})
 }

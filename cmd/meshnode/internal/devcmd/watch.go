@@ -41,6 +41,7 @@ type snapshot struct {
 	kinds   []entityrpc.Kind
 	restart restart
 
+	migrations    []migrationNote
 	reloadFailure string // why the nodes keep an old policy; empty if they do not, or with --verbose, which shows their log
 }
 

@@ -1,10 +1,11 @@
-// Package entitycmd implements the entity command, which lists, finds, shows, deletes and watches the
+// Package entitycmd implements the entity command, which lists, finds, shows, deletes, watches and migrates the
 // entities of any kind.
 package entitycmd
 
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -17,11 +18,11 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const entityLong = `Inspects and deletes entities, whether Go code or an app serves them, and whether they
-are durable or in memory. Any node can answer.
+const entityLong = `Inspects, migrates and deletes entities, whether Go code or an app serves them, and whether
+they are durable or in memory. Any node can answer.
 
-With TLS, 'kinds' requires the role read, 'list', 'find' and 'watch' the role call, and
-'show' and 'delete' the role admin.
+With TLS, 'kinds' and 'status' require the role read, 'list', 'find' and 'watch' the role
+call, and 'show', 'migrate' and 'delete' the role admin.
 
 Documentation: docs/concepts/entities.md`
 
@@ -43,6 +44,7 @@ type target struct {
 	app       *cli.App
 	client    *client.Client
 	kind, key string
+	declared  entityrpc.Kind
 }
 
 func (t *target) String() string { return t.kind + " " + render.Printable(t.key) }
@@ -55,12 +57,12 @@ func Commands(a *cli.App) []*cobra.Command {
 		Example: "  meshnode entity kinds\n  meshnode entity kinds -o json | jq -r '.[].name'",
 		RunE:    a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error { return listKinds(ctx, a, c) }),
 	}
-	subs := []*cobra.Command{kinds, newList(a), newFind(a), newShow(a), newDelete(a), newWatch(a)}
+	subs := []*cobra.Command{kinds, newStatus(a), newList(a), newFind(a), newShow(a), newDelete(a), newWatch(a), newMigrate(a)}
 	for _, cmd := range subs {
 		a.AnyAddrFlag(cmd)
 		a.OutputFlag(cmd)
 	}
-	parent := &cobra.Command{Use: "entity", Short: "List, find, show, delete and watch entities", Long: entityLong, Example: entityExample}
+	parent := &cobra.Command{Use: "entity", Short: "List, find, show, delete, watch and migrate entities", Long: entityLong, Example: entityExample}
 	return []*cobra.Command{cli.Parent(parent, subs...)}
 }
 
@@ -79,10 +81,11 @@ func withTarget(a *cli.App, body func(context.Context, *target) error) func(*cob
 			return err
 		}
 		defer c.Close()
-		if err := entityrpc.RequireKind(ctx, c, args[0]); err != nil {
+		declared, err := entityrpc.FindKind(ctx, c, args[0])
+		if err != nil {
 			return err
 		}
-		t := &target{Methods: entityrpc.Of(args[0]), app: a, client: c, kind: args[0]}
+		t := &target{Methods: entityrpc.Of(args[0]), app: a, client: c, kind: args[0], declared: declared}
 		if len(args) > 1 {
 			t.key = args[1]
 		}
@@ -122,7 +125,7 @@ func listKinds(ctx context.Context, a *cli.App, c rpc.Caller) error {
 		}
 		t.Add(k.Name, state, handlers, render.Thousands(k.Active), render.Dash(strings.Join(methods, ", ")))
 	}
-	return a.Print(kinds, append(t.Lines(), indexLines(kinds)...)...)
+	return a.Print(kinds, slices.Concat(t.Lines(), indexLines(kinds), migrationLines(kinds))...)
 }
 
 type listing struct {

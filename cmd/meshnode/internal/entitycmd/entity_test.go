@@ -189,7 +189,7 @@ func TestFind(t *testing.T) {
 	}
 	const progress = `0 indexed, 1 to go; key "bad"`
 	clitest.WaitFor(t, func() bool { return strings.Contains(f.expect("entity kinds", 0, "BACKFILL"), progress) })
-	f.expect("entity find order total", cli.ExitFailure, "matches may be missing: 0 indexed, 1 to go")
+	f.expect("entity find order total", cli.ExitFailure, progress)
 	if found := clitest.Decode[entityrpc.Matches](t, f.expect("entity find order total -o json", cli.ExitFailure, "")); !found.Incomplete || len(found.Entities) != 3 {
 		t.Errorf("an incomplete index has %+v", found)
 	}

@@ -17,8 +17,8 @@ const findLong = `Lists the entities whose value in an index matches, sorted by 
 --equals, or any of --prefix, --from and --to. With none, all entities that have a value match.
 Without --type, a value is a number if it looks like one and the index has numbers.
 
-While the index is being filled, matches may be missing. The command then prints those that
-it has found, warns with the progress, and exits with status 1.`
+While the index is being filled, or states of an older schema remain, matches may be missing.
+The command then prints those that it has found, says why, and exits with status 1.`
 
 func newFind(a *cli.App) *cobra.Command {
 	var req entityrpc.FindRequest
@@ -72,26 +72,22 @@ func (t *target) find(ctx context.Context, req *entityrpc.FindRequest) error {
 	if !matches.Incomplete {
 		return nil
 	}
-	return cli.Failf(rpc.Unavailable, "the index %s is incomplete, so matches may be missing: %s", req.Index, t.progress(ctx, req.Index))
-}
-
-// progress describes the backfill of an incomplete index.
-func (t *target) progress(ctx context.Context, index string) string {
-	kinds, _ := entityrpc.ListKinds(ctx, t.client) // the warning matters more than its details
-	for _, k := range kinds {
-		for _, x := range k.Indexes {
-			if k.Name == t.kind && x.Name == index && x.Missing > 0 {
-				return backfill(x)
-			}
+	reason := matches.Reason
+	for _, x := range t.declared.Indexes {
+		if x.Name == req.Index && x.Missing > 0 {
+			reason += " (" + backfill(x) + ")"
 		}
 	}
-	return "no progress is known yet; see 'meshnode entity kinds'"
+	return cli.Failf(rpc.Unavailable, "the index %s is incomplete, so matches may be missing: %s", req.Index, reason)
 }
 
 // backfill describes the progress of an index, or is empty if no node is filling it.
 func backfill(x entityrpc.Index) (text string) {
 	if x.Missing > 0 {
 		text = fmt.Sprintf("%s indexed, %s to go", render.Thousands(x.Filled), render.Thousands(x.Missing))
+		if x.Waiting > 0 {
+			text += ", " + render.Thousands(x.Waiting) + " of them waiting for a migration"
+		}
 		if x.Error != "" {
 			text += "; " + render.Inert(x.Error)
 		}

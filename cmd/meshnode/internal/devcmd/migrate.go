@@ -1,0 +1,155 @@
+package devcmd
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/migration"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	migrateRetryInterval = time.Second
+	maxShownFailures     = 3
+)
+
+// migrator migrates the kinds that have outstanding entities, once after each start of the apps.
+//
+// Invariant: the running tasks and the notes belong to the code that restart and targets identify.
+type migrator struct {
+	restart restart
+	targets map[string]entityrpc.Target // by kind
+	cancel  context.CancelFunc          // ends the tasks, but not the nodes' jobs; nil before the first
+	tasks   sync.WaitGroup
+
+	mu    sync.Mutex
+	notes map[string]migrationNote // by kind
+}
+
+// migrationNote is what dev shows of a kind's migration.
+type migrationNote struct {
+	Kind   string `json:"kind"`
+	Text   string `json:"text"` // one or more lines
+	Failed bool   `json:"failed,omitempty"`
+}
+
+// update checks the kinds in the background, if s shows that new code is running.
+func (m *migrator) update(ctx context.Context, c rpc.Caller, s *snapshot) {
+	if s.app != nil || time.Since(s.restart.at) < restartGrace {
+		return
+	}
+	targets := map[string]entityrpc.Target{}
+	for _, k := range s.kinds {
+		targets[k.Name] = k.Target
+	}
+	if s.restart == m.restart && maps.Equal(targets, m.targets) {
+		return
+	}
+	m.stop()
+	m.restart = s.restart
+	m.targets = targets
+	m.notes = map[string]migrationNote{}
+	ctx, m.cancel = context.WithCancel(ctx)
+	for _, k := range s.kinds {
+		if !k.Workflow && (k.Schema > 1 || k.Expire > 0) {
+			jobs := migration.Client{Caller: c, Kind: k.Name, Durable: k.Durable}
+			m.tasks.Go(func() { m.run(ctx, jobs, k.Target) })
+		}
+	}
+}
+
+func (m *migrator) stop() {
+	if m.cancel != nil {
+		m.cancel()
+	}
+	m.tasks.Wait()
+}
+
+// run repeats migrate until it has an outcome. Early errors are normal, because the apps do not start all at once.
+func (m *migrator) run(ctx context.Context, jobs migration.Client, target entityrpc.Target) {
+	began := time.Now()
+	for {
+		err := m.migrate(ctx, jobs, target)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		if time.Since(began) > appStartGrace {
+			text := fmt.Sprintf("cannot migrate %s yet: %s", jobs.Kind, render.OneLine(err.Error()))
+			m.set(migrationNote{Kind: jobs.Kind, Text: text, Failed: true})
+		}
+		select {
+		case <-time.After(migrateRetryInterval):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (m *migrator) migrate(ctx context.Context, jobs migration.Client, target entityrpc.Target) error {
+	counts, err := jobs.Count(ctx)
+	switch {
+	case err != nil:
+		return err
+	case counts.Target != target:
+		return fmt.Errorf("an app still declares %v", counts.Target)
+	case counts.Outstanding == entityrpc.Outstanding{}:
+		m.set(migrationNote{Kind: jobs.Kind})
+		return nil
+	}
+	job, err := jobs.Do(ctx, entityrpc.MigrateStart)
+	if err != nil {
+		return err
+	}
+	m.set(migrationNote{Kind: jobs.Kind, Text: fmt.Sprintf("migrating %s: %s", jobs.Kind, migration.Outstanding(counts.Outstanding))})
+	if job, err = jobs.Await(ctx, job, func(*entityrpc.Migration) {}); err != nil {
+		return err
+	}
+	if job.Target != target {
+		return fmt.Errorf("the migration to %v was still running", job.Target)
+	}
+	text := fmt.Sprintf("the migration of %s has %s", jobs.Kind, migration.Describe(job))
+	for _, line := range migration.FailureLines(job, maxShownFailures) {
+		text += "\n" + line
+	}
+	m.set(migrationNote{Kind: jobs.Kind, Text: text, Failed: job.Failed > 0 || job.Status != entityrpc.Completed})
+	return nil
+}
+
+// set replaces a kind's note. One without a text is not shown.
+func (m *migrator) set(note migrationNote) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.notes[note.Kind] = note
+}
+
+// current returns the notes to show, sorted by kind.
+func (m *migrator) current() (notes []migrationNote) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, kind := range slices.Sorted(maps.Keys(m.notes)) {
+		if note := m.notes[kind]; note.Text != "" {
+			notes = append(notes, note)
+		}
+	}
+	return notes
+}
+
+// lines returns the note as a paragraph of the live view.
+func (n migrationNote) lines() []render.Line {
+	color := render.Dim
+	if n.Failed {
+		color = render.Red
+	}
+	lines := []render.Line{{}}
+	for text := range strings.SplitSeq(render.Inert(n.Text), "\n") {
+		lines = append(lines, render.Line{Text: text, Color: color})
+	}
+	return lines
+}
