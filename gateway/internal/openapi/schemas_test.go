@@ -35,13 +35,14 @@ func deriveSchemas(t *testing.T) string {
 		"StoreStatus": admin.StoreStatusReply{},
 		"Kind":        entityrpc.Kind{}, "EntityPage": entityrpc.Page{}, "Entity": entityrpc.Printable{}, "HotKeys": operator.HotKeys{},
 		"Matches": entityrpc.Matches{}, "RowPage": entityrpc.PrintableRows{},
+		"Migration": entityrpc.Migration{}, "EntityCounts": entityrpc.Counts{},
 	}
 	ref := func(name string) *jsonschema.Schema { return &jsonschema.Schema{Ref: "#/components/schemas/" + name} }
 	known := map[reflect.Type]*jsonschema.Schema{
 		reflect.TypeFor[[]byte]():          {Type: "string", ContentEncoding: "base64"},
 		reflect.TypeFor[json.RawMessage](): {Description: "Any JSON value."},
 	}
-	for _, name := range []string{"Rates", "TableChange", "QueuedCall"} { // parts of other types
+	for _, name := range []string{"Rates", "TableChange", "QueuedCall", "Migration"} { // parts of other types
 		known[reflect.TypeOf(types[name])] = ref(name)
 	}
 	all := map[string]*jsonschema.Schema{}

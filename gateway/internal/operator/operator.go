@@ -67,7 +67,7 @@ type api struct {
 // Routes returns the endpoints, in documentation order.
 func Routes(cfg Config) []route.Route {
 	a := &api{Config: cfg}
-	return slices.Concat(a.entityRoutes(), a.memberRoutes(), a.rolloutRoutes(), a.routingRoutes(), a.queueRoutes(), a.statusRoutes())
+	return slices.Concat(a.entityRoutes(), a.migrationRoutes(), a.memberRoutes(), a.rolloutRoutes(), a.routingRoutes(), a.queueRoutes(), a.statusRoutes())
 }
 
 func (a *api) callerFor(r *route.Request) rpc.Caller { return a.Invoker.CallerFor(&r.Who) }

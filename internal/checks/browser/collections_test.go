@@ -65,6 +65,38 @@ func startRooms(t *testing.T) string {
 	return server.URL
 }
 
+func TestMigrationShowsWhatIsOutstandingAndItsProgress(t *testing.T) {
+	n, err := node.New(node.Config{Name: "node-1", Bind: freeAddrs(t, 1)[0]})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := store.NewMemory()
+	old := store.Change{Entity: store.EntityID{Kind: "tally", Key: "old"}, Op: store.Put, State: []byte{1}, Schema: 1}
+	_, err = s.Commit(t.Context(), []store.Txn{{Changes: []store.Change{old}}})
+	tallies := entity.New[int]("tally", entity.Schema[int](2, nil))
+	entity.NewIndex(tallies, "total", 1, func(total *int) (int, bool) { return *total, true })
+	get := entity.NewMethod[struct{}, int](tallies, "Get")
+	get.Handle(entity.NewHost(n, entity.WithStore(s)), func(_ *entity.Context, total *int, _ *struct{}) (*int, error) { return total, nil })
+	if err := errors.Join(err, n.Start(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(n.Close)
+	server := httptest.NewServer(gateway.New(n, gateway.Config{}))
+	t.Cleanup(server.Close)
+
+	b := newTab(t, server.URL)
+	b.open("entities", 1280, 860, "light")
+	b.shows("[data-migration]", "Outstanding: 1 entity with an older schema")
+	b.shows(".kinds", "1 of them waiting for a migration")
+	checkViews(t, b, "migration-", screens[1:3], map[string]string{"entities": "[data-migration]"})
+	resp, err := server.Client().Post(server.URL+"/v1/migrations/tally/start", "application/json", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = resp.Body.Close()
+	b.shows("[data-migration]", "1 visited, 1 converted")
+}
+
 func TestFindAndCollections(t *testing.T) {
 	const next = " .pages button:nth-child(2)"
 	b := newTab(t, startRooms(t))

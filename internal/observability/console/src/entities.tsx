@@ -3,6 +3,7 @@ import { get, query } from "./api";
 import { Entity } from "./entity";
 import { Find, progress } from "./find";
 import { count, millis, rate } from "./format";
+import { Migration, outstanding } from "./migration";
 import { Pages, pageSize } from "./pages";
 import { Failure, useGet } from "./request";
 import { Run, Runs } from "./runs";
@@ -91,6 +92,7 @@ export function Entities({ words, transactions }: { words: URLSearchParams; tran
       )}
       {!shown?.workflow && (
         <div>
+          {key === null && shown && <Migration kind={shown} />}
           {key === null && shown?.methods?.some((m) => m.participants) && (
             <Transactions rates={transactions} />
           )}
@@ -173,6 +175,17 @@ function KindLink({ kind, current }: { kind: Kind; current: boolean }) {
                   .join(", ")}
               </small>
             ),
+        )}
+        {kind.migration?.status === "running" ? (
+          <small>
+            <b>A migration is running.</b>
+          </small>
+        ) : (
+          outstanding(kind) && (
+            <small>
+              <b>Outstanding: {outstanding(kind)}</b>
+            </small>
+          )
         )}
         {kind.indexes?.map((x) => (
           <small key={x.name}>

@@ -16,7 +16,8 @@ const fields = {
 };
 
 export const progress = (x: Index) =>
-  `${count(x.filled ?? 0)} indexed, ${count(x.missing ?? 0)} to go`;
+  `${count(x.filled ?? 0)} indexed, ${count(x.missing ?? 0)} to go` +
+  (x.waiting ? `, ${count(x.waiting)} of them waiting for a migration` : "");
 
 // Find keeps its filter in the URL, so that it survives the visit of a match.
 export function Find({
@@ -125,7 +126,8 @@ function Results({ kind, filter, index }: { kind: string; filter: Filter; index?
       {page?.incomplete && (
         <p class="problem" role="alert">
           <b>The index is incomplete, so matches may be missing.</b>{" "}
-          {index?.missing ? `${progress(index)}.` : "Try again shortly."}
+          {index?.missing && `${progress(index)}. `}
+          {page.reason && `Reason: ${page.reason}.`}
         </p>
       )}
       {!error && !page?.entities.length && (

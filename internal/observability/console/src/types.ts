@@ -223,6 +223,22 @@ export interface Kind {
   methods: EntityMethod[] | null;
   indexes?: Index[];
   active: number;
+  outstanding?: { schema: number; expire: number };
+  migration?: Migration;
+}
+
+export interface Migration {
+  status: "none" | "running" | "completed" | "stopped";
+  target: { schema: number };
+  started?: string;
+  node?: string;
+  reason?: string;
+  total?: number;
+  visited: number;
+  converted: number;
+  expiring: number;
+  overdue: number;
+  failed: number;
 }
 
 export interface Index {
@@ -230,6 +246,7 @@ export interface Index {
   version: number;
   filled?: number;
   missing?: number;
+  waiting?: number;
   error?: string;
 }
 
@@ -237,6 +254,7 @@ export interface Matches {
   entities: { key: string; value: string | number }[];
   next: string;
   incomplete: boolean;
+  reason?: string;
 }
 
 export interface Collection {

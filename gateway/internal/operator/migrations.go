@@ -1,0 +1,67 @@
+package operator
+
+import (
+	"net/http"
+
+	"github.com/meshnode/meshnode/gateway/internal/route"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// migrationRoutes are not under /v1/entities/{kind}, where any next segment is a key.
+func (a *api) migrationRoutes() []route.Route {
+	return []route.Route{
+		{
+			ID:      "getMigration",
+			Path:    "/v1/migrations/{kind}",
+			Methods: []string{http.MethodGet},
+			Summary: "The latest migration of a kind, with its progress and failures.",
+			Reply:   route.Ref("Migration"),
+			Serve:   a.migrate(entityrpc.MigrateStatus),
+		},
+		{
+			ID:      "countEntities",
+			Path:    "/v1/migrations/{kind}/counts",
+			Methods: []string{http.MethodGet},
+			Summary: "Count the entities of each schema, and those that a migration would change.",
+			Reply:   route.Ref("EntityCounts"),
+			Serve:   a.countEntities,
+		},
+		{
+			ID:      "startMigration",
+			Path:    "/v1/migrations/{kind}/start",
+			Methods: []string{http.MethodPost},
+			Summary: "Start to apply a kind's schema and expire to all its entities, unless a migration is running.",
+			Reply:   route.Ref("Migration"),
+			Serve:   a.migrate(entityrpc.MigrateStart),
+		},
+		{
+			ID:      "cancelMigration",
+			Path:    "/v1/migrations/{kind}/cancel",
+			Methods: []string{http.MethodPost},
+			Summary: "Stop the running migration of a kind.",
+			Reply:   route.Ref("Migration"),
+			Serve:   a.migrate(entityrpc.MigrateCancel),
+		},
+	}
+}
+
+func (a *api) migrate(action entityrpc.MigrateAction) route.Handler {
+	return func(w http.ResponseWriter, r *route.Request) error {
+		methods, err := a.methodsOf(r)
+		if err != nil {
+			return err
+		}
+		job, err := methods.Migrate.Call(r.Context(), a.callerFor(r), &entityrpc.MigrateRequest{Action: action}, rpc.Key(""))
+		return writeResult(w, job, err)
+	}
+}
+
+func (a *api) countEntities(w http.ResponseWriter, r *route.Request) error {
+	methods, err := a.methodsOf(r)
+	if err != nil {
+		return err
+	}
+	counts, err := methods.Count.Call(r.Context(), a.callerFor(r), nil, rpc.Key(""))
+	return writeResult(w, counts, err)
+}
