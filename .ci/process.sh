@@ -16,6 +16,8 @@
 #   CRASH_KILLS=10    kills in the step durable
 #   CRASH_RATE=100    transfers per second and node in the step durable
 #   CRASH_SEED=N      replays the random choices of a failed run
+#   MIGRATE_ENTITIES=10000 entities that the steps upgrade and mongodb migrate
+#   MIGRATE_RATE=100  calls per second meanwhile
 #   MONGODB_BIN=DIR   mongod and mongos to use instead of those of conda-forge
 #   OPERATE_RATE=2000 calls per second in the step operate
 #   SIM_FUZZ=60       random scenarios in the step sim
@@ -141,6 +143,7 @@ run_mongodb() {
   require_postgres
   require_netns
   require_mongodb
+  require python3 has python3
   go_test mongodb -tags "$(size process process,long)" -coverprofile "$work/mongodb.out" ./store/mongodb
   COVER_PROFILE=$work/mongodb.out proctest mongodb-coverage '^TestCoverage'
   go_test mongodb-commands -tags process -run '^TestMongo' ./cmd/meshnode
