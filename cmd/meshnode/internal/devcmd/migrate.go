@@ -11,16 +11,18 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/migration"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 const (
-	migrateRetryInterval = time.Second
+	migrateRetryInterval = 2 * time.Second
 	maxShownFailures     = 3
 )
 
-// migrator migrates the kinds that have outstanding entities, once after each start of the apps.
+// migrator migrates the kinds that have outstanding entities, after each start of the apps.
 //
 // Invariant: the running tasks and the notes belong to the code that restart and targets identify.
 type migrator struct {
@@ -53,6 +55,7 @@ func (m *migrator) update(ctx context.Context, c rpc.Caller, s *snapshot) {
 		return
 	}
 	m.stop()
+	previous := m.targets
 	m.restart = s.restart
 	m.targets = targets
 	m.notes = map[string]migrationNote{}
@@ -60,7 +63,8 @@ func (m *migrator) update(ctx context.Context, c rpc.Caller, s *snapshot) {
 	for _, k := range s.kinds {
 		if !k.Workflow && (k.Schema > 1 || k.Expire > 0) {
 			jobs := migration.Client{Caller: c, Kind: k.Name, Durable: k.Durable}
-			m.tasks.Go(func() { m.run(ctx, jobs, k.Target) })
+			mayBeOldCode := k.Target == previous[k.Name]
+			m.tasks.Go(func() { m.run(ctx, jobs, k.Target, mayBeOldCode) })
 		}
 	}
 }
@@ -73,53 +77,62 @@ func (m *migrator) stop() {
 }
 
 // run repeats migrate until it has an outcome. Early errors are normal, because the apps do not start all at once.
-func (m *migrator) run(ctx context.Context, jobs migration.Client, target entityrpc.Target) {
+//
+// An old app serves until its successor has connected. Only a new target tells them apart, so with mayBeOldCode the
+// entities that fail are retried for as long as that can take.
+func (m *migrator) run(ctx context.Context, jobs migration.Client, target entityrpc.Target, mayBeOldCode bool) {
 	began := time.Now()
+	announce := sync.OnceFunc(func() {
+		m.set(migrationNote{Kind: jobs.Kind, Text: fmt.Sprintf("migrating %s to %v", jobs.Kind, target)})
+	})
 	for {
-		err := m.migrate(ctx, jobs, target)
-		if err == nil || ctx.Err() != nil {
-			return
-		}
-		if time.Since(began) > appStartGrace {
+		mayBeOldCode = mayBeOldCode && time.Since(began) < sidecar.ReloadGrace
+		switch job, err := migrate(ctx, jobs, target, announce); {
+		case err == nil:
+			m.set(outcomeOf(jobs.Kind, job))
+			hasFailures := job.Status == entityrpc.Completed && job.Failed > 0
+			if !hasFailures || !mayBeOldCode {
+				return
+			}
+		case time.Since(began) > appStartGrace:
 			text := fmt.Sprintf("cannot migrate %s yet: %s", jobs.Kind, render.OneLine(err.Error()))
 			m.set(migrationNote{Kind: jobs.Kind, Text: text, Failed: true})
 		}
-		select {
-		case <-time.After(migrateRetryInterval):
-		case <-ctx.Done():
+		if !pause.For(ctx, migrateRetryInterval) {
 			return
 		}
 	}
 }
 
-func (m *migrator) migrate(ctx context.Context, jobs migration.Client, target entityrpc.Target) error {
+// migrate returns a migration that has ended. Its status is NoJob if nothing was outstanding.
+func migrate(ctx context.Context, jobs migration.Client, target entityrpc.Target, started func()) (*entityrpc.Migration, error) {
 	counts, err := jobs.Count(ctx)
 	switch {
 	case err != nil:
-		return err
+		return nil, err
 	case counts.Target != target:
-		return fmt.Errorf("an app still declares %v", counts.Target)
+		return nil, fmt.Errorf("an app still declares %v", counts.Target)
 	case counts.Outstanding == entityrpc.Outstanding{}:
-		m.set(migrationNote{Kind: jobs.Kind})
-		return nil
+		return &entityrpc.Migration{Status: entityrpc.NoJob}, nil
 	}
 	job, err := jobs.Do(ctx, entityrpc.MigrateStart)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	m.set(migrationNote{Kind: jobs.Kind, Text: fmt.Sprintf("migrating %s: %s", jobs.Kind, migration.Outstanding(counts.Outstanding))})
-	if job, err = jobs.Await(ctx, job, func(*entityrpc.Migration) {}); err != nil {
-		return err
+	job, err = jobs.Await(ctx, job, func(*entityrpc.Migration) { started() })
+	if err == nil && job.Target != target {
+		return nil, fmt.Errorf("the migration to %v was still running", job.Target)
 	}
-	if job.Target != target {
-		return fmt.Errorf("the migration to %v was still running", job.Target)
+	return job, err
+}
+
+func outcomeOf(kind string, job *entityrpc.Migration) migrationNote {
+	if job.Status == entityrpc.NoJob {
+		return migrationNote{Kind: kind}
 	}
-	text := fmt.Sprintf("the migration of %s has %s", jobs.Kind, migration.Describe(job))
-	for _, line := range migration.FailureLines(job, maxShownFailures) {
-		text += "\n" + line
-	}
-	m.set(migrationNote{Kind: jobs.Kind, Text: text, Failed: job.Failed > 0 || job.Status != entityrpc.Completed})
-	return nil
+	lines := []string{fmt.Sprintf("the migration of %s has %s", kind, migration.Describe(job))}
+	lines = append(lines, migration.FailureLines(job, maxShownFailures)...)
+	return migrationNote{Kind: kind, Text: strings.Join(lines, "\n"), Failed: job.Failed > 0 || job.Status != entityrpc.Completed}
 }
 
 // set replaces a kind's note. One without a text is not shown.

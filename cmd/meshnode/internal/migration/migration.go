@@ -8,12 +8,17 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 const (
-	pollInterval = 200 * time.Millisecond
+	// The pause between two polls doubles up to maxPoll, because the node logs each as an admin call.
+	minPoll = 100 * time.Millisecond
+	maxPoll = 2 * time.Second
+
+	retryInterval = 250 * time.Millisecond
 	// maxOutage is how long a call is retried. It covers a takeover, and the election of a store's leader.
 	maxOutage = time.Minute
 )
@@ -42,10 +47,10 @@ func (c Client) Do(ctx context.Context, action entityrpc.MigrateAction) (*entity
 
 // Await passes each status of a running job to report, and returns the job once it has ended.
 func (c Client) Await(ctx context.Context, job *entityrpc.Migration, report func(*entityrpc.Migration)) (*entityrpc.Migration, error) {
-	for job.Status == entityrpc.Running {
+	for wait := minPoll; job.Status == entityrpc.Running; wait = min(2*wait, maxPoll) {
 		report(job)
-		if err := pause(ctx); err != nil {
-			return nil, err
+		if !pause.For(ctx, wait) {
+			return nil, ctx.Err()
 		}
 		next, err := c.Do(ctx, entityrpc.MigrateStatus)
 		if err == nil && c.isLost(job, next) {
@@ -154,8 +159,8 @@ func supersedes(a, b entityrpc.Target) bool {
 func retry[T any](ctx context.Context, call func() (*T, error)) (*T, error) {
 	reply, err := call()
 	for began := time.Now(); isTransient(err) && time.Since(began) < maxOutage; {
-		if err := pause(ctx); err != nil {
-			return nil, err
+		if !pause.For(ctx, retryInterval) {
+			return nil, ctx.Err()
 		}
 		reply, err = call()
 	}
@@ -170,13 +175,4 @@ func isTransient(err error) bool {
 		return true
 	}
 	return false
-}
-
-func pause(ctx context.Context) error {
-	select {
-	case <-time.After(pollInterval):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

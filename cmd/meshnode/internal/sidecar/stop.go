@@ -13,8 +13,8 @@ const (
 	stopTimeout = 10 * time.Second // between SIGTERM and SIGKILL
 	// restartTimeout is how long a restart waits for in-flight requests, and again for the app's exit.
 	restartTimeout = 2 * time.Second
-	// reloadGrace is how long new code may take to start, before the node stops waiting for it.
-	reloadGrace = 30 * time.Second
+	// ReloadGrace is how long new code may take to start, before the node stops waiting for it.
+	ReloadGrace = 30 * time.Second
 	// longCallGrace is how long an SDK app that holds the port may go on serving, to finish its long calls.
 	longCallGrace = 30 * time.Second
 )
@@ -67,7 +67,7 @@ func (c *Child) replace(ctx context.Context, old process, reload bool) {
 // awaitSuccessor waits until the next run has connected, has crashed, or has taken too long. It may have
 // crashed because the old run holds a port or a lock.
 func (c *Child) awaitSuccessor(ctx context.Context, old appconn.Conns, exits uint64) {
-	ctx, cancel := context.WithTimeout(ctx, reloadGrace)
+	ctx, cancel := context.WithTimeout(ctx, ReloadGrace)
 	defer cancel()
 	for !old.Retired() && c.snapshot().exits == exits && pause.For(ctx, 10*time.Millisecond) {
 	}

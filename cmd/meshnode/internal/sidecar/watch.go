@@ -200,7 +200,7 @@ func (m *monitor) observeEntities(healthy bool) {
 	}
 	// All nodes of dev reload at once, so no other could take the keys.
 	if s := m.app.representative().snapshot(); s.reloading && (s.started.IsZero() || s.started.After(m.passed)) {
-		grace = reloadGrace
+		grace = ReloadGrace
 	}
 	e.observe(m.failures == 0, healthy, grace)
 	if m.timedOut && !e.pool.Used() && e.hung() {
