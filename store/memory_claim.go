@@ -88,7 +88,7 @@ func (t *messageTable) countReady(kind string, from, to time.Time, limit int) (n
 }
 
 func (t *messageTable) backlog(now time.Time) Backlog {
-	b := Backlog{Dead: min(t.dead.Len(), MaxBacklog), Now: now}
+	b := Backlog{Blocked: min(t.blocked, MaxBacklog), Dead: min(t.dead.Len(), MaxBacklog), Now: now}
 	from := ""
 	for range MaxKinds {
 		head := t.seekKind(from)
@@ -103,12 +103,5 @@ func (t *messageTable) backlog(now time.Time) Backlog {
 		from = turns.After(kind)
 	}
 	b.CountDue(func(k KindBacklog, limit int) int { return t.countReady(k.Kind, k.Oldest, now, limit) })
-
-	t.sequence.Ascend(func(m *storedMessage) bool {
-		if m.Blocked {
-			b.Blocked++
-		}
-		return b.Blocked < MaxBacklog
-	})
 	return b
 }

@@ -41,8 +41,9 @@ func (x messageIndex) first(target EntityID) (first *storedMessage) {
 // Invariant: each index holds exactly the values of byID that it includes. The fields that an index
 // depends on therefore change only between remove and insert, or in unblock.
 type messageTable struct {
-	seq  uint64 // the greatest that any message has had
-	byID map[string]*storedMessage
+	seq     uint64 // the greatest that any message has had
+	byID    map[string]*storedMessage
+	blocked int // the number of values of byID that are Blocked
 
 	all, dead                 messageIndex // by Seq
 	targets, timers, sequence messageIndex // by target: all; timers; pending Ordered messages
@@ -81,6 +82,9 @@ func (t *messageTable) insert(m *storedMessage) {
 		head := t.sequence.first(m.Target)
 		m.Blocked = head != nil && head.Seq < m.Seq
 	}
+	if m.Blocked {
+		t.blocked++
+	}
 	t.byID[m.ID] = m
 	for _, x := range t.indexes() {
 		if x.includes(m) {
@@ -91,6 +95,9 @@ func (t *messageTable) insert(m *storedMessage) {
 
 // remove deletes m. If m is Ordered, the caller must call unblock.
 func (t *messageTable) remove(m *storedMessage) {
+	if m.Blocked {
+		t.blocked--
+	}
 	delete(t.byID, m.ID)
 	for _, x := range t.indexes() {
 		if x.includes(m) {
@@ -103,6 +110,7 @@ func (t *messageTable) remove(m *storedMessage) {
 func (t *messageTable) unblock(target EntityID) {
 	if head := t.sequence.first(target); head != nil && head.Blocked {
 		head.Blocked = false
+		t.blocked--
 		t.ready.ReplaceOrInsert(head)
 	}
 }

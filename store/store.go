@@ -105,6 +105,9 @@ var (
 	ErrNoQuorum = errors.New("store has no quorum")
 	// ErrNotInitialized accompanies ErrUnavailable if the database answers, but holds no store.
 	ErrNotInitialized = errors.New("the store does not exist")
+	// ErrIncompatible means that this process cannot use the store until an operator acts, for example because a later
+	// release has upgraded it. A node is then not ready.
+	ErrIncompatible = errors.New("store is incompatible")
 	// ErrReadOnly means that the store rejects writes, as a standby does.
 	ErrReadOnly = errors.New("store is read-only")
 	// ErrFull means that the store is out of space.

@@ -78,8 +78,10 @@ func (s *Store) run(ctx context.Context, f func(context.Context) error) error {
 		err = f(ctx)
 	}
 	switch {
-	case err == nil, errors.Is(err, ErrUnsupported):
-		return err
+	case err == nil:
+		return nil
+	case errors.Is(err, ErrUnsupported):
+		return fmt.Errorf("%w: %w", store.ErrIncompatible, err)
 	case hasCode(err, codeUnauthorized):
 		return fmt.Errorf("mongodb: %w", err)
 	case hasCode(err, codeWritesBlocked):

@@ -32,7 +32,7 @@ import (
 )
 
 // ErrUnsupported means that the servers cannot give the guarantees of a store, or hold one in a newer format.
-// Retrying does not help.
+// Retrying does not help, so store.ErrIncompatible accompanies it.
 var ErrUnsupported = errors.New("mongodb: unsupported deployment")
 
 // Config configures a Store.

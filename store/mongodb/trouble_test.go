@@ -88,6 +88,10 @@ func (d deployment) testMissingAndReplacedStore(t *testing.T) {
 	_, err := fresh.meta.UpdateByID(ctx, metaID, bson.M{"$inc": bson.M{"format": 1}})
 	wantError(t, err, nil)
 	wantError(t, fresh.Ping(ctx), ErrUnsupported)
+	for _, s := range []*Store{fresh, attach(t, newStore, d.url, old.db.Name())} {
+		_, err = s.Info(ctx)
+		wantError(t, err, store.ErrIncompatible)
+	}
 }
 
 func (d deployment) testWrongPassword(t *testing.T) {

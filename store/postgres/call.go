@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,8 @@ const (
 	codeNoPrivilege   = "42501"
 	codeNoSchema      = "3F000"
 	codeNoRoutine     = "42883"
+	codeNoTable       = "42P01"
+	codeNoType        = "42704"
 	codeSerialization = "40001"
 	codeDeadlock      = "40P01"
 	codeUnique        = "23505"
@@ -98,6 +101,9 @@ func (s *Store) run(ctx context.Context, verb, routine string, a *args, read fun
 		if err == nil {
 			err = s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 		}
+	}
+	if hasCode(err, codeNoSchema, codeNoRoutine, codeNoTable, codeNoType) {
+		return cmp.Or(s.checkName(ctx), classify(err))
 	}
 	return classify(err)
 }
@@ -183,11 +189,12 @@ func classify(err error) error {
 	case err == nil, errors.Is(err, store.ErrReadOnly):
 		return err
 	case hasCode(err, codeNewerVersion):
-		return fmt.Errorf("%w: %w", ErrNewerSchema, err)
+		return fmt.Errorf("%w: %w; upgrade meshnode: %w", store.ErrIncompatible, ErrNewerSchema, err)
 	case hasCode(err, codeNoStore):
 		pgErr, _ := errors.AsType[*pgconn.PgError](err)
 		return fmt.Errorf("%w: %w %s; "+
-			"in a new cluster, run 'meshnode store init', and otherwise check the database and --store-schema",
+			"in a new cluster, run 'meshnode store init', and otherwise check the database and --store-schema, "+
+			"and that the schema was not renamed",
 			store.ErrUnavailable, store.ErrNotInitialized, pgErr.Message)
 	case hasCode(err, codeReadOnly):
 		return fmt.Errorf("%w: %w", store.ErrReadOnly, err)

@@ -85,6 +85,11 @@ func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*clock.Read
 }
 
 func (s *Store) readClock(ctx context.Context) (*clock.Reading, error) {
+	if s.clock.firstID.Load() == 0 {
+		if err := s.checkName(ctx); err != nil {
+			return nil, err
+		}
+	}
 	r := &clock.Reading{Sent: time.Now()}
 	var id int64
 	read := scanRow(&id, &r.Server, &r.Correction, &r.Confirmed, &r.Resumed)

@@ -75,10 +75,12 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 
 // export leaves the transaction open if it fails. The pool then closes the connection.
 func (s *Store) export(ctx context.Context, conn *pgx.Conn, yield func(store.Item) error) error {
-	// Parallel workers would interleave the rows of different entities.
+	// Parallel workers would interleave the rows of different entities. The two timeouts release the snapshot of a
+	// process that is frozen, between two queries or during one.
 	const begin = `BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;
 		SET LOCAL statement_timeout = 0;
-		SET LOCAL idle_in_transaction_session_timeout = 0;
+		SET LOCAL idle_in_transaction_session_timeout = '5min';
+		SET LOCAL tcp_user_timeout = '5min';
 		SET LOCAL max_parallel_workers_per_gather = 0`
 	if err := conn.PgConn().Exec(ctx, begin).Close(); err != nil {
 		return err

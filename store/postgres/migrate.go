@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/meshnode/meshnode/store"
 )
 
 //go:embed migrations routines
@@ -59,6 +61,23 @@ END $script$`
 // Init creates the store unless it exists. Call it once in the life of a cluster, and not at every start:
 // a mistyped schema would then be an empty store instead of an error.
 func (s *Store) Init(ctx context.Context) error { return classify(s.migrate(ctx, true)) }
+
+// checkName fails if the routines were installed under another name of the schema. They refer to their tables by that
+// name, so they would fail, or use the tables of a store that has the name now.
+func (s *Store) checkName(ctx context.Context) error {
+	const installedName = `
+		SELECT coalesce(max(substring(prosrc FROM '("[a-z0-9_-]+")[.]')), '')
+		FROM pg_proc WHERE proname = 'begin_call' AND pronamespace = to_regnamespace($1)`
+	var name string
+	err := s.retry(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, installedName, pgx.QueryExecModeExec, s.schema).Scan(&name)
+	})
+	if err != nil || name == "" || name == s.schema {
+		return classify(err)
+	}
+	return fmt.Errorf("%w: %w from %s to %s; rename it back; to move the store, restore a backup into a new schema",
+		store.ErrIncompatible, ErrRenamedSchema, name, s.schema)
+}
 
 // upgrade migrates an existing store. The migration outlives ctx, because it may take longer than any call waits.
 func (s *Store) upgrade(ctx context.Context) error {

@@ -26,6 +26,9 @@ import (
 // ErrNewerSchema means that a later release has migrated the tables so far that this one cannot use them.
 var ErrNewerSchema = errors.New("postgres: the database has a newer schema version")
 
+// ErrRenamedSchema means that the store was created in a schema with another name.
+var ErrRenamedSchema = errors.New("postgres: the schema was renamed")
+
 // Config configures a Store.
 type Config struct {
 	// URL has the form postgres://user@host:port/database?sslmode=verify-full, with libpq's
@@ -158,7 +161,8 @@ func parseURL(url string) (*pgxpool.Config, error) {
 }
 
 // Ping connects, and migrates the tables if necessary. Like all methods, it fails with
-// ErrNewerSchema, store.ErrReadOnly, store.ErrFull or store.ErrUnavailable if it knows the cause.
+// store.ErrReadOnly, store.ErrFull or store.ErrUnavailable if it knows the cause, or with store.ErrIncompatible and
+// either ErrNewerSchema or ErrRenamedSchema.
 func (s *Store) Ping(ctx context.Context) error {
 	return s.call(ctx, "SELECT", "begin_call", newArgs(), nil)
 }

@@ -5,6 +5,7 @@ package postgres
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"strconv"
 	"strings"
 	"sync"
@@ -53,6 +54,33 @@ func testNewerSchema(t *testing.T, db *pgtest.Server) {
 	db.Query(fmt.Sprintf("INSERT INTO meshnode.migrations VALUES (%d, %d); DROP FUNCTION meshnode.scan", schemaVersion+2, schemaVersion+1))
 	wantAllFail(t, running, testTimeout, ErrNewerSchema)
 	wantError(t, attach(t, db.URL(), "").Ping(t.Context()), ErrNewerSchema)
+	wantAllFail(t, running, testTimeout, store.ErrIncompatible)
+	wantAllFail(t, attach(t, db.URL(), ""), testTimeout, store.ErrIncompatible)
+}
+
+func testRenamedSchema(t *testing.T, db *pgtest.Server) {
+	running := openWithoutPruner(t, db.URL(), "")
+	commit(t, running, put("a", 0, "1"))
+	db.Query("ALTER SCHEMA meshnode RENAME TO renamed")
+	wantAllFail(t, running, testTimeout, store.ErrNotInitialized)
+	wantAllFail(t, attach(t, db.URL(), "renamed"), testTimeout, ErrRenamedSchema)
+
+	openWithoutPruner(t, db.URL(), "") // The renamed routines now lead to this store's tables.
+	wantAllFail(t, attach(t, db.URL(), "renamed"), testTimeout, store.ErrIncompatible)
+
+	db.Query("DROP SCHEMA meshnode CASCADE; ALTER SCHEMA renamed RENAME TO meshnode")
+	wantState(t, running, "a", "1")
+}
+
+func testAbortedExportReleasesItsSnapshot(t *testing.T, db *pgtest.Server) {
+	s := openWithoutPruner(t, db.URL(), "")
+	for i := range 32 { // more than the sockets buffer
+		commit(t, s, put(strconv.Itoa(i), 0, strings.Repeat("x", 1<<20)))
+	}
+	wantError(t, s.Export(t.Context(), func(store.Item) error { return io.ErrShortWrite }), io.ErrShortWrite)
+	testkit.Eventually(t, testTimeout, "the end of the snapshot", func() bool {
+		return db.Query("SELECT count(backend_xmin) FROM pg_stat_activity WHERE application_name = 'meshnode'") == "0"
+	})
 }
 
 func testOnlyInitCreatesTheStore(t *testing.T, db *pgtest.Server) {

@@ -49,6 +49,8 @@ func TestOneServer(t *testing.T) {
 		"ReadsWriteNothing":                testReadsWriteNothing,
 		"ConcurrentMigrations":             testConcurrentMigrations,
 		"NewerSchema":                      testNewerSchema,
+		"RenamedSchema":                    testRenamedSchema,
+		"AbortedExportReleasesItsSnapshot": testAbortedExportReleasesItsSnapshot,
 		"TwoSchemas":                       testTwoSchemas,
 		"Privileges":                       testPrivileges,
 		"Password":                         testPassword,

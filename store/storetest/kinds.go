@@ -157,6 +157,7 @@ func testBacklogByKind(h *harness) {
 // RunClaimCost checks that the cost of Claim does not grow with any backlog, nor with more than store.MaxKinds
 // kinds. s is an empty store that nothing else uses. measure calls f, and returns the work that s has done
 // meanwhile, in any unit that does not depend on timing, such as the keys that it has examined.
+// It also checks that the cost of Backlog does not grow with the targets of ordered messages.
 func RunClaimCost(t *testing.T, s store.Store, measure func(f func()) int) {
 	testCase{test: func(h *harness) {
 		var sent int
@@ -193,5 +194,29 @@ func RunClaimCost(t *testing.T, s store.Store, measure func(f func()) int) {
 		small = cost()
 		grow(16*store.MaxKinds, ownKind, past)
 		requireSameCost("the number of kinds", small, cost())
+		checkBacklogCost(h, measure)
 	}}.run(t, s)
+}
+
+// checkBacklogCost saturates the count of scheduled messages, with ordered ones that block nothing, and adds as many.
+func checkBacklogCost(h *harness, measure func(f func()) int) {
+	const batch = 1000
+	var costs [2]int
+	for round := range costs {
+		var txn store.Txn
+		for i := range store.MaxBacklog {
+			id := fmt.Sprint("ordered-", round, "-", i)
+			target := store.EntityID{Kind: "ordered", Key: id}
+			txn.Send = append(txn.Send, store.Message{ID: id, Target: target, Method: "M", Ordered: true, Due: future(i)})
+			if len(txn.Send) == batch {
+				h.apply(txn)
+				txn = store.Txn{}
+			}
+		}
+		costs[round] = measure(func() {
+			b, err := h.s.Backlog(h.ctx)
+			h.require(err == nil && b.Blocked == 0, "%d blocked messages, and error %v", b.Blocked, err)
+		})
+	}
+	h.require(costs[1] <= costs[0]*11/10, "the cost of Backlog grows with the targets, from %d to %d", costs[0], costs[1])
 }

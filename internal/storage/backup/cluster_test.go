@@ -156,3 +156,38 @@ func TestRecordsLargerThanMeshMessages(t *testing.T) {
 		}
 	})
 }
+
+// watchedExport closes ended when its only export returns.
+type watchedExport struct {
+	store.Store
+	ended chan struct{}
+}
+
+func (s watchedExport) Export(ctx context.Context, yield func(store.Item) error) error {
+	defer close(s.ended)
+	return s.Store.Export(ctx, yield)
+}
+
+// hungDisk blocks its writes until it is closed.
+type hungDisk chan struct{}
+
+func (d hungDisk) Write(p []byte) (int, error) {
+	select {
+	case <-d:
+		return len(p), nil
+	case <-time.After(time.Minute):
+		return 0, errors.New("the snapshot is still open")
+	}
+}
+
+func TestHungDestinationReleasesTheSnapshot(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		ended := make(chan struct{})
+		s := store.Store(watchedExport{store.NewMemory(), ended})
+		sendLarge(t, s, 8<<20)
+		_, err := backup.Download(t.Context(), newCluster(t, &s).Start("a"), hungDisk(ended))
+		if err == nil || !strings.Contains(err.Error(), backup.ErrStalled.Error()) {
+			t.Errorf("got %v; want %v", err, backup.ErrStalled)
+		}
+	})
+}

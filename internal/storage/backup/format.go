@@ -77,8 +77,15 @@ func Peek(r io.Reader) (storeID string, hasData bool, err error) {
 	return summary.Store, hasData, err
 }
 
-// Write writes a backup of s to w.
+// Write writes a backup of s to w. If w blocks for stallTimeout, Write releases the store's snapshot at once, and
+// fails with ErrStalled when w returns.
 func Write(ctx context.Context, s store.Store, w io.Writer) error {
+	timed := &timedWriter{w: w}
+	defer timed.writing.Wait()
+	return writeItems(ctx, s, timed)
+}
+
+func writeItems(ctx context.Context, s store.Store, w io.Writer) error {
 	info, err := s.Info(ctx)
 	if err != nil {
 		return err

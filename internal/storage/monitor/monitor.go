@@ -60,6 +60,7 @@ type monitor struct {
 	state         member.StoreState
 	idSaved       bool      // idFile holds state.ID
 	shared        bool      // a member has confirmed that it uses the same database
+	incompatible  bool      // state.Refusal is a store.ErrIncompatible
 	comparisons   int       // attempts of excludeClone
 	wasUp         bool      // state.Down has been empty
 	changingSince time.Time // since when the checks contradict state.Down; zero if the latest does not
@@ -208,6 +209,7 @@ func (m *monitor) checkLocked(ctx context.Context) error {
 	if time.Since(began) >= slowCheck {
 		m.slowUntil = time.Now().Add(slowFor)
 	}
+	m.refuseIncompatible(err)
 	if m.bind(info.ID); m.state.Refusal != "" {
 		m.gateOpen.Store(false)
 		err = errRefused(m.state.Refusal)
@@ -238,6 +240,22 @@ func (m *monitor) checkLocked(ctx context.Context) error {
 		m.saveID()
 	}
 	return err
+}
+
+// refuseIncompatible refuses a store from a check that finds it incompatible until one that passes. Unlike an outage,
+// that makes the node unready even if no member can use the store, which stops the rollout of the wrong release.
+func (m *monitor) refuseIncompatible(err error) {
+	switch {
+	case m.state.Refusal == "" && errors.Is(err, store.ErrIncompatible):
+		m.incompatible = true
+		m.state.Refusal = err.Error()
+	case m.incompatible && err == nil:
+		m.incompatible = false
+		m.state.Refusal = ""
+	default:
+		return
+	}
+	m.storage.SetStore(m.state) // also if the check is canceled
 }
 
 // bind compares the id of the store that has answered, if any, with the one that the node is bound to.

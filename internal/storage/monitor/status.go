@@ -27,6 +27,7 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 	describeDowntime(ctx, s, status)
 	var r readings
 	var names []string
+	members := n.Members().Members // The ping may cause the removal of a silent one.
 	now := time.Now()
 	for _, reply := range ping(ctx, n) {
 		r = append(r, time.UnixMicro(reply.Time).Sub(now))
@@ -35,6 +36,7 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 			status.Warnings = append(status.Warnings, reply.Node+" is not ready: "+reply.Problem)
 		}
 	}
+	status.Warnings = append(status.Warnings, silentMembers(ctx, n, members, names)...)
 	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (self.Storage.Store != 0 || firstUsable(n) == "") {
 		status.Problem = storage.Refusal("")
 	}

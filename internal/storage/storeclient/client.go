@@ -133,8 +133,10 @@ func flatten(err error) error {
 		return errors.New(panics.UnboundedText(err))
 	}
 	cause := causes[causeOf(err)].err
-	if errors.Is(err, store.ErrNoQuorum) {
-		cause = errors.Join(cause, store.ErrNoQuorum)
+	for _, detail := range []error{store.ErrNoQuorum, store.ErrIncompatible} {
+		if errors.Is(err, detail) {
+			cause = errors.Join(cause, detail)
+		}
 	}
 	return &failure{text: panics.Truncate(err.Error()), cause: cause}
 }

@@ -113,10 +113,13 @@ func checkQuorum(s *admin.StoreStatusReply, names []string, tolerate int) error 
 	}
 	cost := len(losses) + tolerate
 	hasVoters := s.ID != "" && s.Replicas > 0
-	warnings := slices.DeleteFunc(slices.Clone(s.Warnings), func(w string) bool { return strings.HasPrefix(w, adminrpc.ClockWarning) })
-	membersDisagree := len(warnings) > 0 && !strings.HasPrefix(warnings[0], adminrpc.LossWarning)
-	if !hasVoters && membersDisagree { // the node that has answered may have the wrong store
-		return cli.Failf(rpc.FailedPrecondition, "the members disagree about the store: %s", render.OneLine(warnings[0]))
+	disagreement := slices.IndexFunc(s.Warnings, func(w string) bool {
+		return !strings.HasPrefix(w, adminrpc.LossWarning) &&
+			!strings.HasPrefix(w, adminrpc.ClockWarning) &&
+			!strings.HasSuffix(w, adminrpc.SilenceWarning)
+	})
+	if !hasVoters && disagreement >= 0 { // the node that has answered may have the wrong store
+		return cli.Failf(rpc.FailedPrecondition, "the members disagree about the store: %s", render.OneLine(s.Warnings[disagreement]))
 	}
 	keepsMajority := s.Leader != "" && cost <= s.Tolerates
 	if !hasVoters || cost == 0 || keepsMajority {

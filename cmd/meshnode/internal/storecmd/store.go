@@ -48,7 +48,7 @@ node with a data directory that holds no copy.
 
 The exit status is 1 if the store does not accept writes, or if there is a warning: a copy
 is missing, behind or short of space, the clocks await confirm-time, or a member
-cannot use the store.`
+does not answer or cannot use the store.`
 
 const compactLong = `Rewrites the database of each replica of the built-in store without its free space, one
 after the other. Calls continue meanwhile. A replica needs room for a second copy of its data.

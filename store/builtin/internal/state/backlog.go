@@ -48,15 +48,17 @@ func (s *session) backlog() (b store.Backlog) {
 	return b
 }
 
-// countBlocked relies on all but the first ordered message of a target being blocked.
-func (s *session) countBlocked() (n int) {
-	for it := range s.view.Scan(tableOrdered, "") {
-		n += mustDecode(it, number[int]) - 1
-		if n >= store.MaxBacklog {
-			return store.MaxBacklog
+// countBlocked scans only once, and only in a store that release 0.2 has written. All but the first ordered message
+// of a target are blocked.
+func (s *session) countBlocked() int {
+	if !s.Counted {
+		s.Blocked = 0
+		for it := range s.view.Scan(tableOrdered, "") {
+			s.Blocked += mustDecode(it, number[int]) - 1
 		}
+		s.Counted = true
 	}
-	return n
+	return min(s.Blocked, store.MaxBacklog)
 }
 
 // count counts the items from one key up to, but not including, another. It stops at limit.

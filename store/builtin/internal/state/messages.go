@@ -137,7 +137,9 @@ func (s *session) addOrdered(target store.EntityID, delta int) (n int) {
 	if it, ok := s.view.Get(key); ok {
 		n = mustDecode(it, number[int])
 	}
+	s.Blocked -= max(n-1, 0)
 	n += delta
+	s.Blocked += max(n-1, 0)
 	if n == 0 {
 		s.DB.Delete(key)
 	} else {
@@ -171,6 +173,9 @@ func (s *session) send(m store.Message) bool {
 	}
 	if m.Due.IsZero() {
 		m.Due = s.after(m.Delay)
+	}
+	if s.Seq == 0 {
+		s.Counted = true // This is the store's first message.
 	}
 	s.Seq++
 	m.Seq = s.Seq

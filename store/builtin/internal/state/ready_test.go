@@ -139,6 +139,11 @@ func (s machineStore) Claim(_ context.Context, r store.ClaimRequest) (store.Clai
 	return store.Claims{Messages: reply.Messages, Now: reply.Now}, err
 }
 
+func (s machineStore) Backlog(context.Context) (store.Backlog, error) {
+	reply, err := apply(s.Machine, &Request{Op: Backlog})
+	return reply.Backlog, err
+}
+
 // A scan allocates each key that it reads from the file.
 func TestCostOfClaims(t *testing.T) {
 	m := newMachine(t)

@@ -58,6 +58,11 @@ type Counters struct {
 	Seq     uint64        `json:"seq"`              // the highest message Seq assigned so far
 	ID      uint64        `json:"id,omitempty"`     // the highest id of a blob or an incarnation of rows assigned so far
 	Format  int           `json:"format,omitempty"` // of the entries and records that may be written; 0 means 1
+
+	// Blocked is the number of blocked messages, if Counted is set. The checkpoints of release 0.2 have neither. No
+	// entry's effect depends on them, so replicas may differ in Counted.
+	Blocked int  `json:"blocked,omitempty"`
+	Counted bool `json:"counted,omitempty"`
 }
 
 // Machine executes requests. It is not safe for concurrent use, and must run under kv.Guard.

@@ -2,6 +2,8 @@ package state
 
 import (
 	"bytes"
+	"fmt"
+	"time"
 
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
@@ -136,13 +138,26 @@ func sendChunks(
 
 		last := len(tables) == 0
 		if len(c.buf) > 0 && (full || last) {
-			if err := send(c.buf); err != nil {
+			if err := sendOrRelease(snapshot, send, c.buf); err != nil {
 				return err
 			}
 			c.buf = c.buf[:0]
 		}
 	}
 	return nil
+}
+
+// sendTimeout is how long a snapshot stays open for a node that takes no chunk, because the file grows meanwhile.
+const sendTimeout = 2 * time.Minute
+
+// sendOrRelease sends a chunk, and closes the snapshot if that takes sendTimeout.
+func sendOrRelease(snapshot *kv.Snapshot, send func([]byte) error, chunk []byte) error {
+	release := time.AfterFunc(sendTimeout, snapshot.Close)
+	err := send(chunk)
+	if !release.Stop() {
+		return fmt.Errorf("the receiver has stalled for %v, so the snapshot was released", sendTimeout)
+	}
+	return err
 }
 
 func decodeChunk[T any](chunk []byte, layout func(*coder, *T), yield func(T) error) error {

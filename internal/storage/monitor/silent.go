@@ -1,0 +1,37 @@
+package monitor
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/outbound"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/membership/member"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// silentMembers returns the warnings about the members other than those that have answered a ping. It asks each again,
+// because the timeout that suits the reading of a clock is too short for a distant member.
+func silentMembers(ctx context.Context, n *node.Node, members []member.Info, answered []string) []string {
+	caller := outbound.PlusLatency(dispatch.IsolatedCaller{Caller: n})
+	warnings := make([]string, len(members))
+	var pings sync.WaitGroup
+	for i, m := range members {
+		if slices.Contains(answered, m.Name) {
+			continue
+		}
+		pings.Go(func() {
+			reply, err := adminrpc.Ping.Call(ctx, caller, nil, rpc.Peer(m.Name), rpc.Timeout(pingTimeout))
+			if err != nil {
+				warnings[i] = m.Name + adminrpc.SilenceWarning
+			} else if reply.Problem != "" {
+				warnings[i] = m.Name + " is not ready: " + reply.Problem
+			}
+		})
+	}
+	pings.Wait()
+	return slices.DeleteFunc(warnings, func(w string) bool { return w == "" })
+}

@@ -1,0 +1,31 @@
+package state
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/meshnode/meshnode/store/builtin/internal/kv"
+)
+
+func TestStalledReceiverReleasesTheSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t)
+		mustApply(t, m, sendDue(Commit, 0, 1))
+		for _, transfer := range []func(*kv.Snapshot, func([]byte) error) error{Export, Dump} {
+			snapshot, err := m.DB.Snapshot(start)
+			if err != nil {
+				t.Fatal(err)
+			}
+			open := true
+			err = transfer(snapshot, func([]byte) error {
+				time.Sleep(time.Hour)
+				open = snapshot.Read(func(*kv.View) {}) == nil
+				return nil
+			})
+			if open || err == nil {
+				t.Errorf("the snapshot is open: %t; error %v", open, err)
+			}
+		}
+	})
+}
