@@ -69,6 +69,15 @@ type Store interface {
 	Advance(ctx context.Context, t time.Time) error
 }
 
+// Sharded is an optional interface of a Store whose parts fail separately. A node keeps the entities that are
+// unavailable out of its batches, so that they do not fail the others. Claim omits their messages, and Info.Degraded
+// describes the outage.
+type Sharded interface {
+	// CheckShard fails with ErrUnavailable if the records of e are known to be unavailable. The zero EntityID stands
+	// for all entities. It does no I/O.
+	CheckShard(e EntityID) error
+}
+
 // Info describes a store.
 type Info struct {
 	ID  uint64 // random, and not 0

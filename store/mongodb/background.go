@@ -59,7 +59,8 @@ type mark struct {
 
 func (p *pruner) run(ctx context.Context) error {
 	if r := p.store.reading.Load(); r != nil && !p.store.readOnly.Load() {
-		p.marks = append(p.marks, mark{confirmed: r.Confirmed, at: time.Now()})
+		known := r.Confirmed - p.store.skip.Load().at(r.Confirmed)
+		p.marks = append(p.marks, mark{confirmed: known, at: time.Now()})
 	}
 
 	var cutoff int64

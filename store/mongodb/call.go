@@ -78,8 +78,8 @@ func (s *Store) run(ctx context.Context, f func(context.Context) error) error {
 		err = f(ctx)
 	}
 	switch {
-	case err == nil:
-		return nil
+	case err == nil, errors.Is(err, store.ErrUnavailable):
+		return err
 	case errors.Is(err, ErrUnsupported):
 		return fmt.Errorf("%w: %w", store.ErrIncompatible, err)
 	case hasCode(err, codeUnauthorized):
@@ -176,6 +176,9 @@ func endSession(ctx context.Context, session *mongo.Session) {
 // precede a commit through another router, so a transaction first collects the logical time of the shards. It reads the
 // documents ids, to whose entities f is then limited, or else asks every shard.
 func (s *Store) snapshot(ctx context.Context, ids []docID, f func(context.Context) error) error {
+	if err := s.health.Load().checkAll(); err != nil && len(ids) == 0 {
+		return err
+	}
 	var barrier *mongo.Session
 	err := s.transact(ctx, func(ctx context.Context) (err error) {
 		barrier = mongo.SessionFromContext(ctx)

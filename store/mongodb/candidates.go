@@ -20,6 +20,8 @@ const (
 	kindPage = 32
 	// queueGrowth is the factor by which the queries for more messages of one kind grow.
 	queueGrowth = 8
+	// outageKinds replaces store.MaxKinds while a shard is down.
+	outageKinds = 4
 )
 
 func kindOrder() bson.D   { return ascending("m.kind", "m.next") }
@@ -43,9 +45,14 @@ type search struct {
 	list  func(query) ([]*document, error)
 	taken []*document
 	err   error // of the first query that has failed; the queues then end early
+	// outage means that each query waits for a shard that is down, so the search makes few and large ones.
+	outage bool
 }
 
 func (s *Store) newSearch(ctx context.Context) *search {
+	if h := s.health.Load(); h.isPartial() {
+		return &search{outage: true, list: func(q query) ([]*document, error) { return s.listAvailable(ctx, h, q) }}
+	}
 	return &search{list: func(q query) ([]*document, error) { return s.list(ctx, q) }}
 }
 
@@ -119,14 +126,18 @@ func (s *search) among(docs []*document, cursor string) iter.Seq[turns.Queue] {
 // everyKind returns the queues of all kinds, in the order of turns.Cycle. Kinds with few messages share a query.
 func (s *search) everyKind(r *store.ClaimRequest) iter.Seq[turns.Queue] {
 	return func(yield func(turns.Queue) bool) {
+		size := kindPage
+		if s.outage {
+			size = max(size, r.Limit+1)
+		}
 		spans := []bson.M{{"$gte": encode(r.Cursor)}}
 		if r.Cursor != "" {
 			spans = append(spans, between("", encode(r.Cursor)))
 		}
 		for _, span := range spans {
 			for full := true; full; {
-				page := s.find(ofKinds(span, kindPage))
-				full = len(page) == kindPage
+				page := s.find(ofKinds(span, size))
+				full = len(page) == size
 				queues := s.queues(page)
 				for i, q := range queues {
 					q.partial = full && i == len(queues)-1
@@ -158,6 +169,9 @@ func (s *Store) candidates(
 		next, cursor = claim.Run(search.among(first, r.Cursor))
 	} else {
 		claim.MaxKinds = store.MaxKinds
+		if search.outage {
+			claim.MaxKinds = outageKinds
+		}
 		next, cursor = claim.Run(search.everyKind(r))
 	}
 	return search.taken, next, cursor, search.err

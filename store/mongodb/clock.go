@@ -14,6 +14,28 @@ import (
 // maxReadingAge is how long a node derives store time from one reading. It outlasts an election on the clock's shard.
 const maxReadingAge = 20 * time.Second
 
+// maxOutageAge replaces maxReadingAge while the clock's shard is down. Clocks drift by far less than pruneDelay in it.
+const maxOutageAge = 6 * time.Hour
+
+// skip is how far Advance has lately moved the clock of a sharded store. A node that cannot reach the clock's shard has
+// missed that, so pruning stays behind by as much. Times are in microseconds.
+//
+// Invariant: at the store time Until, all readings from before these advances are older than maxOutageAge.
+type skip struct{ Total, Until int64 }
+
+// at returns how far a node may be behind the store time now.
+func (k skip) at(now int64) int64 {
+	if now >= k.Until {
+		return 0
+	}
+	return k.Total
+}
+
+// add returns k after an advance.
+func (k skip) add(from, to int64) skip {
+	return skip{Total: k.at(from) + to - from, Until: to + maxOutageAge.Microseconds()}
+}
+
 var (
 	errReplaced = errors.New("it was dropped, replaced or resharded; " +
 		"to use the result, stop all nodes, delete their files store-id, and start them")
@@ -29,7 +51,10 @@ func (s *Store) now() (int64, error) {
 	// The monotonic clock may stop while the machine is suspended, so the age on the wall clock counts too.
 	age := max(time.Since(r.Sent), time.Since(r.Sent.Round(0)))
 	if age > maxReadingAge {
-		return 0, errStaleClock
+		suspended := age-time.Since(r.Sent) > clock.Window
+		if suspended || age > maxOutageAge || s.checkClockShard() == nil {
+			return 0, errStaleClock
+		}
 	}
 	if r.ID != s.identity.Load().id {
 		return 0, errReplaced
@@ -53,7 +78,8 @@ func (s *Store) serverTime(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	var stats []struct {
-		Time time.Time `bson:"localTime"`
+		Time  time.Time `bson:"localTime"`
+		Shard *string
 	}
 	if err := cursor.All(ctx, &stats); err != nil {
 		return 0, err
@@ -61,6 +87,7 @@ func (s *Store) serverTime(ctx context.Context) (int64, error) {
 	if len(stats) == 0 {
 		return 0, errReplaced
 	}
+	s.clockShard.Store(stats[0].Shard)
 	return stats[0].Time.UnixMicro(), nil
 }
 
@@ -83,6 +110,7 @@ func (s *Store) readClock(ctx context.Context) (r clock.Reading, err error) {
 		return r, err
 	}
 	s.format.Store(meta.Format)
+	s.skip.Store(&meta.Skip)
 	found.sharded = sharded
 	s.identity.CompareAndSwap(nil, &found)
 
@@ -98,6 +126,9 @@ func (s *Store) readClock(ctx context.Context) (r clock.Reading, err error) {
 // syncClock confirms or corrects store time, and moves it forward to the given time, unless that is zero.
 // It returns a reading that is no older than the call, even if that is of another store.
 func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*clock.Reading, error) {
+	if err := s.checkClockShard(); err != nil {
+		return nil, err
+	}
 	began := time.Now()
 	select {
 	case s.syncing <- struct{}{}:
@@ -137,8 +168,13 @@ func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*clock.Read
 func (s *Store) writeClock(ctx context.Context, r *clock.Reading, advanceTo time.Time) (done bool, err error) {
 	next := clock.Reconcile(s.reading.Load(), *r)
 	jump := time.Duration(r.Correction-next.Correction) * time.Microsecond
+	before := next.Now()
 	if !advanceTo.IsZero() {
 		next.Advance(advanceTo)
+	}
+	skipped := *s.skip.Load()
+	if next.Now() > before && s.identity.Load().sharded {
+		skipped = skipped.add(before, next.Now())
 	}
 	if next == r.Row {
 		return true, nil
@@ -149,6 +185,7 @@ func (s *Store) writeClock(ctx context.Context, r *clock.Reading, advanceTo time
 		"correction": next.Correction,
 		"confirmed":  next.Confirmed,
 		"resumed":    next.Resumed,
+		"skip":       skipped,
 	}}
 	result, err := s.meta.UpdateOne(ctx, unchanged, update)
 
@@ -165,11 +202,13 @@ func (s *Store) writeClock(ctx context.Context, r *clock.Reading, advanceTo time
 		s.log.Warn().Dur("jump_ms", jump).Msg("the clock of MongoDB has jumped; store time does not follow it")
 	}
 	r.Row = next
+	s.skip.Store(&skipped)
 	s.readOnly.Store(false)
 	return true, nil
 }
 
-// Info implements store.Store. The store is degraded for a node that was not allowed to write the clock.
+// Info implements store.Store. The store is degraded for a node that was not allowed to write the clock, or that
+// cannot reach a shard.
 func (s *Store) Info(ctx context.Context) (info store.Info, err error) {
 	err = s.run(ctx, func(ctx context.Context) error {
 		r, err := s.syncClock(ctx, time.Time{})
@@ -180,6 +219,8 @@ func (s *Store) Info(ctx context.Context) (info store.Info, err error) {
 		info = store.Info{ID: r.ID, Now: timeOf(max(now, r.Now())), Resumed: r.Resumed, Wall: timeOf(r.Server)}
 		if s.readOnly.Load() {
 			info.Degraded = "its MongoDB user may not write"
+		} else if err := s.health.Load().checkAll(); err != nil {
+			info.Degraded = err.Error()
 		}
 		return nil
 	})

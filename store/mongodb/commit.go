@@ -25,7 +25,7 @@ type request struct {
 // shards at once.
 func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
 	outcomes := make([]store.Outcome, len(txns))
-	err := s.call(ctx, func(ctx context.Context) error {
+	err := s.callBatch(ctx, func(ctx context.Context) error {
 		now, err := s.now()
 		if err != nil {
 			return err

@@ -47,6 +47,18 @@ func (d deployment) testPruning(t *testing.T) {
 	wantDocuments(t, s, "map[e:3 g:2 m:1 p:2 r:2 w:1003]") // other nodes may not know the new time yet
 	p.marks[0].at = time.Now().Add(-2 * pruneDelay)
 	wantError(t, p.run(t.Context()), nil)
+	if len(d.shards) > 1 { // nor may a node that cannot reach the clock's shard
+		if result, err := s.fetch(t.Context(), []docID{idOf(c.Entity, typeResult, "short")}); len(result) != 1 {
+			t.Fatalf("the result is gone; error %v", err)
+		}
+		_, err := s.meta.UpdateByID(t.Context(), metaID, bson.M{"$inc": bson.M{"skip.until": -maxOutageAge.Microseconds()}})
+		wantError(t, err, nil)
+		wantError(t, s.Ping(t.Context()), nil)
+		p.marks = nil
+		wantError(t, p.run(t.Context()), nil)
+		p.marks[0].at = time.Now().Add(-2 * pruneDelay)
+		wantError(t, p.run(t.Context()), nil)
+	}
 	wantDocuments(t, s, "map[e:2 m:1 r:1 w:1]")
 	if again := commit(t, s, put("deleted", 0)).Version; again <= version {
 		t.Errorf("version %d follows %d", again, version)

@@ -17,6 +17,9 @@ func (s *Store) Load(ctx context.Context, reads []store.Read) (values []store.Va
 	ids := make([]docID, len(reads))
 	severalStates := len(reads) > 1
 	for i, r := range reads {
+		if err := s.CheckShard(r.Entity); err != nil {
+			return nil, err
+		}
 		if r.Type != store.ReadEntity {
 			severalStates = false
 		}
@@ -34,7 +37,7 @@ func (s *Store) Load(ctx context.Context, reads []store.Read) (values []store.Va
 		values, err = s.load(ctx, reads, ids)
 		return err
 	}
-	err = s.call(ctx, func(ctx context.Context) error {
+	err = s.callBatch(ctx, func(ctx context.Context) error {
 		if severalStates && s.identity.Load().sharded {
 			return s.snapshot(ctx, ids, load)
 		}

@@ -22,7 +22,7 @@ func (s *Store) Claim(ctx context.Context, r store.ClaimRequest) (claims store.C
 	if r.MaxBytes <= 0 || r.MaxBytes > maxBytes {
 		r.MaxBytes = maxBytes
 	}
-	err = s.call(ctx, func(ctx context.Context) error {
+	err = s.callBatch(ctx, func(ctx context.Context) error {
 		now, err := s.now()
 		if err != nil {
 			return err

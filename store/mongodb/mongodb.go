@@ -75,11 +75,19 @@ type Store struct {
 	claiming atomic.Bool
 	// chunks is nil unless the store is sharded, and its chunks have been read.
 	chunks atomic.Pointer[chunkMap]
+	// health is never nil, and lists no shard unless chunks is set.
+	health atomic.Pointer[health]
+	// slowReads has the documents of the reads that have taken stuckAfter while a shard was down.
+	slowReads chan []docID
+	// clockShard names the shard with the collection "store". It is nil until that is known.
+	clockShard atomic.Pointer[string]
 
 	// syncing is held during syncClock. It is not a mutex, because that waits for the server.
 	syncing chan struct{}
 	// reading is the latest reading of the clock, or nil.
 	reading atomic.Pointer[clock.Reading]
+	// skip is that of the latest reading.
+	skip atomic.Pointer[skip]
 	// lastNow is the greatest result of now.
 	lastNow atomic.Int64
 	// readOnly means that the last write of the clock was denied.
@@ -110,6 +118,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		s.repeat(time.Second, time.Minute, "prune expired records", new(pruner{store: s}).run)
 		s.repeat(time.Second, connectTimeout, "abort abandoned transactions", s.abortAbandoned)
 		s.repeat(time.Second, time.Minute, "read the chunks of the shards", s.refreshChunks)
+		s.repeat(probeInterval, time.Minute, "probe the shards", s.watchShards)
 		s.repeat(time.Second, time.Hour, "upgrade the format", s.upgrade)
 	}
 	return s, err
@@ -134,7 +143,7 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 		opts.Auth.PasswordSet = true
 	}
 
-	s := &Store{log: cfg.Logger, syncing: make(chan struct{}, 1)}
+	s := &Store{log: cfg.Logger, syncing: make(chan struct{}, 1), slowReads: make(chan []docID, maxSlowReads)}
 	opts.SetAppName(appPrefix + name).
 		SetReadConcern(readconcern.Majority()).
 		SetWriteConcern(&writeconcern.WriteConcern{W: "majority", Journal: new(true)}).
@@ -151,6 +160,7 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 	s.records = s.db.Collection("records")
 	s.meta = s.db.Collection("store")
 	s.closed, s.stop = context.WithCancel(context.WithoutCancel(ctx))
+	s.setHealth(health{})
 	return s, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 
@@ -25,6 +26,7 @@ type query struct {
 	limit   int    // 0 means none
 	brief   bool   // omits document.Data
 	only    bson.M // if set, omits all other fields but the id
+	partial bool   // omits the shards that have not answered shortly before the deadline
 }
 
 func between(from, to any) bson.M { return bson.M{"$gte": from, "$lt": to} }
@@ -58,6 +60,9 @@ func (s *Store) each(ctx context.Context, q query, visit func(*document) error) 
 		{Key: "filter", Value: q.filter},
 		{Key: "hint", Value: q.index},
 		{Key: "batchSize", Value: math.MaxInt32},
+	}
+	if q.partial {
+		command = append(command, bson.E{Key: "allowPartialResults", Value: true})
 	}
 	if q.limit > 0 {
 		command = append(command, bson.E{Key: "limit", Value: q.limit})
@@ -120,6 +125,10 @@ func (s *Store) first(ctx context.Context, q query) (*document, error) {
 
 // fetch returns those of the documents that exist.
 func (s *Store) fetch(ctx context.Context, ids []docID) (map[docID]*document, error) {
+	if s.health.Load().isPartial() {
+		slow := time.AfterFunc(stuckAfter, func() { s.suspect(ids) })
+		defer slow.Stop()
+	}
 	docs := make(map[docID]*document, len(ids))
 	for chunk := range slices.Chunk(ids, maxIDs) {
 		err := s.each(ctx, query{index: byID, filter: idFilter(chunk)}, func(d *document) error {

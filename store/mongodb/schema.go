@@ -41,6 +41,7 @@ const (
 type metadata struct {
 	ID         int64
 	Format     int64
+	Skip       skip
 	Correction int64
 	Confirmed  int64
 	Resumed    bool

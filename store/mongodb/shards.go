@@ -24,6 +24,7 @@ const chunkMapTTL = 10 * time.Second
 type chunkMap struct {
 	bounds  []int64
 	shards  []string
+	probes  map[string]string // see probeKeys
 	expires time.Time
 }
 
@@ -129,6 +130,7 @@ func (s *Store) refreshChunks(ctx context.Context) error {
 			m.shards[0] = c.Shard // The first chunk starts at MinKey, which is not a number.
 		}
 	}
+	m.probes = m.probeKeys()
 	s.chunks.Store(m)
 	return nil
 }

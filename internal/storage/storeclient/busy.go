@@ -8,9 +8,11 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
+var errLocked = fmt.Errorf("%w: another session has locked a record for %v", store.ErrUnavailable, timeout)
+
 // retryBusy queues a transaction again after half the time that it has waited so far, until the timeout. Meanwhile
-// it occupies neither a batch nor a connection.
-func (c *Client) retryBusy(to *batcher[Job], job Job, txn store.Txn) {
+// it occupies neither a batch nor a connection. After the timeout, it fails with cause.
+func (c *Client) retryBusy(to *batcher[Job], job Job, txn store.Txn, cause error) {
 	busy, ok := job.(*preparedJob)
 	if !ok {
 		busy = &preparedJob{Job: job, txn: txn}
@@ -21,7 +23,7 @@ func (c *Client) retryBusy(to *batcher[Job], job Job, txn store.Txn) {
 	waited := time.Since(busy.since)
 	if waited >= timeout {
 		c.stats.unknown.Add(1)
-		job.Finish(store.Outcome{}, fmt.Errorf("%w: another session has locked a record for %v", store.ErrUnavailable, timeout))
+		job.Finish(store.Outcome{}, cause)
 		return
 	}
 	c.workers.Submit(func() {

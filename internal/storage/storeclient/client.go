@@ -33,9 +33,10 @@ type Client struct {
 	// Gate, if not nil, is called before each operation, which fails with its error. Set it before the first.
 	Gate func(context.Context) error
 
-	ctx   context.Context
-	store store.Store
-	log   zerolog.Logger
+	ctx     context.Context
+	store   store.Store
+	sharded store.Sharded // nil unless store is one
+	log     zerolog.Logger
 
 	workers *workerpool.Pool[func()] // their stacks have grown already
 	stats   stats
@@ -60,6 +61,7 @@ type Client struct {
 // New returns a client for s. Its operations fail once ctx is done.
 func New(ctx context.Context, s store.Store, log zerolog.Logger) *Client {
 	c := &Client{ctx: ctx, store: s, log: ratelog.Limit(log, 1), start: time.Now(), sent: make(chan struct{}, 1)}
+	c.sharded, _ = s.(store.Sharded)
 	c.clock.Store(c.start.UnixNano())
 	c.workers = workerpool.New(func(task func()) { task() })
 	context.AfterFunc(ctx, c.workers.Close)
@@ -204,7 +206,7 @@ func (c *Client) flushLoads(loads []*load) (sent bool) {
 	live := make([]*load, 0, len(loads))
 	reads := make([]store.Read, 0, len(loads))
 	for _, l := range loads {
-		if l.ctx.Err() == nil {
+		if l.ctx.Err() == nil && !c.failUnavailable(l) {
 			live = append(live, l)
 			reads = append(reads, l.reads...)
 		}

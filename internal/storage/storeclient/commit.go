@@ -30,7 +30,7 @@ func (c *Client) prepare(from *batcher[Job], queued []Job) ([]Job, []store.Txn) 
 			break
 		}
 		txn, ok := job.Prepare()
-		if !ok {
+		if !ok || c.holdUnavailable(from, job, &txn) {
 			continue
 		}
 		txn.NoWait = true
@@ -69,7 +69,7 @@ func (c *Client) flushCommits(from *batcher[Job], queued []Job) (sent bool) {
 			c.stats.committed.Add(1)
 			c.noteMessages(&txns[i], outcome.Now)
 		case errors.Is(outcome.Err, store.ErrBusy):
-			c.retryBusy(from, job, txns[i])
+			c.retryBusy(from, job, txns[i], errLocked)
 			continue
 		case errors.Is(outcome.Err, store.ErrConflict):
 			c.stats.conflicts.Add(1)

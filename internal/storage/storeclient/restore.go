@@ -22,6 +22,8 @@ const (
 
 	checkInterval = time.Second
 	maxCheckAge   = 2 * time.Second
+	// maxOutageGap is how long before the outage of the marker's shard the latest check may have been.
+	maxOutageGap = time.Minute
 )
 
 var errRestoring = fmt.Errorf("%w: a restore is in progress; if it was interrupted, run it again", store.ErrUnavailable)
@@ -36,6 +38,9 @@ type restoreCheck struct {
 func (c *Client) checkRestore(ctx context.Context, maxAge time.Duration) error {
 	if last := c.restore.Load(); last != nil && time.Since(last.began) < maxAge {
 		return last.err
+	}
+	if c.extendRestoreCheck() {
+		return nil
 	}
 	_, err := do(ctx, c, opLoad, func(ctx context.Context) (any, error) {
 		check := &restoreCheck{began: time.Now()}
@@ -55,6 +60,16 @@ func (c *Client) checkRestore(ctx context.Context, maxAge time.Duration) error {
 		return nil, check.err
 	})
 	return err
+}
+
+// extendRestoreCheck renews a check that has passed, if the marker's shard is down: no restore can begin without it.
+func (c *Client) extendRestoreCheck() bool {
+	last := c.restore.Load()
+	passedLately := last != nil && last.err == nil && time.Since(last.began) < maxOutageGap
+	if !passedLately || c.checkShard(store.EntityID{Kind: RestoreKind}) == nil {
+		return false
+	}
+	return c.restore.CompareAndSwap(last, &restoreCheck{began: time.Now()})
 }
 
 // doUnlessRestoring is do for batches. It relies on Claim to discover a restore, so that calls
