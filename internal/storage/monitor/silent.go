@@ -25,9 +25,10 @@ func silentMembers(ctx context.Context, n *node.Node, members []member.Info, ans
 		}
 		pings.Go(func() {
 			reply, err := adminrpc.Ping.Call(ctx, caller, nil, rpc.Peer(m.Name), rpc.Timeout(pingTimeout))
-			if err != nil {
+			mayHaveLeft := m.State == member.StateDraining
+			if err != nil && !mayHaveLeft {
 				warnings[i] = m.Name + adminrpc.SilenceWarning
-			} else if reply.Problem != "" {
+			} else if err == nil && reply.Problem != "" {
 				warnings[i] = m.Name + " is not ready: " + reply.Problem
 			}
 		})
