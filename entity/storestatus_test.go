@@ -9,9 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -35,8 +33,8 @@ func TestNoNodeIsReadyOnAnIncompatibleStore(t *testing.T) {
 		awaitRefusal := func(n *node.Node, want bool) {
 			t.Helper()
 			testkit.Eventually(t, time.Minute, "the readiness of "+n.Name(), func() bool {
-				reply, err := adminrpc.Ping.Call(t.Context(), n, nil, rpc.Peer(n.Name()))
-				return err == nil && strings.Contains(reply.Problem, "too new") == want
+				ready, why := n.Healthy()
+				return ready != want && strings.Contains(why, "too new") == want
 			})
 		}
 		running := h.start("a")

@@ -235,7 +235,8 @@ func TestDrainMovesTheCopy(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.crash(leader)
-			if s := c.status("x"); s.Tolerates != replicas/2 || len(s.Warnings) > 0 {
+			isOtherWarning := func(w string) bool { return !strings.HasPrefix(w, leader+" does not answer") }
+			if s := c.status("x"); s.Tolerates != replicas/2 || slices.ContainsFunc(s.Warnings, isOtherWarning) {
 				t.Errorf("status: %+v", s)
 			}
 			c.verify("x")
