@@ -504,17 +504,15 @@
       old: v.Record.Version != version &&
       new: v.Record.Version < version &&
 
-- name: backfill-without-check
-  why: The backfill takes the entity's latest version, so that it has fewer conflicts.
+- name: find-ignores-unindexed-entities
+  why: The check of the schema already tells whether a page is complete.
   package: entity
   test: TestIndexIsIncompleteUntilItIsFilled
-  reports: the backfill
+  reports: before the backfill
   edits:
-    - file: internal/entities/index/backfill.go
-      old: for _, old := range v.Record.Indexes {
-      new: |-
-        v, _ = b.Store.Load(ctx, store.Read{Entity: v.Record.Entity})
-        for _, old := range v.Record.Indexes {
+    - file: internal/entities/index/find.go
+      old: if found.Incomplete {
+      new: if found.Incomplete && kind.Schema > 1 {
 
 - name: pending-operation-commits
   why: The run waits for a read that outlasts its handler, so it seems safe to commit afterwards.
