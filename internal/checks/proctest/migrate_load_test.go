@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	userSeeders   = 128
-	baselineCalls = 1000
+	userSeeders      = 128
+	maxBaselineCalls = 3000
 	// The calls that start in this window around a kill measure the failover, rather than the migration.
 	beforeKill = 250 * time.Millisecond
 	afterKill  = 5 * time.Second
@@ -34,7 +34,7 @@ var (
 	userMethods = entityrpc.Of("user")
 )
 
-// userLoad calls users and looks them up, at a rate that does not depend on the latency. It retries neither.
+// userLoad calls users and looks them up, at a steady rate. It retries neither.
 //
 // Invariant: it writes only every tenth user, so most states are left to the migration.
 type userLoad struct {
@@ -88,15 +88,24 @@ func (l *userLoad) start() (stop func()) {
 	ctx, cancel := context.WithCancel(l.t.Context())
 	tick := time.Tick(time.Second / time.Duration(envUint("MIGRATE_RATE", 100)))
 	random := rand.New(rand.NewPCG(1, 2))
+	// A busy machine must not be overloaded, but a measurement must not omit the calls that a delay would hold back.
+	inFlight := make(chan struct{}, 4)
+	if testkit.EnforcesTargets() {
+		inFlight = make(chan struct{}, 1000)
+	}
 	var running sync.WaitGroup
 	running.Go(func() {
 		for n := 0; ctx.Err() == nil && !l.t.Failed(); n++ {
 			<-tick
 			user := random.IntN(l.users)
-			running.Go(func() { l.visit(userKey(user - user%10)) })
-			if n%4 == 0 {
-				running.Go(func() { l.lookUp(userKey(user)) })
-			}
+			inFlight <- struct{}{}
+			running.Go(func() {
+				defer func() { <-inFlight }()
+				l.visit(userKey(user - user%10))
+				if n%4 == 0 {
+					l.lookUp(userKey(user))
+				}
+			})
 		}
 	})
 	return func() {
@@ -136,8 +145,10 @@ func (l *userLoad) await(n int) {
 		defer l.mu.Unlock()
 		return len(l.calls)
 	}
-	want := count() + n
-	testkit.Eventually(l.t, testkit.Timeout, "the load's calls", func() bool { return count() >= want || l.t.Failed() })
+	first := count()
+	for i := range n {
+		testkit.Eventually(l.t, testkit.Timeout, "the next call", func() bool { return count() > first+i || l.t.Failed() })
+	}
 	if l.t.Failed() {
 		l.t.FailNow()
 	}

@@ -49,6 +49,7 @@ func migrateUnderLoad(t *testing.T, store string) {
 	for i := range c.members {
 		c.upgrade(i)
 	}
+	baselineCalls := min(load.users/10, maxBaselineCalls)
 	load.await(baselineCalls / 4) // the connections and the apps warm up
 	deployed := time.Now()
 	load.await(baselineCalls)
