@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import json
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -9,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from meshnode import AsyncClient, CallError, Client, Entity, EntityError
+from meshnode._entity.run import Run
 from support import NodeTest
 
 Body = Callable[[Any, Any], Any]  # gets the context and the participants
@@ -181,3 +183,38 @@ class PendingTest(NodeTest):
             self.call("Read", read)
         self.call("Transact", lambda *_: request("find", "x", "value", independent=True))
         self.call("Transact", lambda *_: request("call", "x.Get", "b", independent=True))
+
+    def test_a_task_that_raises_before_it_uses_the_context_fails_the_call(self) -> None:
+        async def wait(retrieve: bool, ctx: Any, _: Any) -> None:
+            async def work() -> None:
+                raise EntityError(409, "bad")
+
+            await asyncio.wait([task := asyncio.create_task(work())])
+            if retrieve:
+                task.exception()
+
+        self.fails(409, "bad", self.call, "Run", partial(wait, False))
+        self.call("Run", partial(wait, True))
+        self.assertEqual(self.states(), [1, 0, 0, 0])
+
+    def test_the_error_of_a_task_has_the_same_outcome_at_any_participant(self) -> None:
+        async def gather(sold_out: str, _: Any, to: Any) -> None:
+            async def task(item: Any) -> None:
+                await item.Get()
+                check(item, sold_out)
+                await item.Take()
+
+            with suppress(EntityError):
+                await asyncio.gather(*map(task, to))
+
+        for sold_out in "bcd":
+            self.call("Transact", partial(gather, sold_out))
+        self.assertEqual(self.states(), [0, 2, 2, 2])
+
+    def test_a_job_converts_states_off_the_event_loop(self) -> None:
+        async def convert(node: Any) -> bytes:
+            call = {"method": "y.IndexState", "key": "a", "schema": 1, "state": 0}
+            return await Run({"y": y}, call, b"", node).execute()
+
+        y = Entity("y", state=0, schema=2, migrate=lambda *_: threading.get_ident())
+        self.assertNotEqual(json.loads(asyncio.run(convert(None)))["state"], threading.get_ident())

@@ -139,3 +139,45 @@ test("no read misses the writes of its transaction", async (t) => {
   await run("Transact", () => client.find("x", "value", { independent: true }));
   await run("Transact", () => client.call("x.Get", "b", undefined, { independent: true }));
 });
+
+test("a task's own error has the same outcome at any participant", async (t) => {
+  const { run } = await setUp(t);
+  for (const soldOut of "bcd") {
+    const check = async (item: any) => {
+      await item.Get();
+      if (item.key === soldOut) throw new Error("sold");
+    };
+    const all: Body = (_, to) => Promise.all(to.map(check)).catch(() => "caught");
+    assert.equal(await run("Transact", all), "caught");
+  }
+});
+
+test("a task that throws beside writes of rows fails the call", async (t) => {
+  const { run, states } = await setUp(t);
+  const listeners = process.listeners("unhandledRejection");
+  process.removeAllListeners("unhandledRejection"); // the runner's would fail the test
+  process.on("unhandledRejection", () => {});
+  t.after(() => {
+    process.removeAllListeners("unhandledRejection");
+    for (const listener of listeners) process.on("unhandledRejection", listener);
+  });
+  const body: Body = (ctx) =>
+    [..."abc"].forEach(async (id) => {
+      if (id === "b") throw new Error("bad");
+      ctx.map("m").set(id, 1);
+    });
+  await assert.rejects(run("Run", body), { status: 500 });
+  assert.deepEqual(await states(), [0, 0, 0, 0]);
+});
+
+test("migrate must return a state, and at once", async () => {
+  const { loadState } = await import(new URL("../dist/entity/state.js", import.meta.url).href);
+  const load = (state: unknown, migrate: () => unknown) =>
+    loadState({ kind: "x", schema: 2, migrate }, { state, schema: 1 });
+  assert.throws(() => load(1, () => Promise.reject(new Error("bad"))), /must not be async/);
+  assert.throws(() => load(1, () => null), /returned no state/);
+  assert.equal(
+    load(null, () => null),
+    null,
+  );
+});

@@ -1,7 +1,9 @@
+import asyncio
 import copy
 import json
 import re
 from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property
 from typing import Any, Generic, Literal, TypeVar, get_args
 
@@ -20,6 +22,9 @@ IndexFunction = TypeVar("IndexFunction", bound=Callable[[Any], IndexValue | None
 _MAX_INDEXES = 8
 _HOOKS = {"authorize": ("query", "Authorize"), "presencechanged": ("method", "PresenceChanged")}
 Participants = Mapping[str, "str | Entity[Any]"]
+
+# For the states that a migration job or a backfill converts. No handler waits for these threads.
+_conversions = ThreadPoolExecutor(8, "meshnode-migrate")
 
 
 def present(**members: Any) -> dict[str, Any]:
@@ -288,6 +293,14 @@ class Entity(Generic[S]):
 
     def _encode(self, state: Any) -> bytes:
         return dumps(convert(self._codec.dump, state, "state"), "state")
+
+    async def _answer_index_state(self, stored: Any, schema: int) -> bytes:
+        def answer() -> bytes:
+            return self._index_state(self._load(stored, schema), schema)
+
+        if 0 < schema < self.schema:  # migrate may block
+            return await asyncio.wrap_future(_conversions.submit(answer))
+        return answer()
 
     def _index_state(self, state: Any, stored_schema: int) -> bytes:
         """Return the result of IndexState. It includes a migrated state, because the node stores

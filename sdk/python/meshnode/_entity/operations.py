@@ -30,7 +30,16 @@ class Operations:
     that fails leaves nothing pending, whichever of its operations has failed.
     """
 
-    __slots__ = ("_external", "_held", "_releaser", "_requests", "_tasks", "_waiting")
+    __slots__ = (
+        "_batch",
+        "_calls",
+        "_external",
+        "_held",
+        "_releaser",
+        "_requests",
+        "_tasks",
+        "_waiting",
+    )
 
     def __init__(self) -> None:
         # Each has its name if it is a read. Those that are done are removed lazily.
@@ -40,6 +49,24 @@ class Operations:
         self._tasks: dict[asyncio.Task[Any], str] = {}  # with their latest operations
         self._held: dict[asyncio.Future[Any], Exception] = {}
         self._releaser: asyncio.Task[None] | None = None
+        self._calls: set[asyncio.Future[Any]] = set()  # to participants, and in flight
+        self._batch: asyncio.Event | None = None
+
+    def add_call(self, answer: "asyncio.Future[Any]") -> asyncio.Event:
+        """Return an event that is set once this call and those that overlap it have ended.
+
+        A task may raise on seeing a reply, and the others must have theirs by then.
+        """
+        self._batch = self._batch or asyncio.Event()
+        self._calls.add(answer)
+        answer.add_done_callback(self._end_call, context=contextvars.Context())
+        return self._batch
+
+    def _end_call(self, answer: "asyncio.Future[Any]") -> None:
+        self._calls.discard(answer)
+        if self._batch and not self._calls:
+            self._batch.set()
+            self._batch = None
 
     def add(self, name: str, future: "asyncio.Future[Any]", is_read: bool) -> None:
         """Track a request to the node. Unlike a read, a write needs nobody to wait for it."""
@@ -93,6 +120,7 @@ class Operations:
     def fail(self, future: "asyncio.Future[Any]", error: Exception) -> None:
         """Fail an operation once no other is in flight."""
         self._held[future] = error
+        self._end_call(future)
         if self._releaser:
             self._releaser.cancel()  # it may be waiting for this operation
         self._releaser = contextvars.Context().run(lambda: asyncio.create_task(self._release()))

@@ -177,6 +177,7 @@ class ParticipantCalls:
         """
         run = self.run
         answer: asyncio.Future[Any]
+        batch: asyncio.Event | None = None
 
         async def answered() -> "asyncio.Future[Any]":
             await asyncio.wait([answer := self._send(text)])
@@ -184,6 +185,8 @@ class ParticipantCalls:
 
         async def call_participant() -> Any:  # the warning about a missing await shows this name
             run.children.extend(_awaiting())
+            if batch:
+                await batch.wait()
             if not answer.done():
                 # Unlike await, this does not cancel the answer with this task.
                 await asyncio.wait([answer])
@@ -193,6 +196,7 @@ class ParticipantCalls:
         run.check_running("a participant")
         if running_loop() is run.loop:
             answer = self._send(text)
+            batch = run.operations.add_call(answer)
         else:
             with run.operations.waiting("a call to a participant"):
                 answer = run.submit(answered()).result()

@@ -18,6 +18,7 @@ from .entity import Entity
 from .method import Method
 from .operations import Operations, run_ready_tasks
 from .participants import ParticipantCalls
+from .tasks import observe_tasks
 
 Until = Literal["written", "reply", "optional-reply"]
 """When a request's future completes. A handler may return without waiting for an optional reply."""
@@ -90,9 +91,9 @@ class Run:
         calls = ParticipantCalls(self) if self.method.participants else None
         handles = calls.handles(request) if calls else {}
         arguments = self.method.arguments(request)
-        self.state = self.entity._load(self.call.pop("state", None), schema)
         if self.method is _INDEX_STATE:
-            return self.entity._index_state(self.state, schema)
+            return await self.entity._answer_index_state(self.call.pop("state", None), schema)
+        self.state = self.entity._load(self.call.pop("state", None), schema)
         migrated = self.entity._encode(self.state) if 0 < schema < self.entity.schema else None
         token = scope.set(Scope(self))
         self._scope = weakref.ref(scope.get())
@@ -149,6 +150,7 @@ class Run:
         self, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]
     ) -> Any:
         if self.method.is_async:
+            observe_tasks(self.loop, _adopt)
             result = self.method.handler(ctx, *arguments, **handles)
         else:
             pool = threads.pools[bool(handles), self.method.is_query]
@@ -372,6 +374,18 @@ def current_run() -> Run | None:
     """
     current = scope.get()
     return current.run if current and (current.run.cancelled or not current.run.returned) else None
+
+
+def _adopt(task: "asyncio.Future[Any]") -> None:
+    """Make a new task a child of the calling handler if it fails."""
+    if run := current_run():
+        children = run.children
+
+        def keep_failure(done: "asyncio.Future[Any]") -> None:
+            if getattr(done, "_log_traceback", False):
+                children.append(done)
+
+        task.add_done_callback(keep_failure)
 
 
 async def await_committed() -> None:

@@ -179,7 +179,7 @@ export class Connection implements Output {
       const workflow = this.app.workflowOf(method);
       if (workflow) return this.#instances.serve(workflow, call);
       const route = this.app.route(method);
-      if (route.handler.participants) watchRejections();
+      watchRejections();
       const cached = route.handler.query
         ? undefined
         : this.#cache.take(route.entity.kind, key, envelope.cache);

@@ -38,9 +38,8 @@ function surviveLateEffect(error: Error, origin: string) {
  * uncaught exceptions.
  */
 export function watchRejections() {
-  const listeners = process.listeners("unhandledRejection");
-  const isHandled = listeners.length === 0 && shared.register; // by surviveLateEffect
-  if (!isHandled && !listeners.includes(absorbRejection)) {
+  const isHandled = process.listenerCount("unhandledRejection") === 0 && shared.register; // by surviveLateEffect
+  if (!isHandled && !process.listeners("unhandledRejection").includes(absorbRejection)) {
     process.on("unhandledRejection", absorbRejection);
   }
 }

@@ -42,11 +42,14 @@ export function microtasksDone(): Promise<void> {
  * The asynchronous operations of one handler.
  *
  * Invariant: the handler gets a failure only while no other operation is in flight. So a
- * `Promise.all` that fails leaves nothing pending, whichever of its operations has failed.
+ * `Promise.all` that fails leaves nothing pending, whichever of its operations has failed. Likewise,
+ * it gets the replies of overlapping calls together, because a task may throw on seeing one.
  */
 export class Operations {
   #pending = new Map<Reply, Operation>(); // the handler does not have their outcomes yet
   #held: (() => void)[] = []; // each delivers the failure of a pending operation
+  #callsInFlight = 0;
+  #heldReplies: (() => void)[] = []; // each delivers the reply of a pending call
   #failedCalls = new Map<Reply, unknown>();
   // Whether `settle` takes a turn of the event loop, which can delay it behind other handlers.
   #needsTurn: boolean;
@@ -74,7 +77,7 @@ export class Operations {
         this.#releaseFailures();
       };
       // The extra step keeps an immediate answer pending until an async handler's return is seen.
-      answer.then().then(succeed, fail);
+      (type === "call" ? this.#withOtherCalls(answer) : answer.then()).then(succeed, fail);
     });
     this.#pending.set(reply, { name, type, answer });
     return reply;
@@ -84,7 +87,8 @@ export class Operations {
    * Call it when the handler returns. It throws if a commit could miss a part of the handler's
    * work, or if a call has failed and the handler cannot have handled that.
    */
-  async settle(handler: string) {
+  async settle(handler: string, wroteRows: boolean) {
+    this.#needsTurn ||= wroteRows;
     const left = new Map(this.#pending);
     const calls = [];
     for (const { name, type, answer } of left.values()) {
@@ -100,6 +104,20 @@ export class Operations {
     for (const [reply, { name }] of left) {
       if (reply.continued) throw pendingError(handler, name);
     }
+  }
+
+  /** Delays a call's answer until no call is in flight. */
+  #withOtherCalls(answer: Promise<unknown>): Promise<unknown> {
+    this.#callsInFlight++;
+    return new Promise((resolve) => {
+      const hold = () => {
+        this.#heldReplies.push(() => resolve(answer));
+        this.#callsInFlight--;
+        if (this.#callsInFlight > 0) return;
+        for (const deliver of this.#heldReplies.splice(0)) deliver();
+      };
+      answer.then(hold, hold);
+    });
   }
 
   get #onlyFailuresArePending(): boolean {

@@ -190,7 +190,8 @@ export class Run implements Context<unknown> {
       if (isGenerator) reply = await this.#drain(reply);
       const members = reply === undefined ? [] : [`"reply":${stringify(reply, "reply")}`];
       this.#settling = true;
-      await (this.#operations?.settle(this.#route.name) ?? microtasksDone());
+      const { wroteRows } = this.#effects;
+      await (this.#operations?.settle(this.#route.name, wroteRows) ?? microtasksDone());
       this.#settling = false;
       if (this.#failure) throw this.#failure;
       return this.#result(members);

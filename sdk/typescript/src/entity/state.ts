@@ -58,8 +58,14 @@ export function loadState(
     );
   }
   if (schema === entity.schema) return state;
-  const migrated = entity.migrate!(state, schema);
-  if (migrated === undefined) throw new TypeError(`${entity.kind}: migrate returned no state`);
+  const migrated: any = entity.migrate!(state, schema);
+  if (typeof migrated?.then === "function") {
+    Promise.resolve(migrated).catch(() => {}); // an unhandled rejection would end the process
+    throw new TypeError(`${entity.kind}: migrate must not be async; return the state itself`);
+  }
+  if (migrated === undefined || (migrated === null && state !== null)) {
+    throw new TypeError(`${entity.kind}: migrate returned no state`);
+  }
   try {
     // It may hold objects that migrate shares between entities.
     return parse(stringify(migrated, "state"));
