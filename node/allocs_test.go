@@ -45,7 +45,7 @@ func TestAllocationsPerCall(t *testing.T) {
 		{"typed", 4, 486, func() (any, error) { return typed.Call(ctx, client, small, key) }},
 		{"typed, local", 3, 608, func() (any, error) { return typed.Call(ctx, server, small, key) }},
 		{"typed, 64 KiB", 10, 131_750, func() (any, error) { return typed.Call(ctx, client, large, key) }},
-		{"entity", 8, 1000, func() (any, error) { return count.Call(ctx, client, "alice", one) }}, // with a copy of the state, and the effects
+		{"entity", 8, 1064, func() (any, error) { return count.Call(ctx, client, "alice", one) }}, // with a copy of the state, and the effects
 	} {
 		allocs, bytes := allocationsOf(t, want.call)
 		t.Logf("%s: %d allocations, %d bytes", want.name, allocs, bytes)

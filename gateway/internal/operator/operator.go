@@ -67,7 +67,21 @@ type api struct {
 // Routes returns the endpoints, in documentation order.
 func Routes(cfg Config) []route.Route {
 	a := &api{Config: cfg}
-	return slices.Concat(a.entityRoutes(), a.migrationRoutes(), a.memberRoutes(), a.rolloutRoutes(), a.routingRoutes(), a.queueRoutes(), a.statusRoutes())
+	routes := slices.Concat(a.entityRoutes(), a.migrationRoutes(), a.memberRoutes(), a.rolloutRoutes(), a.routingRoutes(), a.queueRoutes(), a.statusRoutes())
+	for i := range routes {
+		routes[i].Serve = withoutBody(routes[i].Serve)
+	}
+	return routes
+}
+
+// withoutBody rejects a request with a body, whose options would be ignored. One of them might have been "dry_run".
+func withoutBody(serve route.Handler) route.Handler {
+	return func(w http.ResponseWriter, r *route.Request) error {
+		if r.ContentLength < 0 || r.ContentLength > int64(len("null")) { // Some clients always send "{}" or "null".
+			return problem.BadRequest("this path takes no body; pass its options as query parameters")
+		}
+		return serve(w, r)
+	}
 }
 
 func (a *api) callerFor(r *route.Request) rpc.Caller { return a.Invoker.CallerFor(&r.Who) }

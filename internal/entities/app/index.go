@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -35,6 +36,8 @@ func (k *kind) indexState(ctx context.Context, lane admission.Lane, key string, 
 	switch {
 	case busy, err == appproto.ErrRetry:
 		return s.State, nil, rpc.Errorf(rpc.Unavailable, "the app that serves %s on node %s is busy or not running", k.name, k.host.node.Name())
+	case faulty && fault.Cause == appproto.Crash:
+		return s.State, nil, errors.Join(k.report(req, fault), runtime.ErrAppCrashes)
 	case faulty:
 		return s.State, nil, k.report(req, fault)
 	case err != nil:

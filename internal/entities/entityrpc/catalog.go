@@ -34,6 +34,10 @@ type Kind struct {
 	Indexes  []Index  `json:"indexes,omitempty"`  // sorted by name
 	Active   int64    `json:"active"`             // entities in memory
 	Target
+	// Canary means that the node has the version of the kind's rollout.
+	Canary bool `json:"canary,omitempty"`
+	// Mixed means that the nodes declare different targets. Only ListKinds sets it.
+	Mixed bool `json:"mixed,omitempty"`
 
 	// Only the node that runs the kind's jobs sets these. Outstanding is counted about once a minute, and only for a
 	// durable kind. Migration is the latest one, without its keys and errors.
@@ -258,7 +262,9 @@ func ListKinds(ctx context.Context, c rpc.Caller) ([]Kind, error) {
 			continue
 		}
 		for _, k := range *r.Reply {
-			other := merged[k.Name]
+			other, seen := merged[k.Name]
+			k.Canary = false
+			k.Mixed = other.Mixed || seen && other.Target != k.Target
 			k.Active += other.Active
 			k.Indexes = mergeIndexes(k.Indexes, other.Indexes)
 			k.Outstanding = cmp.Or(k.Outstanding, other.Outstanding)

@@ -75,6 +75,8 @@ const (
 type MigrateRequest struct {
 	Action MigrateAction `json:"action"`
 	From   string        `json:"from,omitempty"` // for MigratePreview
+	// Target, if set, is what the operator has agreed to. MigrateStart fails if a deploy has changed it since.
+	Target *Target `json:"target,omitempty"`
 }
 
 // JobStatus says whether a migration has ended, and how.
@@ -98,7 +100,7 @@ type Migration struct {
 	Node    string    `json:"node,omitempty"`   // that has last worked on it
 	Reason  string    `json:"reason,omitempty"` // why it has stopped
 	Next    string    `json:"next,omitempty"`   // the lowest key that it has yet to visit
-	Total   int64     `json:"total,omitempty"`  // entities when it began; 0 until they are counted, and in a preview
+	Total   int64     `json:"total,omitempty"`  // entities when it began; 0 if they are too many to count quickly, and in a preview
 	Progress
 }
 
@@ -108,13 +110,13 @@ const (
 	MaxSamples  = 3
 )
 
-// Progress counts what a job has done. After a crash of its node, the last second's changes count only as Visited.
+// Progress counts what a job has done. After a crash of its node or a stop, it may lack the last second's changes.
 type Progress struct {
 	Visited   int64     `json:"visited"`
 	Converted int64     `json:"converted"` // their states got the target's schema
 	Expiring  int64     `json:"expiring"`  // they got the target's expire
 	Overdue   int64     `json:"overdue"`   // those of Expiring that were idle for longer, and so are deleted at once
-	Failed    int64     `json:"failed"`    // they are unchanged
+	Failed    int64     `json:"failed"`    // they are unchanged, unless a commit has had an unknown outcome
 	Failures  []Failure `json:"failures,omitempty"`
 	Samples   []Sample  `json:"samples,omitempty"` // only in a preview
 }

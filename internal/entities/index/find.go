@@ -79,6 +79,8 @@ const reasonFilling = "some entities are not indexed yet; 'meshnode entity statu
 
 // checkSchema returns a reason unless all states have this schema. The entries of the others still serve, but their
 // conversion may give them other values. Call it before the page is read, or a migration in between would go unnoticed.
+//
+// Schema 1 has no mark, so it gets no reason even if some states are newer. Their entries are complete too.
 func checkSchema(ctx context.Context, s *storeclient.Client, kind string, schema uint32) (reason string, _ error) {
 	if schema <= 1 {
 		return "", nil

@@ -16,7 +16,7 @@ const (
 	minPause = 2 * time.Second
 	maxPause = time.Minute
 	// countInterval is the shortest time between two counts of the outstanding entities. If there are very many, it is
-	// countRest times as long as a count takes.
+	// countRest times as long as a count takes. The same goes for maxPause.
 	countInterval = time.Minute
 	countRest     = 100
 )
@@ -27,7 +27,9 @@ func (r *Runner) watch(ctx context.Context) {
 	wait := minPause
 	for pause.For(ctx, minPause) {
 		if !r.cfg.Kind.Assigned() {
-			r.forgetProgress()
+			r.mu.Lock()
+			r.forgetProgressLocked()
+			r.mu.Unlock()
 			continue
 		}
 		if r.takeOutdated() {
@@ -43,8 +45,9 @@ func (r *Runner) watch(ctx context.Context) {
 		if time.Now().Before(nextBackfill) {
 			continue
 		}
+		began := time.Now()
 		if stuck := r.backfill(ctx, &kind); stuck {
-			wait = min(2*wait, maxPause)
+			wait = min(2*wait, max(maxPause, countRest*time.Since(began)))
 		} else {
 			wait = minPause
 		}
@@ -52,10 +55,8 @@ func (r *Runner) watch(ctx context.Context) {
 	}
 }
 
-// forgetProgress drops the counts, which another node keeps now.
-func (r *Runner) forgetProgress() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+// forgetProgressLocked drops the counts, because another node keeps them now, or a migration has changed them.
+func (r *Runner) forgetProgressLocked() {
 	r.filling = nil
 	r.outstanding = entityrpc.Outstanding{}
 	r.outdated = true
@@ -74,7 +75,7 @@ func (r *Runner) refresh(ctx context.Context, kind *entityrpc.Kind) error {
 	if kind.Workflow {
 		return nil
 	}
-	if _, err := r.load(ctx); err != nil {
+	if _, err := r.readAndResume(ctx); err != nil {
 		return err
 	}
 	outstanding, err := r.countOutstanding(ctx, kind.Target)
@@ -94,9 +95,11 @@ func (r *Runner) backfill(ctx context.Context, kind *entityrpc.Kind) (stuck bool
 		return false // The store's client has logged it.
 	}
 	for _, x := range incomplete {
-		if x.Missing > x.Waiting {
-			r.cfg.Log.Info().Str("kind", kind.Name).Str("index", x.Name).Int64("entities", x.Missing-x.Waiting).Msg("filling an index")
+		if x.Missing == x.Waiting {
+			stuck = true
+			continue
 		}
+		r.cfg.Log.Info().Str("kind", kind.Name).Str("index", x.Name).Int64("entities", x.Missing-x.Waiting).Msg("filling an index")
 		stuck = r.fill(ctx, kind, index.StoredName(x.Name, x.Version)) || stuck
 	}
 	if len(kind.Indexes) > 0 && kind.Schema > 1 {

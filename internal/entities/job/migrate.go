@@ -26,13 +26,16 @@ func (r *Runner) Control(ctx context.Context, req *entityrpc.MigrateRequest, by 
 	}
 
 	for {
-		m, err := r.load(ctx)
+		m, err := r.readAndResume(ctx)
 		if err != nil {
 			return nil, unavailable(err)
 		}
 		switch running := m.Status == entityrpc.Running; {
 		case req.Action == entityrpc.MigrateStart && !running:
 			m.Migration = r.newMigration()
+			if req.Target != nil && *req.Target != m.Target {
+				return nil, rpc.Errorf(rpc.FailedPrecondition, "%s now has %v, and no longer %v; check the deploy, and try again", r.cfg.Name, m.Target, *req.Target)
+			}
 			if err := r.cfg.Kind.CheckMigration(ctx); err != nil {
 				return nil, err
 			}
@@ -82,8 +85,16 @@ func (r *Runner) keepMigrating() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.migrating = r.shouldMigrateLocked()
-	r.outdated = r.outdated || !r.migrating
+	if !r.migrating {
+		r.forgetProgressLocked()
+	}
 	return r.migrating
+}
+
+func (r *Runner) shouldMigrate() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.shouldMigrateLocked()
 }
 
 func (r *Runner) shouldMigrateLocked() bool {
@@ -92,7 +103,7 @@ func (r *Runner) shouldMigrateLocked() bool {
 
 // step advances the stored migration, and saves it.
 func (r *Runner) step(ctx context.Context) error {
-	m, err := r.load(ctx)
+	m, err := r.readAndResume(ctx)
 	if err != nil || m.Status != entityrpc.Running {
 		return err
 	}
@@ -104,15 +115,22 @@ func (r *Runner) step(ctx context.Context) error {
 	}(m.version)
 
 	m.Node = r.cfg.Node
-	if m.Total == 0 {
-		all, err := countBySchema(r.list(working, entityrpc.ListRequest{}))
-		if err != nil {
-			return err
-		}
-		m.Total = all.total()
+	if m.Visited == 0 {
+		m.Total = r.countQuickly(working)
 	}
 	err = r.advance(working, &m.Migration, entityrpc.VisitRequest{Target: m.Target, Migrate: true})
 	return errors.Join(err, r.save(ctx, m))
+}
+
+// countQuickly returns the number of entities, or 0 if that would delay the migration by more than some steps.
+func (r *Runner) countQuickly(ctx context.Context) int64 {
+	ctx, cancel := context.WithTimeout(ctx, 10*stepTime)
+	defer cancel()
+	all, err := countBySchema(r.list(ctx, entityrpc.ListRequest{}))
+	if err != nil {
+		return 0
+	}
+	return all.total()
 }
 
 // awaitChange returns once the record has another version or cannot be read, or ctx is done. The visits in progress
@@ -142,7 +160,7 @@ func (r *Runner) advance(ctx context.Context, m *entityrpc.Migration, req entity
 		report: func(batch entityrpc.Progress, next string) bool {
 			m.Add(batch)
 			m.Next = next
-			return time.Now().Before(end)
+			return time.Now().Before(end) && (req.DryRun || r.shouldMigrate())
 		},
 	})
 	if why, refused := errors.AsType[refusal](err); refused {

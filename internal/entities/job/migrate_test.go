@@ -34,6 +34,10 @@ func TestMigrationConvertsAllAndListsFailures(t *testing.T) {
 		}
 
 		f.deploy(r, "b")
+		outdated := &entityrpc.MigrateRequest{Action: entityrpc.MigrateStart, Target: &entityrpc.Target{Schema: 1}}
+		if _, err := f.builtin.Migrate.Call(t.Context(), f.front, outdated, rpc.Key("")); rpc.CodeOf(err) != rpc.FailedPrecondition {
+			t.Fatalf("with an outdated plan: %v; want a refusal", err)
+		}
 		m := f.migrate()
 		if m.Status != entityrpc.Completed || m.Total != 1100 || m.Visited != 1100 || m.Converted != 1098 || m.Failed != 2 {
 			t.Fatalf("got %+v", m)

@@ -42,8 +42,8 @@ func (r *Runner) read(ctx context.Context) (record, error) {
 	return m, err
 }
 
-// load is read, but also resumes a migration that is running.
-func (r *Runner) load(ctx context.Context) (record, error) {
+// readAndResume is read, but also resumes a migration that is running.
+func (r *Runner) readAndResume(ctx context.Context) (record, error) {
 	m, err := r.read(ctx)
 	if err == nil {
 		r.mu.Lock()

@@ -106,3 +106,32 @@ func TestForgottenRolloutFailsNoLaterDeploy(t *testing.T) {
 		}
 	})
 }
+
+func TestSilenceOfOlderMembersDoesNotLiftTheLimit(t *testing.T) {
+	runCanary(t, admin.Rollout{}, func(t *testing.T, f *fleet, _ string) {
+		f.deploy(release{schema: 3}, "d")
+		f.Freeze("a")
+		f.Freeze("b")
+		for i := range accounts {
+			if _, owner := f.front.TableOf("person").Lookup(keyOf(i)); owner == "d" {
+				if _, err := f.app.credit.Call(t.Context(), f.front, keyOf(i), nil); !entity.IsMigrationHeld(err) {
+					t.Errorf("got %v", err)
+				}
+				return
+			}
+		}
+		t.Fatal("d owns no key")
+	})
+}
+
+func TestRolloutOfFixDoesNotReleaseAbortedVersion(t *testing.T) {
+	runCanary(t, admin.Rollout{}, func(t *testing.T, f *fleet, _ string) {
+		fix := release{schema: 3}
+		f.deploy(fix, "d")
+		f.must(f.rollOut(admin.Rollout{Version: fix.String(), Percent: 10, Migrate: true}))
+		f.mustTransfer(100)
+		if counts := f.counts().Schemas; len(counts) != 2 || counts[1].Schema != fix.schema {
+			t.Errorf("the entities by schema are %v; want none of schema 2", counts)
+		}
+	})
+}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"sync"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -21,10 +20,10 @@ const (
 	// After each batch, a job rests for as long as the batch took, up to maxRest. So it slows down with the cluster.
 	maxRest = time.Second
 
-	// A visit that fails for a passing reason is repeated every retryInterval. patience outlasts a failover or the
+	// A visit that fails transiently is repeated every retryInterval. retryTimeout outlasts a failover or the
 	// restart of an app.
 	retryInterval = 250 * time.Millisecond
-	patience      = 30 * time.Second
+	retryTimeout  = 20 * time.Second
 )
 
 // listing yields entities by key. An error ends it.
@@ -127,45 +126,54 @@ func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
 // visitAll visits a batch, and then rests. Its error is a refusal, or that of ctx.
 func (r *Runner) visitAll(ctx context.Context, keys []string, req entityrpc.VisitRequest) (sum entityrpc.Progress, _ error) {
 	began := time.Now()
-	results := make([]entityrpc.Visited, len(keys))
-	var visits sync.WaitGroup
+	attempts := make([]<-chan attempt, len(keys))
 	for i, key := range keys {
-		visit := func() (any, error) { return r.visit(ctx, key, req) }
-		record := func(visited any, err error) {
-			if err == nil {
-				results[i] = *visited.(*entityrpc.Visited)
-				return
-			}
-			results[i].Failed = 1
-			results[i].Failures = []entityrpc.Failure{{Key: key, Error: fmt.Sprintf("%.512s", rpc.AsError(err).Message)}}
-		}
-		visits.Go(func() { panics.GuardTo(visit, func(err error) error { return err }, record) })
+		attempts[i] = r.visit(ctx, key, req)
 	}
-	visits.Wait()
-
-	for _, result := range results {
-		if result.Refusal != "" {
-			return sum, refusal(result.Refusal)
+	for i, key := range keys {
+		// Retries go one at a time, so that an entity which blocks its app does not fail the others again.
+		switch last := r.retry(ctx, key, req, <-attempts[i]); {
+		case last.err != nil:
+			failure := entityrpc.Failure{Key: key, Error: fmt.Sprintf("%.512s", rpc.AsError(last.err).Message)}
+			sum.Add(entityrpc.Progress{Failed: 1, Failures: []entityrpc.Failure{failure}})
+		case last.Refusal != "":
+			return sum, refusal(last.Refusal)
+		default:
+			sum.Add(last.Progress)
 		}
-		sum.Add(result.Progress)
 	}
 	pause.For(ctx, min(time.Since(began), maxRest))
 	return sum, ctx.Err()
 }
 
-// visit is Kind.Visit with retries.
-func (r *Runner) visit(ctx context.Context, key string, req entityrpc.VisitRequest) (*entityrpc.Visited, error) {
-	giveUp := time.Now().Add(patience)
-	for {
-		visited, err := r.cfg.Kind.Visit(ctx, key, req)
-		if err == nil || !mayPass(rpc.AsError(err)) || time.Now().After(giveUp) || !pause.For(ctx, retryInterval) {
-			return visited, err
-		}
-	}
+// attempt is the result of Kind.Visit.
+type attempt struct {
+	*entityrpc.Visited
+	err error
 }
 
-// mayPass reports whether an error is more likely the fault of the cluster than of the entity.
-func mayPass(err *rpc.Error) bool {
+// visit runs Kind.Visit on a goroutine of its own, which users' code may end.
+func (r *Runner) visit(ctx context.Context, key string, req entityrpc.VisitRequest) <-chan attempt {
+	result := make(chan attempt, 1)
+	visit := func() (any, error) { return r.cfg.Kind.Visit(ctx, key, req) }
+	go panics.GuardTo(visit, func(err error) error { return err }, func(reply any, err error) {
+		visited, _ := reply.(*entityrpc.Visited)
+		result <- attempt{visited, err}
+	})
+	return result
+}
+
+// retry repeats a visit while its last attempt has failed transiently.
+func (r *Runner) retry(ctx context.Context, key string, req entityrpc.VisitRequest, last attempt) attempt {
+	giveUp := time.Now().Add(retryTimeout)
+	for last.err != nil && isTransient(rpc.AsError(last.err)) && time.Now().Before(giveUp) && pause.For(ctx, retryInterval) {
+		last = <-r.visit(ctx, key, req)
+	}
+	return last
+}
+
+// isTransient reports whether an error is more likely the fault of the cluster than of the entity.
+func isTransient(err *rpc.Error) bool {
 	switch err.Code {
 	case rpc.Unavailable, rpc.NotOwner, rpc.Aborted, rpc.Canceled, rpc.DeadlineExceeded:
 		return true

@@ -16,7 +16,7 @@ import (
 // timer was set for, and that of each member.
 
 const (
-	// targetsTTL is how long the other members' expire is cached.
+	// targetsTTL is how long the other members' declarations are cached.
 	targetsTTL = 5 * time.Second
 	// An expiry that another member prevents is tried again after as long as it is overdue, within these bounds.
 	minExpiryRetry = time.Second
@@ -72,13 +72,12 @@ func (r *Run) expire() error {
 		r.recordExpire(age, 0)
 		return nil
 	}
-	expire := max(age.Expire, declared)
-	left := k.untilExpiry(age.Idle, expire)
+	left := max(age.Expire-age.Idle, k.untilExpiry(age.Idle, declared))
 	if left == 0 {
 		r.Delete()
 		return nil
 	}
-	r.recordExpire(age, expire)
+	r.recordExpire(age, max(age.Expire, declared))
 	r.expireAt(backend.Age{Idle: age.Idle, Expire: age.Idle + left})
 	return nil
 }
@@ -107,9 +106,9 @@ func (k *Kind) untilExpiry(idle, expire time.Duration) time.Duration {
 		return expire - idle
 	}
 	mayKeep := func(m entityrpc.MemberTarget) bool {
-		return m.Target == nil || m.Target.Expire == 0 || m.Target.Expire > idle
+		return m.Silent || m.Target.Expire == 0 || m.Target.Expire > idle
 	}
-	if slices.ContainsFunc(k.host.env.Catalog.TargetsOf(k.cfg.Name, k.node.Name(), targetsTTL), mayKeep) {
+	if slices.ContainsFunc(k.otherTargets(targetsTTL), mayKeep) {
 		return min(max(idle-expire, minExpiryRetry), maxExpiryRetry)
 	}
 	return 0

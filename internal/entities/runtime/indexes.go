@@ -28,7 +28,9 @@ func (r *Run) indexState(s backend.Snapshot) (backend.State, []store.IndexEntry,
 // gets no more, because they would describe its conversion, which is not stored.
 func (r *Run) completedEntries(d *declared) ([]store.IndexEntry, error) {
 	stored := r.input.Indexes
-	if !d.target().IsCurrent(r.input.Schema) || index.Covers(stored, d.Indexes) {
+	// The entries of an entity without a state of its own describe the app's initial state, which a deploy may change.
+	isInitial := r.input.Schema == 0 && len(d.Indexes) > 0
+	if !d.target().IsCurrent(r.input.Schema) || index.Covers(stored, d.Indexes) && !isInitial {
 		return stored, nil
 	}
 	state, computed, err := r.indexState(r.input)
@@ -83,6 +85,7 @@ func (k *Kind) find(ctx context.Context, req *entityrpc.FindRequest) (*entityrpc
 func (k *Kind) describeWithProgress() entityrpc.Kind {
 	d := k.Describe()
 	k.jobs.AddProgress(&d)
+	_, d.Canary = k.rollout()
 	return d
 }
 

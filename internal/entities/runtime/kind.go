@@ -250,6 +250,11 @@ func (k *Kind) Describe() entityrpc.Kind {
 	}
 }
 
+// otherTargets returns what the other members have declared for the kind, at most maxAge ago.
+func (k *Kind) otherTargets(maxAge time.Duration) []entityrpc.MemberTarget {
+	return k.host.env.Catalog.TargetsOf(k.cfg.Name, k.node.Name(), k.node.Members().Version, maxAge)
+}
+
 // Owns reports whether this node owns a partition of the kind, by its own table.
 func (k *Kind) Owns(partition uint32) bool {
 	return k.node.TableOf(k.cfg.Name).Owner(partition) == k.node.Name()

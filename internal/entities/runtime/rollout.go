@@ -2,10 +2,11 @@ package runtime
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/relay"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -13,14 +14,22 @@ import (
 // and as participants. So the rollout's limit on schemas is checked where every write passes, in Run.complete. To keep
 // calls from failing there, the node first tries to relay them to a member with older code.
 
+// rollout is Env.RolloutOf for the kind.
+func (k *Kind) rollout() (_ placement.Rollout, canary bool) {
+	return k.host.env.RolloutOf(k.builtin.Visit.Spec().ServiceID())
+}
+
 // schemaLimit returns the newest schema that this node may give to an entity now, if that is older than wanted. Otherwise
 // it returns 0.
 func (k *Kind) schemaLimit(wanted uint32) uint32 {
 	if wanted <= 1 {
 		return 0
 	}
-	rollout, canary := k.host.env.RolloutOf(k.builtin.Visit.Spec().ServiceID())
+	rollout, canary := k.rollout()
 	limit := rollout.SchemaLimit()
+	if !canary {
+		limit = rollout.Schema // The permission to migrate is only for the rollout's version.
+	}
 	if limit == 0 || limit >= wanted {
 		return 0
 	}
@@ -29,12 +38,20 @@ func (k *Kind) schemaLimit(wanted uint32) uint32 {
 	}
 
 	// This node is left from an earlier rollout, or belongs to a later deploy. The latter must not fail because the
-	// rollout was never cleared.
-	older := relay.Needs{AtLeast: relay.Schemas{k.cfg.Name: 1}, AtMost: relay.Schemas{k.cfg.Name: limit}}
-	if k.cfg.Durable && k.host.relays.HasReader(older) {
+	// rollout was never cleared, so the limit ends with the last older member. An in-memory kind cannot relay to those.
+	if !k.cfg.Durable && rollout.Percent > 0 {
+		return 0
+	}
+	mayBeOlder := func(m entityrpc.MemberTarget) bool { return m.Target.Schema <= limit }
+	if slices.ContainsFunc(k.otherTargets(targetsTTL), mayBeOlder) {
 		return limit
 	}
 	return 0
+}
+
+// isHeld reports whether a rollout forbids this node to give an entity this schema.
+func (k *Kind) isHeld(schema uint32) bool {
+	return k.schemaLimit(schema) != 0
 }
 
 // checkRollout fails a run that gives its entity a schema which a rollout forbids. For a participant it fails the
@@ -42,7 +59,7 @@ func (k *Kind) schemaLimit(wanted uint32) uint32 {
 func (r *Run) checkRollout() error {
 	k := r.call.kind
 	schema := r.effects.State.Schema
-	if schema <= r.input.Schema || k.schemaLimit(schema) == 0 {
+	if schema <= r.input.Schema || !k.isHeld(schema) {
 		return nil
 	}
 
@@ -58,7 +75,7 @@ func (r *Run) checkRollout() error {
 }
 
 func (k *Kind) whyHeld() string {
-	rollout, _ := k.host.env.RolloutOf(k.builtin.Visit.Spec().ServiceID())
-	return fmt.Sprintf("the rollout of %s keeps %s at schema %d; to allow the migration, run 'meshnode rollout set %[1]s --percent N --migrate' with N above 0",
+	rollout, _ := k.rollout()
+	return fmt.Sprintf("the rollout of %s keeps %s at schema %d, until an operator rolls out a version with --migrate",
 		rollout.Version, k.cfg.Name, rollout.Schema)
 }

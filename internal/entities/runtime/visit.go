@@ -3,6 +3,7 @@ package runtime
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -22,6 +23,10 @@ import (
 
 // visitTimeout limits one attempt to visit an entity.
 const visitTimeout = 10 * time.Second
+
+// ErrAppCrashes accompanies an error of KindConfig.IndexState. It stops a migration, because further entities could
+// keep the app from serving calls.
+var ErrAppCrashes = errors.New("the app keeps crashing")
 
 func (k *Kind) newJobs() *job.Runner {
 	cfg := job.Config{
@@ -68,16 +73,16 @@ func (k jobKind) List(ctx context.Context, req entityrpc.ListRequest) ([]entityr
 
 func (k jobKind) CheckMigration(context.Context) error {
 	own := k.declared.Load().target()
-	for _, m := range k.host.env.Catalog.TargetsOf(k.cfg.Name, k.node.Name(), 0) {
-		if m.Target == nil {
+	for _, m := range k.otherTargets(0) {
+		if m.Silent {
 			return rpc.Errorf(rpc.Unavailable, "node %s does not answer, so it may run another version of %s", m.Member, k.cfg.Name)
 		}
-		if *m.Target != own {
+		if m.Target != own {
 			return rpc.Errorf(rpc.FailedPrecondition, "%s has %v on node %s, but %v on node %s; finish the deploy first",
-				k.cfg.Name, own, k.node.Name(), *m.Target, m.Member)
+				k.cfg.Name, own, k.node.Name(), m.Target, m.Member)
 		}
 	}
-	if k.schemaLimit(own.Schema) != 0 {
+	if k.isHeld(own.Schema) {
 		return rpc.Errorf(rpc.FailedPrecondition, "%s", k.whyHeld())
 	}
 	return nil
@@ -150,7 +155,9 @@ func (r *Run) visit(req *entityrpc.VisitRequest) (*entityrpc.Visited, error) {
 	} else {
 		entries, err = r.completedEntries(d)
 	}
-	if err != nil {
+	if req.Migrate && errors.Is(err, ErrAppCrashes) {
+		return &entityrpc.Visited{Refusal: "a conversion crashes the app on node " + r.call.kind.node.Name() + ", whose log names the key"}, nil
+	} else if err != nil {
 		return nil, err
 	}
 
@@ -181,7 +188,7 @@ func (k *Kind) refuseVisit(d *declared, req *entityrpc.VisitRequest) string {
 		return fmt.Sprintf("%s has %v on node %s, and not %v; finish the deploy first", k.cfg.Name, d.target(), k.node.Name(), req.Target)
 	case !req.Migrate && !slices.Equal(d.Indexes, req.Indexes):
 		return fmt.Sprintf("%s has other indexes on node %s", k.cfg.Name, k.node.Name())
-	case req.Migrate && !req.DryRun && k.schemaLimit(d.Schema) != 0:
+	case req.Migrate && !req.DryRun && k.isHeld(d.Schema):
 		return k.whyHeld()
 	}
 	return ""

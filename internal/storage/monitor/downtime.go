@@ -43,6 +43,10 @@ func confirmed(clock storeclient.Clock) storeclient.Clock {
 // The rest of the downtime becomes part of Clock.Majority, from which the next one is measured. So neither another
 // node nor another restart with the same wrong clocks credits more.
 func creditDowntime(clock storeclient.Clock, now time.Time, downtime, limit time.Duration, server readings) (_ storeclient.Clock, credited time.Duration) {
+	// The built-in store has no time before its first write, and resumes from the Unix epoch. It has no delays either.
+	if neverWritten := clock.Version == 0 && now.UTC().Year() == 1970; neverWritten {
+		return clock, downtime
+	}
 	credited = min(downtime, limit)
 	if downtime-credited <= tolerance {
 		return clock, credited
@@ -109,7 +113,7 @@ func describeDowntime(ctx context.Context, s store.Store, status *admin.StoreSta
 	defer cancel()
 	values, err := s.Load(ctx, []store.Read{{Entity: storeclient.ClockID()}})
 	if err != nil || len(values) != 1 {
-		status.Warnings = append(status.Warnings, fmt.Sprintf("cannot read whether the clocks are confirmed: %v", err))
+		status.Warnings = append(status.Warnings, fmt.Sprintf("%s, or may be: reading their record has failed: %v", adminrpc.ClockWarning, err))
 		return
 	}
 	clock := storeclient.ParseClock(&values[0].Record)

@@ -12,9 +12,9 @@ import (
 
 func TestMergeIgnoresOrder(t *testing.T) {
 	records := []Record{
-		{Kind: KindRollout, Service: "s", Counter: 1, Author: "z", Rollout: Rollout{"v1", 1}},
-		{Kind: KindRollout, Service: "s", Counter: 2, Author: "a", Rollout: Rollout{"v2", 2}},
-		{Kind: KindRollout, Service: "s", Counter: 2, Author: "b", Rollout: Rollout{"v2", 3}},
+		{Kind: KindRollout, Service: "s", Counter: 1, Author: "z", Rollout: Rollout{Version: "v1", Percent: 1}},
+		{Kind: KindRollout, Service: "s", Counter: 2, Author: "a", Rollout: Rollout{Version: "v2", Percent: 2}},
+		{Kind: KindRollout, Service: "s", Counter: 2, Author: "b", Rollout: Rollout{Version: "v2", Percent: 3}},
 		{Kind: KindPlan, Service: "s", Counter: 1, Author: "a", Plan: Plan{Weights: map[string]int{"a": 1}}},
 		{Kind: KindPlan, Service: "s", Counter: 1, Author: "a", Plan: Plan{Weights: map[string]int{"a": 2}}}, // after a restart
 		{Kind: KindPause, Counter: 1, Author: "a", Paused: true},
@@ -41,7 +41,7 @@ func TestMergeIsBounded(t *testing.T) {
 		many,
 		{many[0], {Kind: "other", Service: "s", Author: "a"}},
 		{{Kind: KindPause, Author: "a", Counter: math.MaxUint64}},
-		{{Kind: KindRollout, Service: "s", Author: "a", Rollout: Rollout{"v", 101}}},
+		{{Kind: KindRollout, Service: "s", Author: "a", Rollout: Rollout{Version: "v", Percent: 101}}},
 		{{Kind: KindPlan, Service: "s", Author: "a", Plan: Plan{Overrides: []Override{{Member: "a", Reason: ReasonHot, Share: math.NaN()}}}}},
 		{{Kind: KindPlan, Service: "s", Author: "a", Plan: Plan{Overrides: slices.Repeat([]Override{{Member: "a", Reason: ReasonHot}}, MaxEntries+1)}}},
 	} {

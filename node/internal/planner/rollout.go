@@ -210,7 +210,7 @@ func (c *rolloutChange) checkClear(services []string) error {
 		return nil
 	}
 	return rpc.Errorf(rpc.FailedPrecondition, "without the rollout, the newer members would raise the schema of %s, which cannot be undone; "+
-		"stop the members of the unwanted version first, or add --migrate to accept that", strings.Join(held, ", "))
+		"stop the members of the unwanted version first, once no migrated entity needs them, or add --migrate to accept that", strings.Join(held, ", "))
 }
 
 func describeRaise(kind string, from, to uint32) string {

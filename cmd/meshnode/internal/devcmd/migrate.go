@@ -115,7 +115,7 @@ func migrate(ctx context.Context, jobs migration.Client, target entityrpc.Target
 	case counts.Outstanding == entityrpc.Outstanding{}:
 		return &entityrpc.Migration{Status: entityrpc.NoJob}, nil
 	}
-	job, err := jobs.Do(ctx, entityrpc.MigrateStart)
+	job, err := jobs.Start(ctx, target)
 	if err != nil {
 		return nil, err
 	}

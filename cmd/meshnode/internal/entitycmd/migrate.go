@@ -70,6 +70,7 @@ func newMigrate(a *cli.App) *cobra.Command {
 	})
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would change or fail, and write nothing")
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "stop the running migration; what it has changed stays changed")
+	cli.IgnoreEnv(cmd, "cancel")
 	return cmd
 }
 
@@ -78,12 +79,12 @@ func (t *target) migrate(ctx context.Context, jobs migration.Client) error {
 	if err != nil {
 		return err
 	}
-	if !t.app.JSON() {
+	if !t.app.JSON() && !t.declared.Mixed { // Otherwise the start fails, and says how the nodes differ.
 		if err := t.app.PrintLines(planLines(t.kind, before)...); err != nil {
 			return err
 		}
 	}
-	job, err := t.startAndAwait(ctx, jobs)
+	job, err := t.startAndAwait(ctx, jobs, before.Target)
 	if err != nil {
 		return err
 	}
@@ -99,9 +100,11 @@ func (t *target) migrate(ctx context.Context, jobs migration.Client) error {
 	case job.Status != entityrpc.Completed:
 		return cli.Failf(rpc.Aborted, "the migration has stopped: %s", job.Reason)
 	case job.Failed > 0:
-		return cli.Failf(rpc.FailedPrecondition, "%s failed and stayed unchanged; deploy a fix, and run this command again", migration.Entities(job.Failed))
+		return cli.Failf(rpc.FailedPrecondition, "%s failed; fix the cause, and run this command again", migration.Entities(job.Failed))
 	case countErr != nil:
 		return fmt.Errorf("cannot check whether entities remain: %w", countErr)
+	case after.Partial && !jobs.Durable: // Only that listing can miss entities, while they move.
+		return cli.Failf(rpc.DeadlineExceeded, "cannot check whether entities remain: they are too many to count")
 	case after.Outstanding != entityrpc.Outstanding{}:
 		return cli.Failf(rpc.Aborted, "%s still has %s; run this command again", t.kind, migration.Outstanding(after.Outstanding))
 	}
@@ -116,8 +119,8 @@ func planLines(kind string, counts *entityrpc.Counts) []string {
 	return lines
 }
 
-func (t *target) startAndAwait(ctx context.Context, jobs migration.Client) (*entityrpc.Migration, error) {
-	job, err := jobs.Do(ctx, entityrpc.MigrateStart)
+func (t *target) startAndAwait(ctx context.Context, jobs migration.Client, planned entityrpc.Target) (*entityrpc.Migration, error) {
+	job, err := jobs.Start(ctx, planned)
 	if err != nil && ctx.Err() != nil {
 		return nil, cli.Failf(rpc.Canceled, "interrupted; if the migration has started, it goes on: see 'meshnode entity status'")
 	} else if err != nil {

@@ -43,6 +43,9 @@ func (t *target) preview(ctx context.Context, jobs migration.Client) error {
 	}
 	out := outcome{Kind: t.kind, DryRun: true, Migration: *job}
 	lines := previewLines(t.kind, job)
+	if t.declared.Mixed && t.declared.Durable {
+		lines = append(lines, "the nodes run different versions; this was the code of node "+job.Node)
+	}
 	for _, encoded := range job.Samples {
 		s := sample{encoded.Key, encoded.Schema, decode(encoded.Before), decode(encoded.After)}
 		out.Samples = append(out.Samples, s)

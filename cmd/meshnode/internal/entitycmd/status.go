@@ -35,6 +35,7 @@ type kindStatus struct {
 	*entityrpc.Counts
 	Indexes   []entityrpc.Index    `json:"indexes,omitempty"`
 	Migration *entityrpc.Migration `json:"migration,omitempty"`
+	Mixed     bool                 `json:"mixed,omitempty"` // the nodes declare different targets
 	Error     string               `json:"error,omitempty"`
 }
 
@@ -84,7 +85,7 @@ func printStatus(ctx context.Context, a *cli.App, c rpc.Caller, kinds []entityrp
 }
 
 func statusOf(ctx context.Context, c rpc.Caller, k *entityrpc.Kind) (s kindStatus, err error) {
-	s = kindStatus{Kind: k.Name, Indexes: k.Indexes}
+	s = kindStatus{Kind: k.Name, Indexes: k.Indexes, Mixed: k.Mixed}
 	methods := entityrpc.Of(k.Name)
 	if s.Counts, err = methods.Count.Call(ctx, c, nil, rpc.Key("")); err != nil || k.Workflow {
 		return s, err
@@ -107,15 +108,22 @@ func (s *kindStatus) lines() []string {
 	}
 	lines := []string{fmt.Sprintf("%s declares %v", s.Kind, s.Target)}
 	add := func(label, text string) { lines = append(lines, fmt.Sprintf("  %-12s  %s", label, text)) }
+	if s.Mixed {
+		add("deploy", "other nodes declare another schema or expire; a migration must wait until all agree")
+	}
 	for _, count := range s.Schemas {
 		label := fmt.Sprint("schema ", count.Schema)
 		if count.Schema == 0 {
 			label = "no state yet"
 		}
-		add(label, migration.Entities(count.Entities))
+		text := migration.Entities(count.Entities)
+		if !s.Mixed && s.Target.Schema != 0 && count.Schema > s.Target.Schema {
+			text += ", which no node can read; deploy a version with this schema"
+		}
+		add(label, text)
 	}
 	outstanding := outstandingText(s.Counts)
-	if s.Outstanding != (entityrpc.Outstanding{}) && !isRunning(s.Migration) {
+	if s.Outstanding != (entityrpc.Outstanding{}) && !isRunning(s.Migration) && !s.Mixed {
 		outstanding += "; run '" + migration.Command(s.Kind) + "'"
 	}
 	add("outstanding", outstanding)

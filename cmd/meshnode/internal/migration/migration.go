@@ -86,7 +86,15 @@ func (c Client) replace(ctx context.Context, lost entityrpc.Migration) (*entityr
 		lost.Reason = "the kind now declares " + counts.Target.String()
 		return &lost, nil
 	}
-	return c.Do(ctx, entityrpc.MigrateStart)
+	return c.Start(ctx, lost.Target)
+}
+
+// Start starts a migration unless one is running. It fails if the kind no longer declares the target.
+func (c Client) Start(ctx context.Context, target entityrpc.Target) (*entityrpc.Migration, error) {
+	req := &entityrpc.MigrateRequest{Action: entityrpc.MigrateStart, Target: &target}
+	return retry(ctx, func() (*entityrpc.Migration, error) {
+		return entityrpc.Of(c.Kind).Migrate.Call(ctx, c.Caller, req, rpc.Key(""))
+	})
 }
 
 // Preview returns what a migration would do, and passes the sum so far to report after each page.
@@ -121,7 +129,8 @@ func (c Client) Preview(ctx context.Context, report func(*entityrpc.Migration)) 
 }
 
 // previewDest selects the member with the newest schema, which may be a canary without keys. Among equals it takes
-// the shortest expire, which deletes the most. Only the owners have the states of an in-memory kind.
+// the rollout's version, and then the shortest expire, which deletes the most.
+// Only the owners have the states of an in-memory kind.
 func (c Client) previewDest(ctx context.Context) (rpc.CallOption, error) {
 	dest := rpc.Key("")
 	if !c.Durable {
@@ -131,7 +140,7 @@ func (c Client) previewDest(ctx context.Context) (rpc.CallOption, error) {
 	if len(results) == 0 {
 		return dest, err
 	}
-	var newest entityrpc.Target
+	var newest entityrpc.Kind
 	for _, r := range results {
 		if errors.Is(r.Err, rpc.Unimplemented) { // it hosts no kinds
 			continue
@@ -139,8 +148,8 @@ func (c Client) previewDest(ctx context.Context) (rpc.CallOption, error) {
 			return dest, fmt.Errorf("%s: %w", r.Peer, r.Err)
 		}
 		for _, k := range *r.Reply {
-			if k.Name == c.Kind && supersedes(k.Target, newest) {
-				newest = k.Target
+			if k.Name == c.Kind && supersedes(&k, &newest) {
+				newest = k
 				dest = rpc.Peer(r.Peer)
 			}
 		}
@@ -148,9 +157,12 @@ func (c Client) previewDest(ctx context.Context) (rpc.CallOption, error) {
 	return dest, nil
 }
 
-func supersedes(a, b entityrpc.Target) bool {
+func supersedes(a, b *entityrpc.Kind) bool {
 	if a.Schema != b.Schema {
 		return a.Schema > b.Schema
+	}
+	if a.Canary != b.Canary {
+		return a.Canary
 	}
 	return a.Expire > 0 && (b.Expire == 0 || a.Expire < b.Expire)
 }
