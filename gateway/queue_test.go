@@ -26,7 +26,11 @@ func TestMessagesUseStore(t *testing.T) {
 		l := newHarness(t, 2, Config{})
 		send := func(method, path string, status int, want string) response {
 			t.Helper()
-			a := l.send(method, l.urls[0]+path, map[string]string{"POST": `{"data":"hi"}`}[method], "Content-Type", "application/json")
+			var body string
+			if strings.HasPrefix(path, "/v1/call/") || want == "takes no body" {
+				body = `{"data":"hi"}`
+			}
+			a := l.send(method, l.urls[0]+path, body, "Content-Type", "application/json")
 			if a.StatusCode != status || !strings.Contains(a.body, want) {
 				t.Errorf("%s %s: %d %s; want %d %s", method, path, a.StatusCode, a.body, status, want)
 			}
@@ -53,6 +57,7 @@ func TestMessagesUseStore(t *testing.T) {
 		if a := l.send("POST", l.urls[0]+"/v1/call/mesh.Echo?key=k", "", "Mesh-Durable", "async", "Prefer", "respond-async"); a.StatusCode != 202 {
 			t.Errorf("Prefer: respond-async: %d %s", a.StatusCode, a.body)
 		}
+		send("POST", "/v1/queue/cancel?id=slow", 400, "takes no body")
 		send("POST", "/v1/queue/cancel", 400, "id")
 		send("POST", "/v1/queue/drop", 400, "id")
 		send("POST", "/v1/queue/drop?state=pending&service=mesh&key=", 400, "key is empty")
