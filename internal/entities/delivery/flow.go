@@ -182,6 +182,7 @@ func (f *flow) leave(t *ticket, now time.Time) {
 		f.countHeld(t, -1)
 	case sent:
 		t.lane.inFlight--
+		t.lane.hadQuick = t.lane.hadQuick || now.Sub(t.sentAt) < quickDelivery
 		t.lane.observe(now.Sub(t.sentAt), now)
 		f.advanceLane(t.lane, now)
 	case evictedAtKey, evictedAtLane:
@@ -219,7 +220,7 @@ func (f *flow) tick(freeBytes int, now time.Time) {
 			continue
 		}
 		for _, l := range k.lanes {
-			l.grow(freeBytes, now)
+			l.grow(freeBytes, len(k.lanes), now)
 			f.advanceLane(l, now)
 		}
 		extraSlack := 0

@@ -15,6 +15,12 @@ const (
 	busySlack = 32
 	// maxPause bounds how long a lane honours the retry delay of a rejection.
 	maxPause = time.Second
+
+	// The lanes of a kind share quickWindow while their deliveries are quick: one has taken less than quickDelivery, and they
+	// average less than quickLatency. Those mostly wait for the store or the CPU, where more of them only delay the calls.
+	quickWindow   = 256
+	quickDelivery = 50 * time.Millisecond
+	quickLatency  = 500 * time.Millisecond
 )
 
 // lane is the gate of one kind at one owner. That node alone knows how much it can run, and other nodes send to
@@ -26,6 +32,7 @@ type lane struct {
 	pausedUntil time.Time // the window does not grow before
 	rejected    int       // held tickets that have been rejected
 	bytes       int       // of its tickets
+	hadQuick    bool      // a delivery has taken less than quickDelivery
 }
 
 func newLane() *lane { return &lane{gate: gate{window: initialWindow}, growth: initialWindow} }
@@ -39,13 +46,21 @@ func (l *lane) reject(t *ticket, retryAfter time.Duration, now time.Time) {
 }
 
 // grow widens the window if it holds messages back. freeBytes is what is left of the node's memory for messages.
-func (l *lane) grow(freeBytes int, now time.Time) {
+// lanes is the number of the kind's lanes.
+func (l *lane) grow(freeBytes, lanes int, now time.Time) {
 	// An owner that is silent rejects nothing, so its lane must leave memory to the others.
 	hasMemory := l.bytes < freeBytes || l.window == 0
 	if len(l.held) > 0 && hasMemory && !now.Before(l.pausedUntil) {
 		l.window = min(l.window+l.growth, maxWindow)
 		l.growth = min(2*l.growth, l.window)
 	}
+	if l.isQuick(now) {
+		l.window = min(l.window, max(quickWindow/lanes, initialWindow))
+	}
+}
+
+func (l *lane) isQuick(now time.Time) bool {
+	return l.hadQuick && max(l.latency, l.stalledFor(now)) < quickLatency
 }
 
 // isBusy reports whether the owner probably still has the queue for which it last rejected a call. The queue lasts
@@ -60,6 +75,9 @@ func (l *lane) lack(now time.Time) int {
 	prefetch := 1
 	if hasCompleted := l.latency > 0; hasCompleted { // until then, its pace is only an upper bound
 		prefetch += l.pace(now) / 2
+	}
+	if l.isQuick(now) {
+		prefetch = min(prefetch, 1+l.window/2)
 	}
 	return l.window + prefetch - l.inFlight - len(l.held)
 }
