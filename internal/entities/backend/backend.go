@@ -99,6 +99,8 @@ type Call struct {
 	Trace  *txntrace.Trace // nil unless the call is traced and its kind is durable
 	// Streamed means that the handler cannot run again, so it must not begin on a stale state.
 	Streamed bool
+	// Uncached means that the call is no reason to keep a durable entity in memory, because it is part of a job.
+	Uncached bool
 	// Deduplicated means that the store has shown that an earlier attempt of the call was applied.
 	Deduplicated bool
 	// RelayAttempted means that the call has met a state of a newer schema, and has left its turn for a member that can read it.

@@ -32,6 +32,9 @@ func (r *Runner) watch(ctx context.Context) {
 			r.mu.Unlock()
 			continue
 		}
+		if r.isMigrating() { // The counts would list all that it has yet to visit.
+			continue
+		}
 		if r.takeOutdated() {
 			nextBackfill = time.Time{}
 			nextCount = time.Time{}
@@ -60,6 +63,12 @@ func (r *Runner) forgetProgressLocked() {
 	r.filling = nil
 	r.outstanding = entityrpc.Outstanding{}
 	r.outdated = true
+}
+
+func (r *Runner) isMigrating() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.migrating
 }
 
 func (r *Runner) takeOutdated() bool {

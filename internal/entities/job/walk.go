@@ -17,8 +17,10 @@ import (
 const (
 	// batchSize is the number of entities that a job visits at once. They share the store's loads and commits.
 	batchSize = 16
-	// After each batch, a job rests for as long as the batch took, up to maxRest. So it slows down with the cluster.
-	maxRest = time.Second
+	// After each batch, a job rests restFactor times as long as the batch took, up to maxRest. So it slows down with the
+	// cluster, and few calls meet a batch, or a checkpoint of the store that the batches have caused.
+	restFactor = 4
+	maxRest    = 250 * time.Millisecond
 
 	// A visit that fails transiently is repeated every retryInterval. retryTimeout outlasts a failover or the
 	// restart of an app.
@@ -142,7 +144,7 @@ func (r *Runner) visitAll(ctx context.Context, keys []string, req entityrpc.Visi
 			sum.Add(last.Progress)
 		}
 	}
-	pause.For(ctx, min(time.Since(began), maxRest))
+	pause.For(ctx, min(restFactor*time.Since(began), maxRest))
 	return sum, ctx.Err()
 }
 

@@ -102,6 +102,7 @@ func (c *call) identify() (err error) {
 		}
 	case c.method.isVisit:
 		c.machine = machine{repeatable: true}
+		c.Uncached = true
 		c.ensureID()
 	case identified:
 		if c.ID, err = callid.Parse(text); err != nil {

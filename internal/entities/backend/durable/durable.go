@@ -91,8 +91,8 @@ func (b *Backend) pin(key string) *entity {
 	return e
 }
 
-// unpin releases a pin. Only an entity that exists in the store stays cached without one.
-func (b *Backend) unpin(e *entity, exists bool) {
+// unpin releases a pin. Without one, the entity stays cached only if keep is set.
+func (b *Backend) unpin(e *entity, keep bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	e.pins--
@@ -100,7 +100,7 @@ func (b *Backend) unpin(e *entity, exists bool) {
 		return
 	}
 
-	if exists {
+	if keep {
 		e.element = b.idle.PushBack(e)
 		e.idleSince = time.Now()
 	} else {

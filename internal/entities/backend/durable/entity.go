@@ -49,6 +49,8 @@ type entity struct {
 	// followed is backend.Dedup.Followed of the latest run in the pipeline.
 	followed bool
 
+	// wanted means that a call without backend.Call.Uncached has used the entity.
+	wanted bool
 	// lentBriefly means that a loan holds the entity, and is not slow.
 	lentBriefly bool
 	// lent is closed when the entity's loan ends. It is nil without a loan.
@@ -277,6 +279,7 @@ func (e *entity) Close(c *backend.Call) {
 			e.pipeline.Abort() // The next call reloads, because a stale state may have caused the failure.
 		}
 	}
+	e.wanted = e.wanted || !c.Uncached
 	e.mailbox.Leave(&c.Ticket)
 	e.unpinLocked()
 }
@@ -284,7 +287,7 @@ func (e *entity) Close(c *backend.Call) {
 func (e *entity) unpinLocked() {
 	e.recountLocked()
 	exists := e.committed.Version != 0
-	e.backend.unpin(e, exists)
+	e.backend.unpin(e, exists && e.wanted)
 }
 
 // Prepare implements storeclient.Job. It discards an abandoned pipeline, so that a store that returns from an outage
