@@ -149,6 +149,9 @@ func (t *messageTable) update(u *Update, now time.Time) {
 	m.Status = u.To
 	m.Progress = u.Progress
 	m.Reply = bytes.Clone(u.Reply)
+	if u.From == Done {
+		m.Body = nil
+	}
 	if u.Unattempted {
 		m.Attempts = max(m.Attempts-1, 0)
 	}

@@ -65,13 +65,14 @@ type Progress struct {
 //
 //   - Pending: sets NextAttempt to Delay from now. A dead letter also gets a new Seq, its Due
 //     becomes that NextAttempt, and its Attempts become 0.
-//   - Done: retains the message for Delay. If Delay is 0, it deletes the message.
+//   - Done: retains the message for Delay. If Delay is 0, it deletes the message. One that was Done
+//     already also loses its Body. If that one has expired, the update may conflict.
 //   - Dead: retains the message indefinitely.
 type Update struct {
 	Target   EntityID
 	ID       string
 	Seq      uint64
-	From, To Status // From is not Done
+	From, To Status // if From is Done, so is To
 	Delay    time.Duration
 	// Unattempted takes back the increment of Attempts by the latest claim, but never makes it negative. From and
 	// To must be Pending.

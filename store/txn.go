@@ -138,7 +138,7 @@ func (t *Txn) Validate() error {
 	for i := range t.Updates {
 		u := &t.Updates[i]
 		v.entity(u.Target)
-		v.require((u.From == Pending || u.From == Dead) && u.To >= Pending && u.To <= Dead, "an unknown change of status")
+		v.require((u.From == Pending || u.From == Dead || u.From == Done && u.To == Done) && u.To >= Pending && u.To <= Dead, "an unknown change of status")
 		v.require(!u.Unattempted || u.From == Pending && u.To == Pending, "an unattempted message that does not stay pending")
 		v.require(u.Delay >= 0 && u.Crashes >= 0, "a negative delay or crash count")
 	}

@@ -311,6 +311,9 @@ func (b *batch) update(u *store.Update) {
 	m.Code = int64(u.Code)
 	b.set(d, &m.Error, []byte(u.Error))
 	b.set(d, &m.Reply, u.Reply)
+	if u.From == store.Done {
+		b.set(d, &d.Data, nil)
+	}
 	if u.Unattempted {
 		m.Attempts = max(m.Attempts-1, 0)
 	}

@@ -149,6 +149,21 @@ func testRetention(h *harness) {
 	h.require(m.Seq > old.Seq && m.Ordered && m.Attempts == 1, "the message with a reused id is %+v", m)
 }
 
+func testUpdateOfDeliveredMessage(h *harness) {
+	m := ordered("done", "a")
+	m.Body = []byte("request")
+	h.apply(send(m, ordered("next", "a"), ordered("last", "a")))
+	deliver := update(h.message("done"), store.Done, time.Hour)
+	deliver.Updates[0].Reply = []byte("reply")
+	h.apply(deliver)
+
+	h.move("done", store.Done, 2*time.Hour)
+	kept := h.message("done")
+	h.require(kept.Status == store.Done && len(kept.Body)+len(kept.Reply) == 0, "the message is %+v", kept)
+	h.equal("skipped messages", h.apply(send(m)).Skipped, 1)
+	h.claimAll("next")
+}
+
 func testClaim(h *harness) {
 	h.apply(send(
 		dueAt(call("third", "a"), past(3)), dueAt(timer("first", "a"), past(1)), dueAt(ordered("second", "a"), past(2)),

@@ -68,6 +68,7 @@ func testCases() []testCase {
 		{"MessagesByTarget", testMessagesByTarget},
 		{"Updates", testUpdates},
 		{"Retention", testRetention},
+		{"UpdateOfDeliveredMessage", testUpdateOfDeliveredMessage},
 		{"Claim", testClaim},
 		{"ClaimSelectsKinds", testClaimSelectsKinds},
 		{"KindsTakeTurns", testKindsTakeTurns},

@@ -58,6 +58,7 @@ BEGIN
         code = item.code,
         error = item.error,
         reply = item.reply,
+        body = CASE WHEN item.old = meshnode.status_done() THEN '' ELSE body END,
         next_attempt = CASE WHEN item.new = meshnode.status_pending() THEN at + item.delay ELSE next_attempt END,
         expires = CASE WHEN item.new = meshnode.status_done() THEN at + item.delay END,
         seq = CASE WHEN item.retry THEN nextval('meshnode.message_seq') ELSE seq END,

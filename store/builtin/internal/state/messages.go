@@ -193,6 +193,9 @@ func (s *session) update(u *store.Update) {
 	m := *old
 	m.Status = u.To
 	m.Progress = u.Progress
+	if u.From == store.Done {
+		m.Body = nil
+	}
 	if u.Unattempted {
 		m.Attempts = max(m.Attempts-1, 0)
 	}
