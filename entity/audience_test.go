@@ -15,7 +15,7 @@ import (
 const banned, failing, panicking = -1, -2, -3
 
 func serveAuthorize(h *harness) {
-	entity.NewQuery[struct{}, bool](h.kind, "Authorize").Handle(h.host, func(ctx *entity.Context, a *Account, _ *struct{}) (*bool, error) {
+	entity.NewQuery[entity.Access, bool](h.kind, "Authorize").Handle(h.host, func(ctx *entity.Context, a *Account, _ *entity.Access) (*bool, error) {
 		switch {
 		case ctx.Caller().Claim("org") != "bob.org":
 			return new(ctx.Caller().Role == rpc.RoleUser), nil

@@ -24,7 +24,10 @@ func (c *Context) AfterFunc(f func()) (stop func() bool) { return c.run.AfterFun
 func (c *Context) Key() string { return c.run.Key() }
 
 // Caller returns the original caller, or the sender of the message, with a user's claims. rpc.InfoFrom has more details.
-func (c *Context) Caller() rpc.Identity { return c.run.Info().Caller }
+func (c *Context) Caller() rpc.Identity {
+	info, _ := rpc.InfoFrom(c)
+	return info.Caller
+}
 
 // CallID identifies the call: it differs between kinds, keys, calls and the ticks of a timer. Pass it to
 // external systems as an idempotency key. It is the same in each run of a call to a durable entity, and in

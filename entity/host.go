@@ -48,7 +48,17 @@ func Retention(d time.Duration) HostOption {
 	return func(h *Host) { h.cfg.Retention = d }
 }
 
-// UnlimitedDowntime, as the argument of MaxDowntime, trusts the wall clocks. Use it only during development.
+// UserStorage sets how many bytes the node stores for one end user: messages, the replies that it keeps for retries,
+// and the inputs and signals of runs. Beyond that, the user's methods and messages fail with ResourceExhausted until some
+// have expired. Each node counts what it has stored since its start. The default is 32 MiB. It panics below 1 MiB.
+func UserStorage(bytes int) HostOption {
+	if bytes < 1<<20 {
+		panic(fmt.Sprintf("entity: %d bytes per user; want at least 1 MiB", bytes))
+	}
+	return func(h *Host) { h.cfg.UserStorage = bytes }
+}
+
+// UnlimitedDowntime makes MaxDowntime trust the wall clocks. Use it only during development.
 const UnlimitedDowntime time.Duration = math.MaxInt64
 
 // MaxDowntime limits how much of a stop of all nodes, or of the age of a restored backup, counts toward delays and

@@ -123,12 +123,27 @@ type Filter[V any] struct {
 	// Independent lets a method search its own kind, or that of a participant, although the result misses the
 	// transaction's writes. Without it, such a search fails with FailedPrecondition.
 	Independent bool
+	// Query, if set, is a query of the kind. It runs for each match, with the zero request; see Query.ResultOf. The page omits
+	// the entities for which it fails and is Incomplete unless the error is PermissionDenied or NotFound.
+	Query interface{ Name() string }
+	// AsCaller makes a handler's search show only what its caller may see; see Context.AsCaller.
+	AsCaller bool
 }
 
 // Match is an entity with its value in an Index.
 type Match[V any] struct {
-	Key   string
-	Value V
+	Key    string
+	Value  V
+	Result Result // of Filter.Query
+}
+
+// Result is the encoded reply of a query. It may be newer than the value by which its entity was found.
+type Result string
+
+// ResultOf decodes the Result of a match, if q was its Filter.Query.
+func (q Query[S, Req, Reply]) ResultOf(result Result) (*Reply, error) {
+	reply := new(Reply)
+	return reply, rpc.Decode([]byte(result), reply)
 }
 
 // Page is a result of Index.Find. Several pages are not one snapshot.
@@ -168,6 +183,16 @@ func (x Index[V]) Find(ctx context.Context, c rpc.Caller, f Filter[V]) (_ *Page[
 	if f.Independent {
 		opts = append(opts, rpc.Independent())
 	}
+	if f.Query != nil {
+		req.Query = f.Query.Name()
+	}
+	if f.AsCaller {
+		handler, inHandler := ctx.(*Context)
+		if !inHandler {
+			return nil, rpc.Errorf(rpc.InvalidArgument, "AsCaller needs the handler's own *entity.Context")
+		}
+		opts = append(opts, handler.AsCaller())
+	}
 	found, err := x.kind.builtin.Find.Call(ctx, c, req, opts...)
 	if err != nil {
 		return nil, err
@@ -178,7 +203,7 @@ func (x Index[V]) Find(ctx context.Context, c rpc.Caller, f Filter[V]) (_ *Page[
 		if !value.IsValid() || !value.CanConvert(valueType) {
 			return nil, rpc.Errorf(rpc.Internal, "the index %s has a %T for %.128q; want %v", x.name, m.Value, m.Key, valueType)
 		}
-		page.Entities[i] = Match[V]{m.Key, value.Convert(valueType).Interface().(V)}
+		page.Entities[i] = Match[V]{m.Key, value.Convert(valueType).Interface().(V), Result(m.Result)}
 	}
 	return page, nil
 }

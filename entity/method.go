@@ -24,11 +24,11 @@ type Method[S, Req, Reply any] struct {
 
 // NewMethod declares a method of a kind. Its full name is KIND.name, and any client can call it with the
 // entity's key. Options and panics are those of rpc.NewMethod, except that rpc.Inline does not apply. The
-// names CountStates, DeleteState, DeleteTimer, FindStates, IndexState, InspectRows, InspectState, ListStates,
+// names CheckAccess, CountStates, DeleteState, DeleteTimer, FindStates, IndexState, InspectRows, InspectState, ListStates,
 // MigrateStates, VisitState and WatchEvents are reserved.
 func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...MethodOption) Method[S, Req, Reply] {
 	m := declare[Req, Reply](k, name, opts, outbound.ToMailbox())
-	k.kind.require(name != entityrpc.AuthorizeName, "Authorize guards subscriptions; declare it with NewQuery, or rename the method")
+	k.kind.require(name != entityrpc.AuthorizeName, "Authorize guards the entity; declare it with NewQuery, or rename the method")
 	k.kind.require(!m.options.cachedRead, "CachedRead does not apply to the method %s; declare it with NewQuery", name)
 	return m
 }
@@ -36,11 +36,12 @@ func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...MethodOption) 
 // declare declares a method or a query. implied is the option that tells the two apart.
 func declare[Req, Reply, S any](k Kind[S], name string, opts []MethodOption, implied rpc.MethodOption) Method[S, Req, Reply] {
 	k.kind.require(name != "" && !strings.Contains(name, ".") && !entityrpc.Reserved(name), "the name %q is empty, has a dot, or is reserved", name)
-	if name == entityrpc.AuthorizeName || name == entityrpc.PresenceChangedName {
+	if name == entityrpc.PresenceChangedName {
 		k.kind.require(reflect.TypeFor[Req]() == reflect.TypeFor[struct{}](), "the node calls %s, so its request must be struct{}", name)
 	}
 	fullName := k.Name() + "." + name
 	own, plain := k.kind.splitOptions(fullName, opts)
+	own.internal = own.internal || entityrpc.IsHook(name)
 	plain = append(plain, implied)
 	if k.kind.cfg.Durable {
 		plain = append(plain, outbound.Deduplicated())
@@ -132,6 +133,7 @@ func (m Method[S, Req, Reply]) untyped(fn func(*Context, *S, *Req) (*Reply, erro
 		Spec:         m.rpc.Spec(),
 		NewReply:     func() any { return new(Reply) },
 		Handle:       handle,
+		Internal:     m.options.internal,
 		CachedRead:   m.options.cachedRead,
 		Participants: m.options.participants,
 		KeysOf:       keysOf,
@@ -165,12 +167,15 @@ type Query[S, Req, Reply any] struct{ method Method[S, Req, Reply] }
 
 // NewQuery declares a query of a kind, like NewMethod. It is always rpc.Idempotent.
 //
-// A query named Authorize, from struct{} to bool, guards the subscriptions of callers with rpc.RoleUser. It runs with the
-// subscriber as its caller, when the subscription opens and then every minute. Only the reply true admits.
+// A query named Authorize, from [Access] to bool, decides what end users may do with an entity.
 func NewQuery[Req, Reply, S any](k Kind[S], name string, opts ...MethodOption) Query[S, Req, Reply] {
 	m := declare[Req, Reply](k, name, opts, rpc.Idempotent())
 	attempts, backoff := m.rpc.Spec().MessageRetries()
-	k.kind.require(name != entityrpc.AuthorizeName || reflect.TypeFor[Reply]() == reflect.TypeFor[bool](), "the reply of Authorize must be bool")
+	if name == entityrpc.AuthorizeName {
+		fits := reflect.TypeFor[Req]() == reflect.TypeFor[Access]() && reflect.TypeFor[Reply]() == reflect.TypeFor[bool]()
+		k.kind.require(fits, "the request of Authorize must be entity.Access, and its reply must be bool")
+		k.kind.require(len(m.options.participants) == 0 && !m.options.cachedRead, "Authorize can have neither participants nor cached reads")
+	}
 	k.kind.require(attempts == 0 && backoff == 0, "rpc.MessageRetries does not apply to the query %s", name)
 	return Query[S, Req, Reply]{m}
 }
@@ -194,5 +199,8 @@ func (q Query[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key string
 func (q Query[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, req *Req) (*Reply, error)) {
 	m := q.method.untyped(fn)
 	m.Query = true
+	if authorize, ok := any(fn).(func(*Context, *S, *Access) (*bool, error)); ok {
+		m.Decide = decider(q.method.kind, authorize)
+	}
 	h.handle(q.method.kind, m)
 }

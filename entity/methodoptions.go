@@ -5,7 +5,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// MethodOption configures a method or a query. It is an rpc.MethodOption, [Participants] or [CachedRead].
+// MethodOption configures a method or a query. It is an rpc.MethodOption, [Participants], [Internal] or [CachedRead].
 type MethodOption interface{ IsMethodOption() }
 
 // methodOptions are the options of a method that concern only entities. They are immutable once the
@@ -13,6 +13,7 @@ type MethodOption interface{ IsMethodOption() }
 type methodOptions struct {
 	participants []entityrpc.Participant
 	cachedRead   bool
+	internal     bool
 }
 
 // entityOption is a MethodOption that only entities have. k is the kind of the method, and name is

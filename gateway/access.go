@@ -1,7 +1,11 @@
 package gateway
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
+	"regexp"
+	"strings"
 
 	"github.com/rs/zerolog"
 
@@ -10,8 +14,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Access configures who may make requests, and with which role. With neither Tokens nor
-// Certificates, every client that can reach the port is an admin.
+// Access configures who may make requests, and with which role. With no Tokens, no Certificates
+// and no issuer, every client that can reach the port is an admin.
 type Access struct {
 	// Tokens are the accepted bearer tokens. Gateway.SetTokens replaces them.
 	Tokens []Token
@@ -21,8 +25,61 @@ type Access struct {
 	// Origins lists the origins, such as "https://app.example.com", that may make cross-origin
 	// browser requests. Other origins are rejected even with valid credentials. With JWT, their pages always need a token.
 	Origins []string
-	// JWT also accepts the tokens of end users. It does not make credentials required; see Gateway.ServePublic.
+	// JWT also accepts the tokens of end users. Unless it has Dev, every client then needs a credential, or a user could
+	// become an admin by omitting the token.
 	JWT JWT
+	// MoreIssuers are further identity providers. Each needs a Prefix. The access policy trusts the claims of all issuers
+	// alike, unless a rule requires the claim iss.
+	MoreIssuers []JWT
+}
+
+// RequiresCredentials reports whether a client without any is refused, except where a rule allows anonymous callers.
+func (a Access) RequiresCredentials() bool {
+	hasIssuer := a.JWT.Issuer != "" || len(a.MoreIssuers) > 0
+	return len(a.Tokens) > 0 || a.Certificates || hasIssuer && !a.JWT.Dev
+}
+
+// Validate reports invalid settings for users' tokens. It does not contact the providers.
+func (a Access) Validate() error {
+	for _, j := range append([]JWT{a.JWT}, a.MoreIssuers...) {
+		if err := j.Validate(); err != nil {
+			return err
+		}
+	}
+	return a.checkPrefixes()
+}
+
+// checkPrefixes fails if two issuers could give the same name to their users.
+func (a Access) checkPrefixes() error {
+	earlier := []JWT{a.JWT}
+	for _, j := range a.MoreIssuers {
+		if a.JWT.Issuer == "" || j.Prefix == "" {
+			return fmt.Errorf("the issuer %s must follow a first one, and needs a prefix that keeps the names of their users apart", j.Issuer)
+		}
+		for _, other := range earlier {
+			overlaps := other.Prefix != "" && (strings.HasPrefix(j.Prefix, other.Prefix) || strings.HasPrefix(other.Prefix, j.Prefix))
+			if overlaps || other.Issuer == j.Issuer {
+				return fmt.Errorf("the issuers %s and %s are the same, or one's prefix starts with the other's", other.Issuer, j.Issuer)
+			}
+		}
+		earlier = append(earlier, j)
+	}
+	return nil
+}
+
+// issuers returns nil if no users are accepted.
+func (a Access) issuers(log zerolog.Logger) (all usertoken.Issuers) {
+	if err := a.checkPrefixes(); err != nil {
+		log.Error().Err(err).Msg("rejecting all users' tokens, because the issuers are invalid")
+		return nil
+	}
+	if a.JWT == (JWT{}) {
+		return nil
+	}
+	for _, j := range append([]JWT{a.JWT}, a.MoreIssuers...) {
+		all = append(all, usertoken.Issuer{Verifier: j.verifier(log), Prefix: j.Prefix})
+	}
+	return all
 }
 
 // Token is a credential that a client sends as "Authorization: Bearer SECRET".
@@ -44,11 +101,17 @@ func convertTokens(tokens []Token) []auth.Token {
 
 // JWT names the identity provider whose tokens give end users rpc.RoleUser. The zero value accepts none.
 type JWT struct {
-	// Issuer and Audience must match the claims iss and aud. Both are mandatory.
+	// Issuer and Audience must match the claims iss and aud. Both are mandatory. A token without aud must have
+	// Audience as its client_id, or else as its azp.
 	Issuer, Audience string
 	// KeyFile holds the provider's public keys as a JWKS or in PEM, and is reloaded. Without it, the
 	// keys come from Issuer by OpenID Connect Discovery.
 	KeyFile string
+	// KeyURL replaces KeyFile by the https URL of a JWKS.
+	KeyURL string
+	// Prefix, such as "partner:", precedes the claim sub in the names of the provider's users. It has up to 64 letters,
+	// digits and any of ":|_.-".
+	Prefix string
 	// Dev accepts users from pages on localhost. Without Issuer, it also lets anybody be any user, with
 	// a token from POST /v1/dev/token. Never set it in production.
 	Dev bool
@@ -61,22 +124,26 @@ func (j JWT) Validate() error {
 		return nil
 	case j.Issuer == "" || j.Audience == "":
 		return errors.New("users' tokens need both an issuer and an audience")
+	case !validPrefix.MatchString(j.Prefix):
+		return fmt.Errorf(`the prefix %.80q; want up to 64 letters, digits and any of ":|_.-"`, j.Prefix)
 	case j.KeyFile != "":
 		return usertoken.File(j.KeyFile).Check()
 	}
-	return usertoken.CheckURL(j.Issuer)
+	return usertoken.CheckURL(cmp.Or(j.KeyURL, j.Issuer))
 }
+
+var validPrefix = regexp.MustCompile(`^[\w:|.-]{0,64}$`)
 
 func (j JWT) issuesTokens() bool { return j == JWT{Dev: true} }
 
 func (j JWT) verifier(log zerolog.Logger) *usertoken.Verifier {
 	switch {
-	case j == JWT{}:
-		return nil
 	case j.issuesTokens():
 		return usertoken.New(usertoken.DevIssuer, usertoken.DevIssuer, usertoken.Dev(), log)
 	case j.KeyFile != "":
 		return usertoken.New(j.Issuer, j.Audience, usertoken.File(j.KeyFile), log)
+	case j.KeyURL != "":
+		return usertoken.New(j.Issuer, j.Audience, usertoken.URL(j.KeyURL, nil), log)
 	}
 	return usertoken.New(j.Issuer, j.Audience, usertoken.Discovery(j.Issuer, nil), log)
 }

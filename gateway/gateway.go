@@ -24,11 +24,11 @@ type Gateway struct {
 // New returns a gateway that makes its calls through n. It can be served before n has started;
 // until then calls fail and /readyz reports the reason.
 func New(n *node.Node, cfg Config) *Gateway {
-	return newGateway(n, cfg, cfg.Access.JWT.verifier(cfg.Logger))
+	return newGateway(n, cfg, cfg.Access.issuers(cfg.Logger))
 }
 
-// newGateway is New with the verifier of users' tokens, which is nil if the gateway accepts none.
-func newGateway(n *node.Node, cfg Config, users *usertoken.Verifier) *Gateway {
+// newGateway is New with the issuers of users' tokens, which are nil if the gateway accepts none.
+func newGateway(n *node.Node, cfg Config, users usertoken.Issuers) *Gateway {
 	ext := extension.Of(n)
 	inside := nodeParts{
 		routing: ext.Routing,
@@ -67,7 +67,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handle
 	return g.private.server.Serve(ctx, l, handler, tlsConfig)
 }
 
-// ServePublic is Serve for a listener on the internet. It accepts only the tokens of Access.JWT, and serves
+// ServePublic is Serve for a listener on the internet. It accepts only end users, and serves
 // only the users' endpoints and bare health checks. Limits apply to it separately, so it cannot starve Serve.
 func (g *Gateway) ServePublic(ctx context.Context, l net.Listener, tlsConfig *tls.Config) error {
 	return g.public.server.Serve(ctx, l, g.public.router, tlsConfig)

@@ -61,7 +61,7 @@ type wiring struct {
 }
 
 // publicListener serves users. It is given their routes and no others.
-func (w wiring) publicListener(origins []string, users *usertoken.Verifier) *listener {
+func (w wiring) publicListener(origins []string, users usertoken.Issuers) *listener {
 	// It must leave file descriptors for the other listeners and the store.
 	files := connlimit.MaxFiles() / 8
 	w.limits.MaxConns = min(w.limits.MaxConns, files)
@@ -75,9 +75,9 @@ func (w wiring) publicListener(origins []string, users *usertoken.Verifier) *lis
 }
 
 // privateListener serves backends and operators, and users too.
-func (w wiring) privateListener(access Access, users *usertoken.Verifier, scraper http.Handler) *listener {
+func (w wiring) privateListener(access Access, users usertoken.Issuers, scraper http.Handler) *listener {
 	l := w.newListener(auth.Config{
-		Required:        len(access.Tokens) > 0 || access.Certificates,
+		Required:        access.RequiresCredentials(),
 		Tokens:          convertTokens(access.Tokens),
 		Certificates:    access.Certificates,
 		Users:           users,
@@ -119,6 +119,7 @@ func (l *listener) userRoutes(ready func() (ready bool, why string)) []route.Rou
 func (w wiring) newListener(access auth.Config, streamFiles int) *listener {
 	closing, closeStreams := context.WithCancel(context.Background())
 	access.Logger = w.logger
+	access.Policy = w.inside.policy
 	access.Rejected = &w.stats.tokensRejected
 	l := &listener{auth: auth.New(access), quotas: w.newQuotas(streamFiles), closing: closing}
 	w.inside.budget.Add(socketPool{l.quotas.Sockets})

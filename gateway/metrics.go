@@ -26,7 +26,7 @@ type stats struct {
 	servicesLimited metrics.Counter
 }
 
-func (g *Gateway) collect(s *metrics.Sink, users *usertoken.Verifier) {
+func (g *Gateway) collect(s *metrics.Sink, users usertoken.Issuers) {
 	private := g.private.quotas
 	public := g.public.quotas
 	s.Family("meshnode_http_responses_total",
@@ -73,7 +73,7 @@ func (g *Gateway) collect(s *metrics.Sink, users *usertoken.Verifier) {
 
 // scraper returns the handler that serves the node's and the gateway's metrics, in the format that
 // the client negotiates.
-func (g *Gateway) scraper(n *node.Node, users *usertoken.Verifier, logger zerolog.Logger) http.Handler {
+func (g *Gateway) scraper(n *node.Node, users usertoken.Issuers, logger zerolog.Logger) http.Handler {
 	own := metrics.NewRegistry(func(s *metrics.Sink) { g.collect(s, users) }, nil, logger)
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(prom.Collector(n), prom.Collector(metricsSource(own)))

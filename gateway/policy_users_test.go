@@ -52,7 +52,7 @@ func TestAccessMatrixOfUsers(t *testing.T) {
 		c := newPolicyCluster(t)
 		for _, n := range c.nodes {
 			mustGet(0, n.SetPolicy(node.Rule{Callers: []string{"*"}, Methods: []string{"*"}}, node.Rule{
-				Users: true, Keys: []string{"{sub}", "{org}/*"},
+				Users: true, Send: true, Keys: []string{"{sub}", "{org}/*"},
 				Methods: []string{"doc.Edit", "doc.WatchEvents", "doc.ListStates", "doc.FindStates", entityrpc.Of("doc").DeleteTimer.Name()},
 			}))
 		}
@@ -86,7 +86,7 @@ func TestUsersReachNoInternalsOfWorkflowsOrNodes(t *testing.T) {
 		}
 		n, public := h.Start("secret-node"), []string{"job.Start", "job.Status", "job.Signal", "job.Result"}
 		internal := strings.Fields("job.Retry job.Journal job.Inbox job.Wake job.Schedule job.Tick job.StartChild job.CancelChild job.Resolve job.Emit job.Probe")
-		mustGet(0, n.SetPolicy(node.Rule{Users: true, Methods: slices.Concat(public, internal), Keys: []string{"{sub}"}}))
+		mustGet(0, n.SetPolicy(node.Rule{Users: true, Methods: slices.Concat(public, internal), Keys: []string{"{sub}"}, Signals: []string{"*"}}))
 		url, token := h.listen(New(n, Config{Access: Access{JWT: JWT{Dev: true}}})), mustGet(usertoken.IssueDev(map[string]any{"sub": "al"}))
 		expect := func(call, body string, status int) {
 			t.Helper()

@@ -31,9 +31,9 @@ func signedIn(sub string, more ...string) []string {
 // listenForUsers lets users call methods with their own keys, and returns the two listeners of a new gateway.
 func (l *harness) listenForUsers(cfg Config, methods ...string) (private, public string) {
 	for _, n := range l.nodes {
-		extension.Of(n).Policy.Set(&policy.Policy{Rules: []policy.Rule{{Users: true, Methods: methods, Keys: []string{"{sub}", "{sub}/*"}}}})
+		extension.Of(n).Policy.Set(&policy.Policy{Rules: []policy.Rule{{Users: true, Send: true, Methods: methods, Keys: []string{"{sub}", "{sub}/*"}}}})
 	}
-	users := JWT{Dev: true}.verifier(cfg.Logger) // only the key of dev: origins are treated as in production
+	users := Access{JWT: JWT{Dev: true}}.issuers(cfg.Logger) // only the key of dev: origins are treated as in production
 	g := newGateway(l.nodes[0], cfg, users)
 	return l.listen(g), l.listenOn(func(ctx context.Context, at net.Listener) error { return g.ServePublic(ctx, at, nil) })
 }
@@ -151,10 +151,11 @@ func TestBadTokensAndUsersPagesAreNeverAdmins(t *testing.T) {
 		if text := log.String() + l.Log("a").String(); !strings.Contains(text, "has expired") || strings.Contains(text, "eyJ") {
 			t.Errorf("want the reason, and no token, in the log: %s", text)
 		}
-		keyless := l.listen(New(l.nodes[0], Config{Access: Access{JWT: JWT{Issuer: "i", Audience: "a", KeyFile: "missing"}}}))
+		ops := []Token{{Name: "ops", Role: rpc.RoleAdmin, Secret: "secret"}}
+		keyless := l.listen(New(l.nodes[0], Config{Access: Access{Tokens: ops, JWT: JWT{Issuer: "i", Audience: "a", KeyFile: "missing"}}}))
 		l.wantStatus(503, "POST", keyless+add, signedIn("alice")...)
-		l.wantStatus(404, "POST", keyless+"/v1/dev/token")
-		if !strings.Contains(l.send("GET", keyless+"/metrics", "").body, "\nmeshnode_jwt_keys_failing 1") {
+		l.wantStatus(404, "POST", keyless+"/v1/dev/token", "Authorization", "Bearer secret")
+		if !strings.Contains(l.send("GET", keyless+"/metrics", "", "Authorization", "Bearer secret").body, "\nmeshnode_jwt_keys_failing 1") {
 			t.Error("no metric reports the missing keys")
 		}
 	})
@@ -233,8 +234,11 @@ func TestUsersSubscriptionEndsWithItsTokenOrRule(t *testing.T) {
 func TestProxyToAnOpenPortMakesNoAdmins(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 1, Config{Access: Access{JWT: JWT{Issuer: "i", Audience: "a", KeyFile: "missing"}}})
-		l.wantStatus(200, "GET", l.urls[0]+"/v1/members")
-		l.wantStatus(401, "GET", l.urls[0]+"/v1/members", "X-Forwarded-For", "192.0.2.1")
+		l.wantStatus(401, "GET", l.urls[0]+"/v1/members") // A proxy need not leave a mark.
+		l.wantStatus(401, "POST", l.urls[0]+"/v1/call/cart.Add?key=alice")
+		dev := l.listen(New(l.nodes[0], Config{Access: Access{JWT: JWT{Issuer: "i", Audience: "a", KeyFile: "missing", Dev: true}}}))
+		l.wantStatus(200, "GET", dev+"/v1/members")
+		l.wantStatus(401, "GET", dev+"/v1/members", "X-Forwarded-For", "192.0.2.1")
 	})
 }
 

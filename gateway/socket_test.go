@@ -42,7 +42,7 @@ func newSocketHarness(t *testing.T, limits Limits) *socketHarness {
 	entity.NewQuery[int, string](room, "Text").Handle(host, func(_ *entity.Context, _, size *int) (*string, error) {
 		return new(strings.Repeat("x", min(max(*size, 0), 1<<20))), nil
 	})
-	entity.NewQuery[struct{}, bool](room, "Authorize").Handle(host, func(ctx *entity.Context, _ *int, _ *struct{}) (*bool, error) {
+	entity.NewQuery[entity.Access, bool](room, "Authorize").Handle(host, func(ctx *entity.Context, _ *int, _ *entity.Access) (*bool, error) {
 		return new(ctx.Caller().Claim("plan") != "banned"), nil
 	})
 	extension.Of(n).Policy.Set(&policy.Policy{Rules: []policy.Rule{

@@ -91,7 +91,7 @@ func newUserJobs(t *testing.T) *harness {
 	})
 	mustGet(0, n.SetPolicy(
 		node.Rule{Users: true, Methods: []string{"job.Start"}, Keys: []string{"{sub}"}},
-		node.Rule{Users: true, Methods: []string{"job.Signal", "job.Status", "job.Result"}, Keys: []string{"*"}},
+		node.Rule{Users: true, Methods: []string{"job.Signal", "job.Status", "job.Result"}, Keys: []string{"*"}, Signals: []string{"*"}},
 	))
 	h.urls[0] = h.listen(New(n, Config{Access: Access{JWT: JWT{Dev: true}}}))
 	time.Sleep(2 * time.Second) // until the node has read the store's clock

@@ -16,17 +16,28 @@ type Rule struct {
 	// Methods must not have wildcards in a rule for users.
 	Methods []string
 	// Keys restricts the rule to these keys, unless it is nil. For users, a key can name claims, each
-	// followed by "/" or the end: "{sub}", "{org}/*". Only a key with a wildcard allows a listing or a find.
+	// followed by "/" or the end: "{sub}", "{org}/*", "{app_metadata.org}/*".
+	// Only a key with a wildcard allows a listing or a find.
 	Keys []string
 	// Claims restricts the rule to users whose claims equal these values, or are arrays that contain them.
 	Claims map[string]string
 	// Audit logs the calls that the rule allows.
 	Audit bool
+
+	// Anonymous replaces Users in a rule that also applies to callers without a token. It allows only the queries,
+	// subscriptions, listings and finds of entities.
+	Anonymous bool
+	// Participants are patterns like Keys, for the other entities of a transaction. If it is nil, Keys applies to those too.
+	Participants []string
+	// Send lets users also store messages to the methods, except to queries.
+	Send bool
+	// Signals are the names that a workflow's method Signal may carry. If it is nil, users may send none, and others all.
+	Signals []string
 }
 
 // SetPolicy replaces the node's access policy, and closes the streams that it no longer allows. From then on,
 // callers with rpc.RoleCall may only make the calls that a rule allows; for rpc.RoleUser that always holds.
-// Rules that are all for users do not limit the members' apps.
+// The members' apps are limited only if a rule names them, as "app@*" does.
 // Give all nodes the same rules, and do not modify them afterwards. An invalid rule leaves the policy unchanged.
 func (n *Node) SetPolicy(rules ...Rule) error {
 	p := new(policy.Policy)

@@ -126,7 +126,8 @@ func New(cfg Config) (*Node, error) {
 	})
 	n.planner = planner.New(n.server, planner.Config{
 		Name: cfg.Name, Version: cfg.AppVersion, File: cfg.RolloutFile, Router: n.router, Caller: dispatch.IsolatedCaller{Caller: n},
-		Services: n.announcer.Services, StateSizes: n.handoffs.Sizes, Stats: n.stats, Log: ratelog.Limit(n.log, 100),
+		SetBlocked: n.server.Policy.SetBlocked,
+		Services:   n.announcer.Services, StateSizes: n.handoffs.Sizes, Stats: n.stats, Log: ratelog.Limit(n.log, 100),
 	})
 	extension.Of(n).DeclareSchema = n.planner.DeclareSchema
 	extension.Of(n).RolloutOf = n.planner.RolloutOf

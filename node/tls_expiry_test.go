@@ -195,7 +195,7 @@ func TestClientCertificateExpires(t *testing.T) {
 
 // A client that renews its certificate in time sees no errors, including in in-flight calls and
 // streams.
-func TestClientCertificateRenewalCausesNoErrors(t *testing.T) {
+func TestClientCertificateRenewalFailsNoCall(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newExpiryHarness(t)
 		// A request is in flight at almost any time.
@@ -234,11 +234,32 @@ func TestClientCertificateRenewalCausesNoErrors(t *testing.T) {
 		if n := l.a.Stats()["conns_expired"]; n != 1 {
 			t.Errorf("%d connections ended", n)
 		}
-		if err := old.Send(&countRequest{N: 7}); err != nil {
-			t.Error(err)
+		if _, err := old.Recv(); rpc.CodeOf(err) != rpc.Unavailable {
+			t.Errorf("a stream that was opened with the old certificate: %v; want Unavailable", err)
 		}
-		if sum, err := old.Recv(); err != nil || sum.Sum != 7 {
-			t.Errorf("a stream that was open: %+v, %v", sum, err)
+	})
+}
+
+func TestStreamEndsWithItsClientsCertificate(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newExpiryHarness(t)
+		endless := rpc.NewStream[int, int]("expiry.Endless")
+		endless.Handle(l.a, func(ctx context.Context, _ *rpc.ServerStream[int, int]) error {
+			<-ctx.Done()
+			return nil
+		})
+		c, err := client.Dial(t.Context(), l.a.Addr().String(), client.Config{Network: l.Network("admin"), TLS: l.security(l.client("admin"), certLifetime)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		stream, err := endless.Open(t.Context(), c, rpc.Peer("a"), rpc.Timeout(certLifetime+time.Second))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stream.Close()
+		if _, err := stream.Recv(); err == nil || !strings.Contains(err.Error(), "certificate has expired") {
+			t.Errorf("the stream has ended with %v", err)
 		}
 	})
 }

@@ -54,10 +54,11 @@ type Message struct {
 type Query struct {
 	State State `json:"state,omitempty"` // empty matches all
 	// Service, Key and Method select messages; empty matches all. Key needs Service, which for an entity is
-	// its kind. With only Service or Method, a page may be short or empty although more follow.
+	// its kind. With Caller, or only Service or Method, a page may be short or empty although more follow.
 	Service string `json:"service,omitempty"`
 	Key     string `json:"key,omitempty"`
 	Method  string `json:"method,omitempty"` // a full name, such as "cart.Add"
+	Caller  string `json:"-"`                // as in Message.Caller, such as "user alice"
 	After   uint64 `json:"after,omitempty"`  // the Next of the previous page
 	Limit   int    `json:"limit,omitempty"`  // 0 means 100; more than 1,000 means 1,000
 }
@@ -76,6 +77,7 @@ type Status struct {
 	Blocked   int       `json:"blocked"`         // those that wait behind an earlier message to their key
 	Scheduled int       `json:"scheduled"`       // those that wait for their time or a retry, or are being delivered
 	Dead      int       `json:"dead"`            // dead letters
+	Done      int       `json:"done"`            // delivered messages whose ids and replies are retained; it saturates at 1,000
 	Now       time.Time `json:"now"`             // the store's time
 	// Kinds has the kinds and services with due messages, ordered by name. If more than 256 have pending
 	// messages, some may be missing.

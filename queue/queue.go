@@ -49,15 +49,20 @@ func (q *Queue) Show(ctx context.Context, id string) (*Message, error) {
 
 // List returns a page of messages and timers. It needs rpc.RoleRead.
 func (q *Queue) List(ctx context.Context, query Query) (*Page, error) {
-	return methods.List.Call(ctx, q.caller, &query)
+	page, err := methods.List.Call(ctx, q.caller, &query)
+	if err == nil && query.Caller != "" { // A node of version 0.2 would ignore it, and match everyone's messages.
+		page.Messages = slices.DeleteFunc(page.Messages, func(m Message) bool { return m.Caller != query.Caller })
+	}
+	return page, err
 }
 
 // Select returns the ids of all messages that match query, for Retry or Drop. It ignores After and Limit, and
-// skips pending timers, which belong to their entities. Dead letters come oldest first, so that retries
+// skips dropped messages, and pending timers, which belong to their entities.
+// Dead letters come oldest first, so that retries
 // keep their order. Pending messages come newest first, so that dropping one does not release the next.
 func (q *Queue) Select(ctx context.Context, query Query) (ids []string, err error) {
-	if query.State != Dead && query.State != Pending {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "a filter needs the state dead or pending")
+	if query.State == "" {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a filter needs a state")
 	}
 	for query.After, query.Limit = 0, 1000; ; {
 		page, err := q.List(ctx, query)
@@ -65,7 +70,8 @@ func (q *Queue) Select(ctx context.Context, query Query) (ids []string, err erro
 			return nil, err
 		}
 		for _, message := range page.Messages {
-			if message.Timer == "" || message.State == Dead {
+			isDropped := message.State == Done && message.Error == messages.DroppedText
+			if !isDropped && (message.Timer == "" || message.State == Dead) {
 				ids = append(ids, message.ID)
 			}
 		}
@@ -101,7 +107,8 @@ func (q *Queue) Retry(ctx context.Context, id string) error {
 }
 
 // Drop deletes a dead letter, or cancels and deletes a pending message. Its id can then be used again.
-// Drop needs rpc.RoleAdmin, and fails with FailedPrecondition if the message is done.
+// Of a delivered message, it deletes the request and the reply, but keeps the id, so that a retry of its sender
+// fails with FailedPrecondition instead of running again. Drop needs rpc.RoleAdmin.
 func (q *Queue) Drop(ctx context.Context, id string) error {
 	_, err := methods.Drop.Call(ctx, q.caller, &messages.Ref{ID: id})
 	return err

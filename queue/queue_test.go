@@ -196,7 +196,8 @@ func TestCancelRetryDrop(t *testing.T) {
 		}
 		c.must(queue.New(via).Retry(ctx, "first"))
 		c.must(c.await(via, "first", time.Second))
-		c.wantCode(queue.New(via).Drop(ctx, "first"), rpc.FailedPrecondition)
+		c.must(queue.New(via).Drop(ctx, "second")) // It keeps its id.
+		c.wantCode(queue.New(via).Drop(ctx, "second"), rpc.FailedPrecondition)
 		c.must(queue.New(via).Drop(ctx, "later"))
 		_, err = queue.New(via).Show(ctx, "later")
 		c.wantCode(err, rpc.NotFound)

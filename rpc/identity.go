@@ -34,6 +34,13 @@ type Identity struct {
 	Connection string `json:",omitempty" msgpack:",omitempty"`
 }
 
+// Anonymous is the Name of a caller with RoleUser who has sent no token. No token can have it, and unlike the empty name,
+// it equals no field that a handler has left unset. Its Claims have only the caller's "address".
+const Anonymous = "(anonymous)"
+
+// IsAnonymous reports whether the caller is an end user without a token.
+func (id Identity) IsAnonymous() bool { return id.Role == RoleUser && id.Name == Anonymous }
+
 // Claim returns a user's claim, or "" unless that is a string. For other types, decode Claims.
 func (id Identity) Claim(name string) (value string) {
 	var all map[string]json.RawMessage

@@ -148,13 +148,14 @@ func awaitMessage(ctx context.Context, c Caller, id string) (reply []byte, err e
 	for delay := minPoll; ; delay = min(delay*3/2, maxPoll) {
 		p, err := showMessage.Call(ctx, c, &messages.Ref{ID: id, OmitRequest: true})
 		switch e := AsError(err); {
-		case e == nil && p.State == "done":
+		case e == nil && p.State == "done" && p.Code == OK:
 			return p.Reply, nil
-		case e == nil && p.State == "dead":
+		case e == nil && p.State != "pending": // a dead letter, or a delivered message whose reply is not kept
 			e = &Error{Code: p.Code, Message: p.Error, Detail: p.Reply}
-			rpcstate.OfError(e).DeadLetter, rpcstate.OfError(e).HTTPStatus = true, p.HTTPStatus
+			rpcstate.OfError(e).DeadLetter = p.State == "dead"
+			rpcstate.OfError(e).HTTPStatus = p.HTTPStatus
 			rpcstate.OfError(e).Visibility = rpcstate.Hidden
-			if p.Public {
+			if p.Public || p.State == "done" {
 				rpcstate.OfError(e).Visibility = rpcstate.Public
 			}
 			return nil, e.normalized()

@@ -111,6 +111,9 @@ func ChainExpiry(chain []*x509.Certificate) time.Time {
 	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 }
 
+// PeerExpiry returns when the certificate of the call's peer expires. It is zero without TLS.
+func (in *Incoming) PeerExpiry() time.Time { return in.conn.expires }
+
 // checkExpiry retires an inbound connection whose peer's certificate has expired, unless
 // Config.AllowExpired permits it. No further call is admitted, but in-flight calls and streams
 // continue. The peer can redial with a renewed certificate. now is the endpoint's tick.

@@ -39,6 +39,7 @@ type instance struct {
 	blocked bool // a coroutine has not yielded in time; only Advance and Close use it
 
 	seed       string
+	caller     *wf.Caller
 	patches    map[string]bool
 	counts     map[string]int           // occurrences, by type and name
 	results    map[wf.Op]*machine.Event // nil while the operation is pending
@@ -70,6 +71,7 @@ func newInstance(id string, log zerolog.Logger, main func(*Run, wf.Value) (any, 
 func (in *instance) Advance(ctx context.Context, turn *engine.Turn) (*engine.TurnResult, error) {
 	if turn.Seed != "" {
 		in.seed = turn.Seed
+		in.caller = turn.Events[0].Caller
 		in.start(turn.Events[0].Value)
 	}
 	result := new(engine.TurnResult)

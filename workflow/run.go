@@ -46,6 +46,10 @@ type Run struct{ in *instance }
 // ID returns the run's id.
 func (r *Run) ID() string { return r.in.id }
 
+// Caller returns who has started the run, with a user's claims as they were then. A run that continues as new keeps it. A
+// node starts a child or a cron run, so their caller has rpc.RoleAdmin. It is zero for a run of version 0.2.
+func (r *Run) Caller() rpc.Identity { return r.in.caller.Identity() }
+
 // Now returns when the latest operation ended, or the run started, to the millisecond.
 func (r *Run) Now() time.Time { return time.UnixMilli(r.in.event.Load().Time).UTC() }
 
@@ -104,7 +108,8 @@ type OpOption func(*options)
 
 type options struct {
 	machine.Command
-	key string
+	key    string
+	caller *rpc.Identity
 }
 
 func optionsOf(opts []OpOption) (o options) {
@@ -117,6 +122,9 @@ func optionsOf(opts []OpOption) (o options) {
 // Key tells apart the operations of a loop, such as by the id of their item, in up to 512 bytes. Without it they are
 // matched by their position, so a loop in another order would get the results of other items.
 func Key(key string) OpOption { return func(o *options) { o.key = key } }
+
+// WithCaller makes Signal store who has sent the signal in *caller, or the zero value if none has arrived.
+func WithCaller(caller *rpc.Identity) OpOption { return func(o *options) { o.caller = caller } }
 
 // Join lets Workflow.Call wait for a child that exists already. Others may wait for it too, so it is never canceled.
 func Join() OpOption { return func(o *options) { o.Join = true } }
@@ -203,7 +211,11 @@ func (r *Run) Sleep(name string, d time.Duration, opts ...OpOption) error {
 // inbox is closed and has none. The error is ErrCanceled, or InvalidArgument if the value does not fit T. Several waits
 // for one name are served in their order.
 func Signal[T any](run *Run, name string, opts ...OpOption) (value T, ok bool, err error) {
-	e := run.in.perform(wf.OpSignal, name, optionsOf(opts), nil)
+	o := optionsOf(opts)
+	e := run.in.perform(wf.OpSignal, name, o, nil)
+	if o.caller != nil {
+		*o.caller = e.Caller.Identity()
+	}
 	if value, err = see[T](run.in, e.Value); err != nil {
 		run.in.reaction.Seen, _ = rpc.Encode(nil, "it does not fit") // A replay must find the same.
 		return value, false, rpc.Errorf(rpc.InvalidArgument, "the value of the signal %q does not fit: %v", name, err)

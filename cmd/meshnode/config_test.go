@@ -114,7 +114,7 @@ func TestPolicyTest(t *testing.T) {
 		{rule + "  key: [eu/]", "shop cart.Add", 2, "line 4: key: unknown field"},
 		{rule + "  keys: [eu/]", "shop cart.Add eu/a", 1, "denied"},
 		{rule + "  keys: [a]\n  key-prefixes: [b]", "shop cart.Add", 2, "not both"},
-		{rule + "  role: admin", "shop cart.Add", 2, "want call or user"},
+		{rule + "  role: admin", "shop cart.Add", 2, "want call, user or anonymous"},
 		{rule, "--user shop cart.Add", 1, "denied"},
 		{users + "  keys: ['{org}/{sub}']\n  claims: {paid: true}", `--claim org=["a","b"] --claim paid=true al cart.Add b/al`, 0, "allowed"},
 		{users + "  claims:\n    plan: pro", "--claim plan=free al cart.Add k", 1, "denied"},

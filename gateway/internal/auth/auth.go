@@ -26,13 +26,20 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
+// Policy is the part of the access policy that concerns users as a whole; see policy.Enforcer.
+type Policy interface {
+	AdmitsAnonymous() bool
+	IsBlocked(user string) bool
+	AfterBlock(user string, f func()) (stop func())
+}
+
 // Config configures an Authenticator.
 type Config struct {
 	// Required means that every client needs a credential. Otherwise a client that is not a user is an admin.
 	Required     bool
 	Tokens       []Token
-	Certificates bool                // a verified TLS certificate is a credential
-	Users        *usertoken.Verifier // nil if no users are accepted
+	Certificates bool              // a verified TLS certificate is a credential
+	Users        usertoken.Issuers // nil if no users are accepted
 	// RefuseProxies rejects a proxied request without a token, even if Required is false.
 	RefuseProxies bool
 
@@ -41,6 +48,7 @@ type Config struct {
 	// TrustOrigins lets the pages of Origins do without a user's token, for development without sign-in.
 	TrustOrigins bool
 
+	Policy   Policy
 	Logger   zerolog.Logger
 	Rejected *metrics.Counter // counts invalid and unknown tokens
 }
@@ -69,24 +77,26 @@ func (a *Authenticator) SetTokens(tokens []Token) { a.tokens.replace(tokens) }
 type Credentials struct {
 	Token string // the bearer token, or ""
 
-	tls        *tls.ConnectionState
-	origin     string
-	host       string
-	viaProxy   bool // not all proxies leave a mark
-	remoteAddr string
-	path       string
+	tls          *tls.ConnectionState
+	origin       string
+	host         string
+	viaProxy     bool // not all proxies leave a mark
+	remoteAddr   string
+	forwardedFor []string
+	path         string
 }
 
 func CredentialsOf(r *http.Request) Credentials {
 	h := r.Header
 	return Credentials{
-		Token:      bearerToken(h),
-		tls:        r.TLS,
-		origin:     h.Get("Origin"),
-		host:       r.Host,
-		viaProxy:   h.Get("Forwarded") != "" || h.Get("X-Forwarded-For") != "" || h.Get("X-Real-Ip") != "",
-		remoteAddr: r.RemoteAddr,
-		path:       r.URL.Path,
+		Token:        bearerToken(h),
+		tls:          r.TLS,
+		origin:       h.Get("Origin"),
+		host:         r.Host,
+		viaProxy:     h.Get("Forwarded") != "" || h.Get("X-Forwarded-For") != "" || h.Get("X-Real-Ip") != "",
+		remoteAddr:   r.RemoteAddr,
+		forwardedFor: h["X-Forwarded-For"],
+		path:         r.URL.Path,
 	}
 }
 
@@ -113,6 +123,9 @@ func (a *Authenticator) Authenticate(ctx context.Context, c Credentials) (Princi
 		a.log.Warn().Err(err).Str("client", c.remoteAddr).Str("path", c.path[:min(len(c.path), maxLoggedPath)]).
 			Msg("rejected an HTTP request with an invalid or unknown token")
 	}
+	if who.IsUser() && a.cfg.Policy.IsBlocked(who.Name) {
+		return Principal{}, problem.New(http.StatusForbidden, "this user is blocked")
+	}
 	return who, err
 }
 
@@ -126,7 +139,7 @@ func (a *Authenticator) identify(ctx context.Context, c *Credentials) (Principal
 	case a.isJWT(c.Token):
 		return a.identifyUser(ctx, c.Token)
 	case fromUsersPage:
-		return Principal{}, Unauthorized("a page of another origin needs a user's token")
+		return a.anonymousOr(c, Unauthorized("a page of another origin needs a user's token"))
 	case c.viaProxy && a.cfg.RefuseProxies && !a.cfg.Required: // a user would become an admin by omitting the token
 		return Principal{}, Unauthorized("a request through a proxy needs a token; point the proxy at the listener for users, --http-public")
 	}
@@ -146,7 +159,7 @@ func (a *Authenticator) identify(ctx context.Context, c *Credentials) (Principal
 		who = Principal{Identity: token.identity(), token: token}
 	}
 	if who.Role == 0 {
-		return Principal{}, a.missingCredential(c)
+		return a.anonymousOr(c, a.missingCredential(c))
 	}
 	who.Owner = quota.Owner{Type: quota.Credential, Name: who.Name}
 	return who, nil
@@ -173,6 +186,7 @@ func (a *Authenticator) identifyUser(ctx context.Context, token string) (Princip
 		Identity: rpc.Identity{Name: user.Subject, Verified: true, Role: rpc.RoleUser, Claims: user.Claims},
 		Owner:    quota.Owner{Type: quota.User, Name: user.Subject},
 		Expires:  user.Expires,
+		policy:   a.cfg.Policy,
 	}, nil
 }
 

@@ -18,7 +18,8 @@ type Principal struct {
 	Owner   quota.Owner
 	Expires time.Time // of the certificate or JWT that has authenticated it, or zero
 
-	token *activeToken // nil if no token has authenticated it
+	token  *activeToken // nil if no token has authenticated it
+	policy Policy       // nil unless it is a user
 }
 
 func (p *Principal) IsUser() bool { return p.Role == rpc.RoleUser }
@@ -59,8 +60,20 @@ func (p *Principal) WhileValid(ctx context.Context) (_ context.Context, stop fun
 	}
 }
 
-// AfterInvalid runs f on its own goroutine when the credential is revoked or expires.
+// AfterInvalid runs f on its own goroutine when the credential is revoked or expires, or its user is blocked.
 func (p *Principal) AfterInvalid(f func()) (stop func() bool) {
+	stopExpiry := p.afterExpiry(f)
+	if p.policy == nil {
+		return stopExpiry
+	}
+	stopBlock := p.policy.AfterBlock(p.Name, f)
+	return func() bool {
+		stopBlock()
+		return stopExpiry()
+	}
+}
+
+func (p *Principal) afterExpiry(f func()) (stop func() bool) {
 	switch {
 	case p.token != nil:
 		return context.AfterFunc(p.token.ctx, f)

@@ -7,6 +7,8 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -37,6 +39,11 @@ func (v *Invoker) admitAs(who *auth.Principal, req *Request, newSpec func(string
 	if err := v.admit(who, req.Method, req.Dest.Key); err != nil {
 		return Admitted{}, err
 	}
+	if req.Message && who.IsUser() {
+		if denied := v.Policy.CheckUse(who.Identity, policy.Use{Method: req.Method, Key: req.Dest.Key, Send: true}); denied != nil {
+			return Admitted{}, refusal(who, denied)
+		}
+	}
 	return Admitted{req, spec}, nil
 }
 
@@ -46,11 +53,42 @@ func (v *Invoker) admit(who *auth.Principal, method, key string) error {
 	if !who.IsUser() {
 		return nil
 	}
-	if err := v.UserRate.CountCall(who.Name); err != nil {
+	if err := v.UserRate.CountCall(who.Owner.Name); err != nil {
 		return err
 	}
 	if denied := v.Policy.Check(who.Identity, method, key); denied != nil {
-		return problem.FromCall(denied)
+		return refusal(who, denied)
+	}
+	return nil
+}
+
+// countBytes makes a user's large request or reply count as several calls.
+func (v *Invoker) countBytes(who *auth.Principal, bytes int) {
+	if who.IsUser() {
+		v.UserRate.CountBytes(who.Owner.Name, bytes)
+	}
+}
+
+// refusal converts a denial of the policy. A client without a token is told to get one.
+func refusal(who *auth.Principal, denied error) error {
+	if who.IsAnonymous() {
+		return auth.Unauthorized("this request needs a user's token")
+	}
+	return problem.FromCall(denied)
+}
+
+// checkAnonymousRule refuses a call that only a rule for anonymous callers allows, unless it is known to be a query.
+// The node that serves a plain method could not tell. kind may be nil.
+func (v *Invoker) checkAnonymousRule(who *auth.Principal, a Admitted, kind *entityrpc.Kind) error {
+	req := a.req
+	if method, _ := kind.Find(req.Method); !who.IsUser() || method.Query || !v.Policy.AdmitsAnonymous() {
+		return nil
+	}
+	if kind == nil && v.Routing.TableOf(a.spec.ServiceID()).Len() == 0 { // It may be a query of an app that is down.
+		return problem.NotExecuted(rpc.Errorf(rpc.Unavailable, "no member serves %s", req.Method))
+	}
+	if denied := v.Policy.CheckUse(who.Identity, policy.Use{Method: req.Method, Key: req.Dest.Key, Writes: true}); denied != nil {
+		return refusal(who, denied)
 	}
 	return nil
 }

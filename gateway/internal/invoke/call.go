@@ -44,7 +44,7 @@ func (v *Invoker) Call(ctx context.Context, who *auth.Principal, a Admitted) (Re
 	} else {
 		err = v.Node.Invoke(ctx, call)
 	}
-	result := v.resultOf(call, a.req)
+	result := v.resultOf(who, call, a.req)
 	result.Bytes = awaitsRun && wire.IsBin(result.Reply)
 	return result, problem.FromCall(err)
 }
@@ -56,7 +56,7 @@ func (v *Invoker) CallStreamed(ctx context.Context, who *auth.Principal, a Admit
 		return Result{}, err
 	}
 	err = chunks.Caller{Caller: v.Node, Sinks: v.Sinks, Each: each}.Invoke(ctx, call)
-	return v.resultOf(call, a.req), problem.FromCall(err)
+	return v.resultOf(who, call, a.req), problem.FromCall(err)
 }
 
 // OpenStream opens a stream that AdmitStream has admitted. The caller closes it.
@@ -82,6 +82,7 @@ func (v *Invoker) prepare(ctx context.Context, who *auth.Principal, a Admitted) 
 	req := a.req
 	call := a.newCall(who.Identity)
 	call.Req = &req.Body
+	v.countBytes(who, len(req.Body))
 	if req.FromHandler {
 		call.SetMetadata(callid.FromHandlerKey, "")
 	}
@@ -97,6 +98,9 @@ func (v *Invoker) prepare(ctx context.Context, who *auth.Principal, a Admitted) 
 		}
 		kind = v.Catalog.KindOf(ctx, req.Method)
 		call.Timeout = v.timeoutOf(who, req, kind)
+	}
+	if err := v.checkAnonymousRule(who, a, kind); err != nil {
+		return nil, err
 	}
 	id, err := idOf(req, kind, cmp.Or(call.Timeout, v.Timeout))
 	outbound.SetID(call, id)
@@ -175,10 +179,11 @@ func (v *Invoker) invokeUntilClosing(ctx context.Context, call *rpc.Call) error 
 	return err
 }
 
-func (v *Invoker) resultOf(call *rpc.Call, req *Request) Result {
+func (v *Invoker) resultOf(who *auth.Principal, call *rpc.Call, req *Request) Result {
 	result := Result{call: call}
 	if reply, _ := call.Reply.(*[]byte); reply != nil { // an interceptor may return none
 		result.Reply = *reply
+		v.countBytes(who, len(*reply))
 	}
 	if used := outbound.ID(call); wasReplaced(req.CallID, used) {
 		now := used.ID.Expires.Add(-callid.Margin - cmp.Or(call.Timeout, v.Timeout))

@@ -3,7 +3,6 @@ package invoke
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
@@ -70,7 +69,7 @@ func (v *Invoker) Find(
 	if err := v.admit(who, methods.Find.Spec().Name(), req.KeyPrefix); err != nil {
 		return nil, err
 	}
-	if strings.HasPrefix(who.Name, dispatch.AppPrefix) { // During a deploy, the serving node may declare another version.
+	if dispatch.IsApp(who.Identity) { // During a deploy, the serving node may declare another version.
 		req.Expect(v.Catalog.KindOf(ctx, methods.Find.Name()))
 	}
 	if _, err := parseTransaction(transaction); err != nil {
@@ -81,5 +80,13 @@ func (v *Invoker) Find(
 		opts = append(opts, rpc.WithMetadata(callid.TransactionKey, transaction))
 	}
 	matches, err := methods.Find.Call(ctx, v.CallerFor(who), req, opts...)
-	return matches, problem.FromCall(err)
+	if err != nil {
+		return nil, problem.FromCall(err)
+	}
+	bytes := 0
+	for _, m := range matches.Entities {
+		bytes += len(m.Key) + len(m.Result)
+	}
+	v.countBytes(who, bytes)
+	return matches, nil
 }

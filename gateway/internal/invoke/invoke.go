@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/router"
@@ -40,11 +41,14 @@ type Catalog interface {
 // Policy returns the error of a call that the access policy denies, or nil.
 type Policy interface {
 	Check(caller rpc.Identity, method, key string) *rpc.Error
+	CheckUse(caller rpc.Identity, use policy.Use) error
+	AdmitsAnonymous() bool
 }
 
 // UserRate counts a user's call, and fails if the user makes too many.
 type UserRate interface {
 	CountCall(user string) error
+	CountBytes(user string, bytes int)
 }
 
 // Invoker makes the calls of one listener's clients. Its errors are those of package problem, and are not redacted.

@@ -18,6 +18,7 @@ func (v *Invoker) Send(ctx context.Context, who *auth.Principal, a Admitted) (id
 			return "", err
 		}
 	}
+	v.countBytes(who, len(a.req.Body))
 	id, err = queuerpc.Send(ctx, v.CallerFor(who), messages.Message{
 		ID:       cmp.Or(a.req.MessageID, a.req.IdempotencyKey),
 		Method:   a.req.Method,
@@ -35,5 +36,6 @@ func (v *Invoker) Await(ctx context.Context, who *auth.Principal, id string) ([]
 	if err != nil {
 		return nil, problem.FromCall(err)
 	}
+	v.countBytes(who, len(*reply))
 	return *reply, nil
 }

@@ -26,6 +26,7 @@ func pathParameters(rt *route.Route) []object {
 		"member":  "The name of the member.",
 		"name":    "The name of the timer.",
 		"service": "The name of the service or the kind, such as cart.",
+		"user":    "The name of an end user: the claim sub, after the prefix of its issuer.",
 	}
 	all := []object{}
 	for segment := range strings.SplitSeq(rt.Path, "/") {
@@ -104,6 +105,7 @@ func describeFilter(p object, name string) object {
 		"from":       "The member next of the previous page, or with index, the lowest value.",
 		"to":         "The value before which the range ends.",
 		"type":       "The type of equals, from and to. By default they are numbers if they look like numbers and the index has any.",
+		"query":      "A query of the kind, such as Summary. Its reply is the result of each match.",
 		"key_prefix": "The start of the keys. The access policy checks it as the key.",
 		"reverse":    "Start at the highest value.",
 	}[name]

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/traffic/rates"
 )
 
 // Owner is the client to whom a resource is charged. The zero value stands for all clients of a listener that
@@ -59,7 +60,7 @@ type Set struct {
 
 	cfg         Config
 	streamFiles *Pool
-	rates       rates
+	rates       rates.Buckets
 	callBytes   *Shares // of Bodies
 	callConns   *Shares // of Conns
 }
@@ -103,11 +104,21 @@ func (s *Set) MaxRequest(owner Owner) int {
 
 // CountCall counts a call of a user, and fails if the user is over their rate.
 func (s *Set) CountCall(user string) error {
-	if s.rates.allow(user, s.cfg.UserRate) {
+	if s.rates.Of(user, s.cfg.UserRate).Allow() {
 		return nil
 	}
 	s.cfg.UsersLimited.Add(1)
-	return problem.RetryLater(http.StatusTooManyRequests, "this user makes too many calls; try again")
+	return problem.RetryLater(http.StatusTooManyRequests, "this user makes too many calls, or too large ones; try again")
+}
+
+// bytesPerCall is the size of the payload that costs a node and its app about as much as a small call.
+const bytesPerCall = 16 << 10
+
+// CountBytes counts the payload of a user's admitted call against their next ones.
+func (s *Set) CountBytes(user string, bytes int) {
+	if bytes >= bytesPerCall {
+		s.rates.Debit(user, s.cfg.UserRate, bytes/bytesPerCall)
+	}
 }
 
 // ReserveHTTPStream reserves a stream that has an HTTP request of its own. Call release once.

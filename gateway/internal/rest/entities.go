@@ -29,7 +29,7 @@ func PageLimit(q url.Values) (int, error) {
 
 // findParameters returns the query parameters that findEntities has, and listEntities has not.
 func findParameters() []string {
-	return []string{"index", "equals", "to", "type", "key_prefix", "reverse", "cursor"}
+	return []string{"index", "equals", "to", "type", "key_prefix", "reverse", "cursor", "query"}
 }
 
 func (api *API) listEntities(w http.ResponseWriter, r *route.Request) error {
@@ -71,6 +71,7 @@ func (api *API) findEntities(w http.ResponseWriter, r *route.Request) (err error
 		Type:      q.Get("type"),
 		KeyPrefix: q.Get("key_prefix"),
 		Cursor:    q.Get("cursor"),
+		Query:     q.Get("query"),
 	}
 	if req.Limit, err = PageLimit(q); err != nil {
 		return err

@@ -73,6 +73,9 @@ func Wildcard(segment string) (name string, ok bool) {
 }
 
 func (rt *Route) checkAudience(who *auth.Principal) error {
+	if who.IsAnonymous() && rt.Audience != BackendsAndUsers {
+		return auth.Unauthorized("this path needs a token or a certificate")
+	}
 	if who.IsUser() && rt.Audience != BackendsAndUsers {
 		return problem.New(http.StatusForbidden, "the role user does not allow this path")
 	}

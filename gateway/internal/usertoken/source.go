@@ -50,8 +50,31 @@ func File(path string) Source {
 	}}
 }
 
-// Discovery fetches an issuer's keys by OpenID Connect Discovery. A nil transport selects the default.
+// URL fetches a JWKS. Here and in Discovery, a nil transport selects the default.
+func URL(at string, transport http.RoundTripper) Source {
+	return remote(transport, func(context.Context, *http.Client) (string, error) { return at, nil })
+}
+
+// Discovery fetches an issuer's keys by OpenID Connect Discovery.
 func Discovery(issuer string, transport http.RoundTripper) Source {
+	return remote(transport, func(ctx context.Context, client *http.Client) (string, error) {
+		text, err := fetch(ctx, client, strings.TrimSuffix(issuer, "/")+"/.well-known/openid-configuration")
+		if err != nil {
+			return "", err
+		}
+		var provider struct {
+			Issuer string `json:"issuer"`
+			Keys   string `json:"jwks_uri"`
+		}
+		if json.Unmarshal(text, &provider) != nil || provider.Issuer != issuer {
+			return "", fmt.Errorf("the discovery document names the issuer %.256q; want exactly %q", provider.Issuer, issuer)
+		}
+		return provider.Keys, nil
+	})
+}
+
+// remote fetches the keys from the URL that locate returns.
+func remote(transport http.RoundTripper, locate func(context.Context, *http.Client) (string, error)) Source {
 	client := &http.Client{Transport: transport, CheckRedirect: func(r *http.Request, via []*http.Request) error {
 		if len(via) > 3 {
 			return errors.New("too many redirects")
@@ -61,18 +84,12 @@ func Discovery(issuer string, transport http.RoundTripper) Source {
 	return Source{maxAge: 5 * time.Minute, load: func() ([]jose.JSONWebKey, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout)
 		defer cancel()
-		text, err := fetch(ctx, client, strings.TrimSuffix(issuer, "/")+"/.well-known/openid-configuration")
+		at, err := locate(ctx, client)
 		if err != nil {
 			return nil, err
 		}
-		var provider struct {
-			Issuer string `json:"issuer"`
-			Keys   string `json:"jwks_uri"`
-		}
-		if json.Unmarshal(text, &provider) != nil || provider.Issuer != issuer {
-			return nil, fmt.Errorf("the discovery document names the issuer %.256q; want exactly %q", provider.Issuer, issuer)
-		}
-		if text, err = fetch(ctx, client, provider.Keys); err != nil {
+		text, err := fetch(ctx, client, at)
+		if err != nil {
 			return nil, err
 		}
 		return parseKeys(text)
@@ -115,7 +132,7 @@ func parseKeys(text []byte) (keys []jose.JSONWebKey, err error) {
 	var set struct{ Keys []json.RawMessage }
 	_ = json.Unmarshal(text, &set) // it may be PEM
 	for _, raw := range set.Keys {
-		if k := (jose.JSONWebKey{}); k.UnmarshalJSON(raw) == nil {
+		if k := (jose.JSONWebKey{}); k.UnmarshalJSON(raw) == nil && mayVerify(raw) {
 			keys = append(keys, k)
 		}
 	}
@@ -132,6 +149,14 @@ func parseKeys(text []byte) (keys []jose.JSONWebKey, err error) {
 		return nil, errors.New("no public signing key; want a JWKS or PEM blocks of the type PUBLIC KEY, with ECDSA, Ed25519, or RSA of at least 2,048 bits")
 	}
 	return keys, nil
+}
+
+// mayVerify reports whether a JWK has no key_ops, or has "verify" among them; see RFC 7517, section 4.3.
+func mayVerify(jwk []byte) bool {
+	var key struct {
+		Operations []string `json:"key_ops"`
+	}
+	return json.Unmarshal(jwk, &key) == nil && (key.Operations == nil || slices.Contains(key.Operations, "verify"))
 }
 
 // DevIssuer is the issuer and the audience of the tokens of IssueDev.

@@ -1,4 +1,4 @@
-// Package usertoken verifies the JWTs of end users against the public keys of one identity provider.
+// Package usertoken verifies the JWTs of end users against the public keys of their identity providers.
 //
 // Requests drive the loading of keys, so a Verifier needs no lifecycle, and a provider that is down does
 // not delay a node's start. No error quotes any part of a token: all are safe to log and to return.
@@ -7,6 +7,8 @@ package usertoken
 import (
 	"bytes"
 	"context"
+	"crypto"
+	"crypto/rsa"
 	"encoding/json"
 	"errors"
 	"strings"
@@ -66,8 +68,8 @@ func New(issuer, audience string, source Source, log zerolog.Logger) *Verifier {
 	return v
 }
 
-// Failing reports whether the latest load of the keys has failed. v may be nil.
-func (v *Verifier) Failing() bool { return v != nil && v.keys.Load().failed }
+// Failing reports whether the latest load of the keys has failed.
+func (v *Verifier) Failing() bool { return v.keys.Load().failed }
 
 // Verify returns the user of a valid token.
 func (v *Verifier) Verify(ctx context.Context, token string) (User, error) {
@@ -84,11 +86,11 @@ func (v *Verifier) Verify(ctx context.Context, token string) (User, error) {
 	if age := time.Since(set.loaded); age > v.source.maxAge {
 		set = v.reload(ctx, age > 2*v.source.maxAge) // an idle node must not trust a withdrawn key
 	}
-	payload, known := set.verify(signed)
+	payload, known := set.verify(signed, token)
 	if payload == nil {
 		if next := v.reload(ctx, true); next != set {
 			set = next
-			payload, known = set.verify(signed)
+			payload, known = set.verify(signed, token)
 		}
 	}
 	switch {
@@ -102,12 +104,12 @@ func (v *Verifier) Verify(ctx context.Context, token string) (User, error) {
 
 // verify returns the payload, or nil unless a key has signed it. known is false if no key matches the header.
 // Keys and URLs in the header are ignored.
-func (s *keySet) verify(signed *jose.JSONWebSignature) (payload []byte, known bool) {
+func (s *keySet) verify(signed *jose.JSONWebSignature, token string) (payload []byte, known bool) {
 	h := signed.Signatures[0].Header
 	for _, k := range s.keys {
 		if (k.KeyID == "" || h.KeyID == "" || k.KeyID == h.KeyID) && (k.Algorithm == "" || k.Algorithm == h.Algorithm) {
 			known = true
-			if payload, err := signed.Verify(k.Key); err == nil {
+			if payload, err := signed.Verify(k.Key); err == nil && hasExactSalt(k.Key, &signed.Signatures[0], token) {
 				return payload, true
 			}
 		}
@@ -115,8 +117,38 @@ func (s *keySet) verify(signed *jose.JSONWebSignature) (payload []byte, known bo
 	return nil, known
 }
 
+// hasExactSalt returns false for a signature of RSA-PSS whose salt is not as long as its hash. RFC 7518, section 3.5,
+// demands that, but package jose accepts any length.
+func hasExactSalt(key any, signature *jose.Signature, token string) bool {
+	hash, isPSS := map[string]crypto.Hash{"PS256": crypto.SHA256, "PS384": crypto.SHA384, "PS512": crypto.SHA512}[signature.Header.Algorithm]
+	public, isRSA := key.(*rsa.PublicKey)
+	if !isPSS || !isRSA {
+		return true
+	}
+	digest := hash.New()
+	digest.Write([]byte(token[:max(strings.LastIndex(token, "."), 0)]))
+	return rsa.VerifyPSS(public, hash, digest.Sum(nil), signature.Signature, &rsa.PSSOptions{SaltLength: rsa.PSSSaltLengthEqualsHash}) == nil
+}
+
+// checkedClaims are those that a Verifier reads.
+type checkedClaims struct {
+	jwt.Claims
+	ClientID        any `json:"client_id"`
+	AuthorizedParty any `json:"azp"`
+}
+
+// isFor reports whether the token is meant for an audience. Some providers name no audience, but only the client that
+// has asked for the token: Cognito in client_id, and Clerk in azp. If there is an audience, the client does not count,
+// because it may also hold tokens for other APIs.
+func (c *checkedClaims) isFor(audience string) bool {
+	if len(c.Audience) > 0 {
+		return c.Audience.Contains(audience)
+	}
+	return c.ClientID == audience || c.ClientID == nil && c.AuthorizedParty == audience
+}
+
 func (v *Verifier) checkClaims(payload []byte) (User, error) {
-	var c jwt.Claims
+	var c checkedClaims
 	var line bytes.Buffer
 	switch now := time.Now(); {
 	// Strict decoding rejects repeated names, about which the policy and a handler could disagree.
@@ -124,7 +156,7 @@ func (v *Verifier) checkClaims(payload []byte) (User, error) {
 		return User{}, errors.New("the token's claims are malformed")
 	case c.Issuer == "" || c.Issuer != v.issuer:
 		return User{}, errors.New("the token is from another issuer")
-	case v.audience == "" || !c.Audience.Contains(v.audience):
+	case v.audience == "" || !c.isFor(v.audience):
 		return User{}, errors.New("the token is for another audience")
 	case !now.Before(c.Expiry.Time()):
 		return User{}, errors.New("the token has expired, or lacks the claim exp")

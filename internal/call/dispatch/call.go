@@ -78,13 +78,18 @@ func Policies() []rpc.Balancer {
 // AppPrefix starts the caller name of a member's app, as in "app@node-1".
 const AppPrefix = "app@"
 
+// IsApp reports whether the caller is a member's app. A certificate's name, such as an e-mail address, cannot make it one.
+func IsApp(caller rpc.Identity) bool {
+	return caller.Role == rpc.RoleCall && !caller.Verified && strings.HasPrefix(caller.Name, AppPrefix)
+}
+
 // Principal returns the name under which a caller owns its idempotency keys and the ids of its messages.
 // All members and their apps share the empty name, and so do all callers if there are no credentials.
 func Principal(caller rpc.Identity) string {
 	if caller.Role == rpc.RoleUser { // first, because the provider or the user chooses that name
 		return "user " + caller.Name
 	}
-	if caller.Member || strings.HasPrefix(caller.Name, AppPrefix) || caller.Name == "" && caller.Role == rpc.RoleAdmin {
+	if caller.Member || IsApp(caller) || caller.Name == "" && caller.Role == rpc.RoleAdmin {
 		return ""
 	}
 	return "client " + caller.Name

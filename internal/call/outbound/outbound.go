@@ -39,6 +39,11 @@ func (c plusLatency) Invoke(ctx context.Context, call *rpc.Call) error {
 // SetID chooses the id of a call that has not been invoked. With nil, the node assigns one.
 func SetID(call *rpc.Call, id *callid.Assigned) { rpcstate.OfCall(call).ID = id }
 
+// SetIndependent is rpc.Independent for a call that is built without options.
+func SetIndependent(call *rpc.Call, independent bool) {
+	rpcstate.OfCall(call).Independent = independent
+}
+
 // ID returns the id of a call, or nil. The node may have assigned or corrected it.
 func ID(call *rpc.Call) *callid.Assigned { return rpcstate.OfCall(call).ID }
 

@@ -2,12 +2,15 @@ package policy
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -16,7 +19,8 @@ import (
 // log. Until Set is called, it denies only users. It is safe for concurrent use.
 type Enforcer struct {
 	policy  atomic.Pointer[Policy]
-	streams sync.Map // set of *func(), each of which checks one open stream again
+	blocked atomic.Pointer[[]string] // the sorted names of users
+	streams sync.Map                 // set of *func(), each of which checks one open stream again
 
 	log, denials zerolog.Logger // denials is rate-limited
 	onDenial     func()
@@ -30,6 +34,48 @@ func NewEnforcer(log zerolog.Logger, onDenial func()) *Enforcer {
 // Set replaces the policy, and revokes the open streams that p does not allow.
 func (e *Enforcer) Set(p *Policy) {
 	e.policy.Store(p)
+	e.checkStreams()
+}
+
+// SetBlocked replaces the sorted names of the users to whom no rule applies, and revokes their open streams.
+func (e *Enforcer) SetBlocked(users []string) {
+	if old := e.blocked.Swap(&users); old == nil || !slices.Equal(*old, users) {
+		e.checkStreams()
+	}
+}
+
+// IsBlocked reports whether an operator has blocked the user with this name.
+func (e *Enforcer) IsBlocked(user string) (found bool) {
+	if blocked := e.blocked.Load(); blocked != nil {
+		_, found = slices.BinarySearch(*blocked, user)
+	}
+	return found
+}
+
+// AfterBlock runs f on its own goroutine once a user is blocked.
+func (e *Enforcer) AfterBlock(user string, f func()) (stop func()) {
+	start := sync.OnceFunc(func() { go f() })
+	return e.watch(func() {
+		if e.IsBlocked(user) {
+			start()
+		}
+	})
+}
+
+// Rules returns those of the current policy. Do not modify them.
+func (e *Enforcer) Rules() []Rule {
+	if p := e.policy.Load(); p != nil {
+		return p.Rules
+	}
+	return nil
+}
+
+// AdmitsAnonymous reports whether a rule allows anything without a token.
+func (e *Enforcer) AdmitsAnonymous() bool {
+	return slices.ContainsFunc(e.Rules(), func(r Rule) bool { return r.Anonymous })
+}
+
+func (e *Enforcer) checkStreams() {
 	for check := range e.streams.Range {
 		(*check.(*func()))()
 	}
@@ -44,11 +90,18 @@ func (e *Enforcer) Restricts(caller rpc.Identity) bool {
 
 // Allows is Check without the audit log, for filtering a list.
 func (e *Enforcer) Allows(caller rpc.Identity, method, key string) bool {
+	return e.allows(caller, Use{Method: method, Key: key})
+}
+
+func (e *Enforcer) allows(caller rpc.Identity, use Use) bool {
 	if !e.Restricts(caller) {
 		return true
 	}
+	if caller.Role == rpc.RoleUser && e.IsBlocked(caller.Name) {
+		return false
+	}
 	p := e.policy.Load()
-	return p.Exempts(caller) || p.Match(caller, method, key) >= 0
+	return p.Exempts(caller) || p.Match(caller, use) >= 0
 }
 
 // maxLoggedKey is the length in bytes at which the audit log truncates keys.
@@ -59,10 +112,41 @@ func (e *Enforcer) Check(caller rpc.Identity, method, key string) *rpc.Error {
 	if e.Allows(caller, method, key) {
 		return nil
 	}
+	e.logDenial(caller, method, key)
+	err := rpc.Errorf(rpc.PermissionDenied, "the access policy does not allow %.160s to call %s with the key %.128q", caller, method, key)
+	if caller.Role == rpc.RoleUser && e.IsBlocked(caller.Name) {
+		err = rpc.Errorf(rpc.PermissionDenied, "%.160s is blocked", caller)
+	}
+	visibility.Restore(err, false) // A handler may pass it on, and an app's name, such as app@n2, reveals its node.
+	return dispatch.MarkNotExecuted(err, true)
+}
+
+// CheckUse is Check for a use that has more than a method and a key. Its error says which field a rule lacks.
+func (e *Enforcer) CheckUse(caller rpc.Identity, use Use) error {
+	if e.allows(caller, use) {
+		return nil
+	}
+	if denied := e.Check(caller, use.Method, use.Key); denied != nil {
+		return denied
+	}
+
+	lacking := "the role user, because the method is not a query"
+	switch {
+	case use.Send:
+		lacking = "send: true"
+	case use.Signal != "":
+		lacking = fmt.Sprintf("%.128q among its signals", use.Signal)
+	case e.allows(caller, Use{Method: use.Method, Key: use.Key, Writes: use.Writes}):
+		lacking = "participants that match the other keys in the request"
+	}
+	e.logDenial(caller, use.Method, use.Key)
+	return dispatch.MarkNotExecuted(visibility.Errorf(rpc.PermissionDenied, "the access policy denies this use of %s; it needs a rule with %s", use.Method, lacking), true)
+}
+
+func (e *Enforcer) logDenial(caller rpc.Identity, method, key string) {
 	e.onDenial()
 	e.denials.Warn().Stringer("role", caller.Role).Str("caller", caller.Name).Str("method", method).Str("key", key[:min(len(key), maxLoggedKey)]).
 		Msg("call denied by the access policy")
-	return dispatch.MarkNotExecuted(rpc.Errorf(rpc.PermissionDenied, "the access policy does not allow %.160s to call %s with the key %.128q", caller, method, key), true)
 }
 
 // Audit logs a call whose handler is about to run, if its rule asks for that. The policy must restrict
@@ -70,7 +154,7 @@ func (e *Enforcer) Check(caller rpc.Identity, method, key string) *rpc.Error {
 func (e *Enforcer) Audit(info *rpc.Info) {
 	p := e.policy.Load()
 	key := info.Key()
-	if i := p.Match(info.Caller, info.Method, key); i >= 0 && p.Rules[i].Audit {
+	if i := p.Match(info.Caller, Use{Method: info.Method, Key: key}); i >= 0 && p.Rules[i].Audit {
 		e.log.Info().Str("caller", info.Caller.Name).Str("method", info.Method).Str("key", key[:min(len(key), maxLoggedKey)]).Int("rule", i+1).
 			Msg("call allowed by the access policy")
 	}
@@ -89,11 +173,14 @@ func (e *Enforcer) CheckCaller(ctx context.Context, method, key string) error {
 // Watch calls revoke when the policy no longer allows an open stream. It may do so more than once,
 // and concurrently with stop.
 func (e *Enforcer) Watch(caller rpc.Identity, method, key string, revoke func(*rpc.Error)) (stop func()) {
-	check := func() {
+	return e.watch(func() {
 		if denied := e.Check(caller, method, key); denied != nil {
 			revoke(denied)
 		}
-	}
+	})
+}
+
+func (e *Enforcer) watch(check func()) (stop func()) {
 	e.streams.Store(&check, nil)
 	check() // the policy may have changed since the stream was admitted
 	return func() { e.streams.Delete(&check) }

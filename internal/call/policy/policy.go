@@ -25,56 +25,111 @@ type Rule struct {
 	Keys    []string
 	Claims  map[string]string
 	Audit   bool
+
+	Anonymous    bool
+	Participants []string
+	Send         bool
+	Signals      []string
 }
 
 // Validate rejects a rule that is malformed, or that would allow more than it seems to.
 func (r *Rule) Validate() error {
-	switch allUsers := r.Users && r.Callers == nil; {
+	switch allUsers := r.forUsers() && r.Callers == nil; {
 	case len(r.Callers) == 0 && !allUsers, len(r.Methods) == 0:
 		return errors.New(`want callers and methods; "*" stands for all, and a rule for users may omit callers`)
-	case r.Keys != nil && len(r.Keys) == 0, slices.Contains(r.Keys, ""):
+	case r.Keys != nil && len(r.Keys) == 0, slices.Contains(r.Keys, ""), slices.Contains(r.Participants, ""):
 		return errors.New("an empty key prefix or pattern; to allow all keys, omit the list")
+	case r.Anonymous && (r.Users || r.Callers != nil || r.Send || r.Signals != nil):
+		return errors.New("a rule for the role anonymous allows only queries and subscriptions, so it has no callers, send or signals")
+	case r.Send && !r.Users:
+		return errors.New("only a rule for the role user needs send; other callers may send what they may call")
+	case r.Signals != nil && !slices.ContainsFunc(r.Methods, maySignal):
+		return errors.New("signals applies to the method Signal of a workflow, which the rule does not name")
 	case r.Claims != nil && !r.Users:
 		return errors.New("only a rule for the role user can have claims")
 	}
-	for _, pattern := range slices.Concat(r.Callers, r.Methods) {
+	for _, pattern := range slices.Concat(r.Callers, r.Methods, r.Signals) {
 		if pattern == "" || strings.Contains(strings.TrimSuffix(pattern, "*"), "*") {
 			return fmt.Errorf("%q: want a name, or a prefix followed by *", pattern)
 		}
 	}
-	if r.Users {
+	if r.forUsers() {
 		return r.validateForUsers()
 	}
 	return nil
 }
 
-// Exempts reports whether the caller is a member's app and all rules are for users. Admitting users takes
-// a policy, which must not break the app's own messages and transactions. An empty policy exempts nobody.
-func (p *Policy) Exempts(caller rpc.Identity) bool {
-	return p != nil && caller.Role == rpc.RoleCall && strings.HasPrefix(caller.Name, dispatch.AppPrefix) &&
-		len(p.Rules) > 0 && !slices.ContainsFunc(p.Rules, func(r Rule) bool { return !r.Users })
+func (r *Rule) forUsers() bool { return r.Users || r.Anonymous }
+
+func maySignal(method string) bool {
+	return strings.HasSuffix(method, ".Signal") || strings.HasSuffix(method, "*")
 }
 
-// Match returns the index of the first rule that allows a call, or -1. key is empty for a call
-// without a key, and is the prefix for a listing or a find. p may be nil.
-func (p *Policy) Match(caller rpc.Identity, method, key string) int {
+// Exempts reports whether the caller is a member's app, and no rule names apps. So a rule for someone else never breaks
+// the app's own messages and transactions.
+func (p *Policy) Exempts(caller rpc.Identity) bool {
+	namesApps := func(r Rule) bool {
+		return !r.Users && slices.ContainsFunc(r.Callers, func(name string) bool { return strings.HasPrefix(name, dispatch.AppPrefix) })
+	}
+	return p != nil && dispatch.IsApp(caller) && !slices.ContainsFunc(p.Rules, namesApps)
+}
+
+// Use is what a caller wants to do. One rule must allow all of it.
+type Use struct {
+	Method string
+	// Key is empty for a call without a key, and is the prefix for a listing or a find.
+	Key          string
+	Participants []string // their keys
+	Writes       bool     // the method is known to be no query
+	Send         bool     // it is stored as a message
+	Signal       string   // the name of a run's signal
+}
+
+// Match returns the index of the first rule that allows a use, or -1. p may be nil.
+func (p *Policy) Match(caller rpc.Identity, use Use) int {
 	if p == nil {
 		return -1
 	}
 	claims := claims{sub: caller.Name, text: caller.Claims}
 	for i := range p.Rules {
 		r := &p.Rules[i]
-		if r.Users == (caller.Role == rpc.RoleUser) && (r.Callers == nil || matches(r.Callers, caller.Name)) && matches(r.Methods, method) &&
-			r.allowsKey(&claims, method, key) && claims.satisfy(r.Claims) {
+		if r.appliesTo(caller) && matches(r.Methods, use.Method) && r.allows(&claims, &use) && claims.satisfy(r.Claims) {
 			return i
 		}
 	}
 	return -1
 }
 
-func (r *Rule) allowsKey(c *claims, method, key string) bool {
-	isPrefix := strings.HasSuffix(method, ".ListStates") || strings.HasSuffix(method, ".FindStates")
-	return r.Keys == nil || slices.ContainsFunc(r.Keys, func(pattern string) bool {
+func (r *Rule) appliesTo(caller rpc.Identity) bool {
+	isUser := caller.Role == rpc.RoleUser
+	if r.Anonymous { // Signing in takes no permission away.
+		return isUser
+	}
+	return r.Users == isUser && !caller.IsAnonymous() && (r.Callers == nil || matches(r.Callers, caller.Name))
+}
+
+// allows checks all of a use but its method.
+func (r *Rule) allows(c *claims, use *Use) bool {
+	isPrefix := strings.HasSuffix(use.Method, ".ListStates") || strings.HasSuffix(use.Method, ".FindStates")
+	lacksSend := use.Send && r.forUsers() && !r.Send
+	writesAnonymously := use.Writes && r.Anonymous
+	if lacksSend || writesAnonymously || !r.matchKey(r.Keys, c, use.Key, isPrefix) {
+		return false
+	}
+	allowsAllSignals := r.Signals == nil && !r.forUsers()
+	if use.Signal != "" && !allowsAllSignals && !matches(r.Signals, use.Signal) {
+		return false
+	}
+	participants := r.Participants
+	if participants == nil {
+		participants = r.Keys
+	}
+	return !slices.ContainsFunc(use.Participants, func(key string) bool { return !r.matchKey(participants, c, key, false) })
+}
+
+// matchKey reports whether one of the patterns matches a key, or all keys with that prefix. nil matches all.
+func (r *Rule) matchKey(patterns []string, c *claims, key string, isPrefix bool) bool {
+	return patterns == nil || slices.ContainsFunc(patterns, func(pattern string) bool {
 		switch {
 		case isPrefix && !strings.HasSuffix(pattern, "*"): // the prefix "alice" also selects "alice2"
 			return false

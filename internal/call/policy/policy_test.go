@@ -13,7 +13,7 @@ func allows(t *testing.T, r Rule, sub, claims, method, key string) bool {
 	if err := r.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	return (&Policy{[]Rule{r}}).Match(rpc.Identity{Name: sub, Role: rpc.RoleUser, Claims: claims}, method, key) == 0
+	return (&Policy{[]Rule{r}}).Match(rpc.Identity{Name: sub, Role: rpc.RoleUser, Claims: claims}, Use{Method: method, Key: key}) == 0
 }
 
 func TestClaimsInKeys(t *testing.T) {
@@ -27,7 +27,7 @@ func TestClaimsInKeys(t *testing.T) {
 		{"{sub}/*", "al", "", []string{"al/", "al/x", "al/x/y"}},
 		{"{org}/{sub}", "al", `{"org":"bo"}`, []string{"bo/al"}},
 		{"{https://example.com/org}/x", "al", `{"https://example.com/org":"bo"}`, []string{"bo/x"}},
-		{"{org}/x", "al", `{"org":[{},[],1,"","*","al","bo"]}`, []string{"al/x", "bo/x"}},
+		{"{org}/x", "al", `{"org":[{},[],1,"","*","al","bo"]}`, []string{"al/x", "bo/x", "1/x"}},
 		{"{sub}", "", "", nil},
 		{"{sub}", "*", "", nil},
 		{"{sub}", "al*", "", nil},
@@ -38,7 +38,7 @@ func TestClaimsInKeys(t *testing.T) {
 		{"{org}/*", "al", `{"ORG":"bo"}`, nil},
 		{"{org}/*", "al", `{"org":""}`, nil},
 		{"{org}/*", "al", `{"org":null}`, nil},
-		{"{org}/*", "al", `{"org":1}`, nil},
+		{"{org}/*", "al", `{"org":1}`, []string{"1/x"}},
 		{"{org}/*", "al", `{"org":true}`, nil},
 		{"{org}/*", "al", `{"org":{"bo":"bo"}}`, nil},
 		{"{org}/*", "al", `{"org":"a\n"}`, nil},
@@ -82,13 +82,13 @@ func TestRequiredClaims(t *testing.T) {
 func TestRuleAppliesToOneRole(t *testing.T) {
 	for users, other := range map[bool]rpc.Role{true: rpc.RoleCall, false: rpc.RoleUser} {
 		p := Policy{[]Rule{{Users: users, Callers: []string{"*"}, Methods: []string{"doc.Edit"}}}}
-		if p.Match(rpc.Identity{Name: "app@a", Role: other}, "doc.Edit", "k") >= 0 {
+		if p.Match(rpc.Identity{Name: "app@a", Role: other}, Use{Method: "doc.Edit", Key: "k"}) >= 0 {
 			t.Errorf("%+v matches the role %s", p, other)
 		}
 	}
 }
 
-func TestRulesForUsersAloneDoNotLimitApps(t *testing.T) {
+func TestRulesForOthersDoNotLimitApps(t *testing.T) {
 	users, shop := Rule{Users: true, Methods: []string{"doc.Edit"}}, Rule{Callers: []string{"shop"}, Methods: []string{"doc.Edit"}}
 	app := rpc.Identity{Name: "app@a", Role: rpc.RoleCall}
 	for _, c := range []struct {
@@ -99,8 +99,8 @@ func TestRulesForUsersAloneDoNotLimitApps(t *testing.T) {
 		{[]Rule{users}, app, true},
 		{[]Rule{users}, rpc.Identity{Name: "app@a", Role: rpc.RoleUser}, false},
 		{[]Rule{users}, rpc.Identity{Name: "shop", Role: rpc.RoleCall}, false},
-		{[]Rule{users, shop}, app, false},
-		{nil, app, false},
+		{[]Rule{users, shop}, app, true},
+		{nil, app, true},
 	} {
 		var e Enforcer
 		e.Set(&Policy{c.rules})
@@ -122,6 +122,30 @@ func TestUnsafeRulesAreInvalid(t *testing.T) {
 	for _, r := range rules {
 		if r.Validate() == nil {
 			t.Errorf("%+v is valid", r)
+		}
+	}
+}
+
+func TestOnlyARuleThatNamesAppsLimitsThem(t *testing.T) {
+	app := rpc.Identity{Name: "app@n2", Role: rpc.RoleCall}
+	for callers, exempt := range map[string]bool{"billing": true, "*": true, "app@*": false} {
+		p := &Policy{[]Rule{{Callers: []string{callers}, Methods: []string{"doc.Get"}}}}
+		if p.Exempts(app) != exempt || p.Exempts(rpc.Identity{Name: "app@example.com", Role: rpc.RoleCall, Verified: true}) {
+			t.Errorf("a rule for %s exempts the wrong callers", callers)
+		}
+	}
+}
+
+func TestParticipantsDefaultToKeys(t *testing.T) {
+	ann := rpc.Identity{Name: "ann", Role: rpc.RoleUser}
+	for _, c := range []struct {
+		participants []string
+		key          string
+		allowed      bool
+	}{{nil, "ann/b", true}, {nil, "bob/b", false}, {[]string{"*"}, "bob/b", true}, {[]string{}, "ann/b", false}} {
+		p := &Policy{[]Rule{{Users: true, Methods: []string{"a.Pay"}, Keys: []string{"{sub}/*"}, Participants: c.participants}}}
+		if allowed := p.Match(ann, Use{Method: "a.Pay", Key: "ann/a", Participants: []string{c.key}}) == 0; allowed != c.allowed {
+			t.Errorf("%+v: allowed is %v", c, allowed)
 		}
 	}
 }

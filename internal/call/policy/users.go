@@ -19,7 +19,10 @@ func (r *Rule) validateForUsers() error {
 			return fmt.Errorf("%q: name each of your methods that users may call; a wildcard would expose timer methods and listings", method)
 		}
 	}
-	for _, pattern := range r.Keys {
+	for _, pattern := range slices.Concat(r.Keys, r.Participants) {
+		if r.Anonymous && strings.Contains(pattern, "{") {
+			return fmt.Errorf("%q: an anonymous caller has no claims", pattern)
+		}
 		if !keyPattern.MatchString(pattern) {
 			return fmt.Errorf("%q: want * only at the end, and / or the end after each {claim}, so that users' keys cannot overlap", pattern)
 		}
@@ -42,17 +45,39 @@ func (c *claims) values(name string) []any {
 		_ = in.Decode(&decoded) // malformed claims match nothing
 		c.decoded = decoded
 	}
-	if array, ok := c.decoded[name].([]any); ok {
+	value := lookUp(c.decoded, name)
+	if array, ok := value.([]any); ok {
 		return array
 	}
-	return []any{c.decoded[name]}
+	return []any{value}
+}
+
+// lookUp returns the member with a name, or else the one at that path, as in "app_metadata.org". Names may have dots
+// themselves, as in "https://example.com/app.org", so it takes the longest name that exists.
+func lookUp(object map[string]any, path string) any {
+	if value, ok := object[path]; ok {
+		return value
+	}
+	for end := strings.LastIndex(path, "."); end > 0; end = strings.LastIndex(path[:end], ".") {
+		if inner, ok := object[path[:end]].(map[string]any); ok {
+			return lookUp(inner, path[end+1:])
+		}
+	}
+	return nil
+}
+
+// has reports whether a claim is, or contains, a string or a number with this text.
+func (c *claims) has(name, text string) bool {
+	if name == "sub" {
+		return text == c.sub
+	}
+	return slices.ContainsFunc(c.values(name), func(v any) bool { return v == text || v == json.Number(text) })
 }
 
 func (c *claims) satisfy(wanted map[string]string) bool {
 	for name, want := range wanted {
-		if !slices.ContainsFunc(c.values(name), func(v any) bool {
-			return v == want || v == json.Number(want) || v == true && want == "true" || v == false && want == "false"
-		}) {
+		isFlag := want == "true" || want == "false"
+		if !c.has(name, want) && (!isFlag || !slices.Contains(c.values(name), any(want == "true"))) {
 			return false
 		}
 	}
@@ -72,5 +97,5 @@ func (c *claims) matchKey(pattern, key string) bool {
 	if !ok || value == "" || strings.Contains(value, "*") || strings.ContainsFunc(value, unicode.IsControl) {
 		return false
 	}
-	return (name == "sub" && value == c.sub || name != "sub" && slices.Contains(c.values(name), any(value))) && c.matchKey(rest, key[len(value):])
+	return c.has(name, value) && c.matchKey(rest, key[len(value):])
 }

@@ -20,6 +20,8 @@ const sdkUserPolicy = `rules:
     methods: [room.Publish]
 `
 
+const sdkAdminToken = "the-token-of-an-admin"
+
 // sdkUsers returns tokens by user, and the flags with which a node accepts them.
 func sdkUsers(t *testing.T) (tokens object, flags []string) {
 	t.Helper()
@@ -43,8 +45,12 @@ func sdkUsers(t *testing.T) (tokens object, flags []string) {
 func TestSDKUsers(t *testing.T) {
 	forEachSDK(t, func(t *testing.T, s sdk) {
 		tokens, flags := sdkUsers(t)
+		file := filepath.Join(t.TempDir(), "tokens")
+		must(t, os.WriteFile(file, []byte("admin ops "+sdkAdminToken), 0o600))
+		flags = append(flags, "--http-token", "@"+file)
 		client, d := startSDKNode(t, "builtin", s.command(t, "conformance/room"), flags...).client(), startDriver(t, s)
 		client["users"] = tokens
+		client["token"] = sdkAdminToken
 		for _, c := range loadCases[nodeCase](t, "users") {
 			t.Run(c.Name, func(t *testing.T) { d.run(t, client, c.Steps) })
 		}

@@ -144,7 +144,15 @@ func (k *kind) method(spec *rpc.Spec) *runtime.Method {
 	defer k.host.mu.Unlock()
 	declared := k.find(spec.Name())
 	m := &runtime.Method{Spec: spec, Query: declared.Query, NewReply: func() any { return new([]byte) }, Handle: k.handle, Participants: declared.Participants, KeysOf: keysOf}
-	if err := appproto.CheckMethod(k.name, spec.Name()[len(k.name)+1:]); err != nil {
+	name := spec.Name()[len(k.name)+1:]
+	m.Internal = declared.Internal || entityrpc.IsHook(name)
+	if name == entityrpc.AuthorizeName {
+		m.Decide = k.decideEach
+		if m.Inline = declared.Inline; m.Inline {
+			m.Decide = k.decideTogether
+		}
+	}
+	if err := appproto.CheckMethod(k.name, name); err != nil {
 		m.Handle = func(*runtime.Run, any) (any, error) { return nil, rpc.Errorf(rpc.Unimplemented, "%v", err) }
 	}
 	return m
@@ -159,25 +167,16 @@ func (k *kind) handle(r *runtime.Run, request any) (any, error) { return k.handl
 
 // handleIn runs a handler in the given process, or if that is nil, in the one of its key.
 func (k *kind) handleIn(process appproto.Process, r *runtime.Run, request any) (reply any, err error) {
-	info := r.Info()
-	req := &appproto.Request{
-		Method: info.Method, Key: r.Key(), CallID: r.CallID(), Caller: info.Caller, Metadata: info.Metadata,
-		Schema: r.State().Schema, Cache: r.Cache(), Run: run{r, k.host}, Process: process,
-		Lane: inbound.Of(info).Lane(info.Priority),
+	req, err := k.newRequest(r, *request.(*[]byte))
+	if err != nil {
+		return nil, err
 	}
-	if !utf8.ValidString(req.Key) {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "the key %.128q is not UTF-8, so the app that serves %s cannot receive it", req.Key, k.name)
-	}
-	if body := *request.(*[]byte); len(body) > 0 {
-		if req.Request, err = jsonpack.ToJSON(body); err != nil {
-			return nil, rpc.Errorf(rpc.InvalidArgument, "%s takes JSON or msgpack: %v", req.Method, err)
-		}
-	}
-	if req.State, err = jsonOf(r.State().Data); err != nil {
-		return nil, r.StateError(rpc.Errorf(rpc.Internal, "cannot be converted to JSON: %v", err))
-	}
+	req.Process = process
+	req.Authorize = questionOf(r.Access(request))
 	resp, err := k.invoke(r, req)
-	if err == nil {
+	if err == nil && resp.Denied {
+		return nil, r.Deny()
+	} else if err == nil {
 		err = k.apply(r, req, resp)
 	}
 	if fault, ok := errors.AsType[*appproto.Fault](err); ok {
@@ -186,6 +185,28 @@ func (k *kind) handleIn(process appproto.Process, r *runtime.Run, request any) (
 		return nil, err
 	}
 	return &resp.Reply, nil
+}
+
+// newRequest returns the call of the run's handler, given its encoded request.
+func (k *kind) newRequest(r *runtime.Run, body []byte) (_ *appproto.Request, err error) {
+	info := r.Info()
+	req := &appproto.Request{
+		Method: info.Method, Key: r.Key(), CallID: r.CallID(), Caller: info.Caller, Metadata: info.Metadata,
+		Schema: r.State().Schema, Cache: r.Cache(), Run: run{r, k.host},
+		Lane: inbound.Of(info).Lane(info.Priority),
+	}
+	if !utf8.ValidString(req.Key) {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "the key %.128q is not UTF-8, so the app that serves %s cannot receive it", req.Key, k.name)
+	}
+	if len(body) > 0 {
+		if req.Request, err = jsonpack.ToJSON(body); err != nil {
+			return nil, rpc.Errorf(rpc.InvalidArgument, "%s takes JSON or msgpack: %v", req.Method, err)
+		}
+	}
+	if req.State, err = jsonOf(r.State().Data); err != nil {
+		return nil, r.StateError(rpc.Errorf(rpc.Internal, "cannot be converted to JSON: %v", err))
+	}
+	return req, nil
 }
 
 // jsonOf also converts a state that a Go kind of the same name has written.

@@ -19,7 +19,7 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// apply turns a response into effects. Its error is an *appproto.Fault.
+// apply turns a response into effects. Its error is an *appproto.Fault, unless the caller may not send a message.
 func (k *kind) apply(r *runtime.Run, req *appproto.Request, resp *appproto.Response) error {
 	if limit := k.host.maxBody; len(resp.Reply) > limit {
 		return appproto.BadValuef("reply", "%d bytes; want at most %d", len(resp.Reply), limit)
@@ -34,6 +34,9 @@ func (k *kind) apply(r *runtime.Run, req *appproto.Request, resp *appproto.Respo
 	}
 	for i := range resp.Send {
 		if member, err := k.send(r, &resp.Send[i]); err != nil {
+			if code := rpc.CodeOf(err); resp.Send[i].AsCaller && (code == rpc.PermissionDenied || code == rpc.ResourceExhausted) {
+				return err
+			}
 			return invalid("send", i, member, err)
 		}
 	}
@@ -103,9 +106,9 @@ func (k *kind) send(r *runtime.Run, m *appproto.Message) (member string, err err
 	if err := k.host.checkTarget(r, m.Method); err != nil {
 		return "method", err
 	}
-	sender := k.host.identity()
-	if denied := k.host.policy.Check(*sender, m.Method, m.Key); denied != nil {
-		return "", denied
+	sender, err := k.host.senderOf(r, m)
+	if err != nil {
+		return "as_caller", err
 	}
 	var replyTo *queuerpc.ReplyTo
 	if m.ReplyTo != "" {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
@@ -16,7 +17,7 @@ type run struct {
 	host *Host
 }
 
-// Query calls a query as the app. ctx must derive from the run, so that the call waits for its commits.
+// Query calls a query, or searches an index. ctx must derive from the run, so that the call waits for its commits.
 func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error) {
 	spec, err := dispatch.Untyped(query.Method)
 	if err != nil {
@@ -27,10 +28,15 @@ func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error)
 	switch {
 	case kind == nil:
 		return nil, rpc.Errorf(rpc.Unavailable, "cannot query %s: no member serves its kind", query.Method)
-	case !method.Query:
+	case !method.Query && query.Method != kind.Name+".FindStates":
 		return nil, rpc.Errorf(rpc.Unimplemented, "%s is not a query; to change another entity, send it a message or declare it as a participant", query.Method)
 	}
-	call := &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: query.Key}, Req: &query.Request, Timeout: method.Timeout, For: r.host.identity()}
+	sender, err := r.host.senderOf(r.Run, query)
+	if err != nil {
+		return nil, err
+	}
+	call := &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: query.Key}, Req: &query.Request, Timeout: method.Timeout, For: sender}
+	outbound.SetIndependent(call, query.Independent)
 	if err := r.host.node.Invoke(ctx, call); err != nil {
 		return nil, err
 	}

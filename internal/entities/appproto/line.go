@@ -114,6 +114,8 @@ func ParseCallLine(text []byte) (line Line, err error) {
 	case o.has("query"):
 		query := p.object("query", o.take("query"))
 		line.Query = new(parseMessage(query))
+		line.Query.AsCaller = query.flag("as_caller")
+		line.Query.Independent = query.flag("independent")
 		query.finish()
 	case o.has("call"):
 		call := p.object("call", o.take("call"))

@@ -100,6 +100,7 @@ func parseMethod(o *object, kind *Kind) entityrpc.Method {
 		Attempts:      o.count("attempts"),
 		Backoff:       o.duration("backoff"),
 		Query:         o.flag("query"),
+		Internal:      o.flag("internal"),
 		RequestSchema: o.schema("request_schema"),
 		ReplySchema:   o.schema("reply_schema"),
 	}
@@ -120,9 +121,11 @@ func parseMethod(o *object, kind *Kind) entityrpc.Method {
 	if slices.ContainsFunc(kind.Methods, func(other entityrpc.Method) bool { return other.Name == method.Name }) {
 		o.fail("name", "%q occurs twice", method.Name)
 	}
-	if method.Name == entityrpc.AuthorizeName && !method.Query {
-		o.fail("query",
-			"Authorize guards subscriptions, so it must be a query; rename the method if it has another purpose")
+	if method.Name == entityrpc.AuthorizeName {
+		method.Inline = o.flag("inline")
+		if !method.Query || len(method.Participants) > 0 {
+			o.fail("query", "Authorize guards the entity, so it must be a query without participants; rename the method if it has another purpose")
+		}
 	}
 	if method.Timeout > maxTimeout {
 		o.fail("timeout", "want at most %v", maxTimeout)

@@ -17,19 +17,20 @@ import (
 
 // Request is one run of a handler.
 type Request struct {
-	Method   string // such as "cart.Add"
-	Key      string // valid UTF-8
-	CallID   string
-	Caller   rpc.Identity
-	Metadata map[string]string
-	Schema   uint32
-	State    json.RawMessage // may be uncommitted
-	Request  json.RawMessage // nil: absent
-	Cache    any             // the Response.Cache of the run's direct predecessor
-	Run      Run
-	Process  Process        // nil unless the entity is a participant
-	Lane     admission.Lane // where it waits for its process
-	Step     string         // the operation, if this is an attempt of a workflow's step
+	Method    string // such as "cart.Add"
+	Key       string // valid UTF-8
+	CallID    string
+	Caller    rpc.Identity
+	Metadata  map[string]string
+	Schema    uint32
+	State     json.RawMessage // may be uncommitted
+	Request   json.RawMessage // nil: absent
+	Cache     any             // the Response.Cache of the run's direct predecessor
+	Run       Run
+	Process   Process        // nil unless the entity is a participant
+	Lane      admission.Lane // where it waits for its process
+	Authorize *Authorize     // nil unless the call concerns users
+	Step      string         // the operation, if this is an attempt of a workflow's step
 }
 
 // Process runs a participant's handler in the process of its transaction, so both use the same code, even while that
@@ -114,7 +115,8 @@ func (r *Request) appendMetadata(b []byte) []byte {
 func (r *Request) appendMembers(b []byte) []byte {
 	b = appendString(b, `,"key":`, r.Key)
 	b = appendString(b, `,"call_id":`, r.CallID)
-	b = appendCaller(b, &r.Caller)
+	b = appendCaller(append(b, `,"caller":`...), &r.Caller)
+	b = r.Authorize.appendTo(b)
 	b = appendNumber(b, `,"schema":`, uint64(r.Schema))
 	if r.Request != nil {
 		b = append(b, `,"request":`...)
@@ -125,9 +127,9 @@ func (r *Request) appendMembers(b []byte) []byte {
 	return append(b, '}')
 }
 
-// appendCaller appends the member "caller".
+// appendCaller appends the object for a caller.
 func appendCaller(b []byte, caller *rpc.Identity) []byte {
-	b = appendString(b, `,"caller":{"name":`, caller.Name)
+	b = appendString(b, `{"name":`, caller.Name)
 	b = appendString(b, `,"role":`, caller.Role.String())
 	b = append(b, `,"verified":`...)
 	b = strconv.AppendBool(b, caller.Verified)

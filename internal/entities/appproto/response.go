@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -30,7 +31,8 @@ type Response struct {
 	Send         []Message
 	Publish      [][]byte // from entityrpc.Address
 	Delete       bool
-	Cache        any // identifies the cache that the handler has left; nil: none
+	Denied       bool // by an inline Authorize, so the handler has not run
+	Cache        any  // identifies the cache that the handler has left; nil: none
 }
 
 // Timer is an element of the member "timers".
@@ -49,11 +51,13 @@ type Timer struct {
 
 // Message is an element of the member "send", a query, or a call to a participant.
 type Message struct {
-	Method  string
-	Key     string
-	Request []byte
-	After   time.Duration
-	ReplyTo string
+	Method      string
+	Key         string
+	Request     []byte
+	After       time.Duration
+	ReplyTo     string
+	AsCaller    bool // with the authority of the handler's caller
+	Independent bool // a query reads the committed state, also of an entity in the handler's transaction
 }
 
 // ParseResponse parses the body of a 2xx response. Its error is a *Fault.
@@ -75,7 +79,9 @@ func (r *Response) defaultReply() {
 }
 
 func parseMessage(o *object) Message {
-	return Message{Method: o.text("method", true), Key: o.text("key", true), Request: o.value("request")}
+	method := o.text("method", true)
+	isFind := strings.HasSuffix(method, ".FindStates") // Its key is a prefix, and may be empty.
+	return Message{Method: method, Key: o.text("key", !isFind), Request: o.value("request")}
 }
 
 func parseEffects(o *object) *Response {
@@ -98,6 +104,7 @@ func parseEffects(o *object) *Response {
 	for m := range o.objects("send") {
 		message := parseMessage(m)
 		message.After = m.duration("after")
+		message.AsCaller = m.flag("as_caller")
 		message.ReplyTo = m.text("reply_to", false)
 		r.Send = append(r.Send, message)
 	}
@@ -108,6 +115,7 @@ func parseEffects(o *object) *Response {
 		parseAudiences(o, r.Publish)
 	}
 	r.Delete = o.flag("delete")
+	r.Denied = o.flag("denied")
 	o.finish()
 	return r
 }

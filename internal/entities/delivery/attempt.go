@@ -174,6 +174,7 @@ func (a *attempt) receipt(header *Header) queuerpc.Receipt {
 		Timer:     m.Timer,
 		Due:       m.Due,
 		Retention: header.Retention,
+		MaxReply:  header.maxReply(),
 		Schedule:  header.Schedule,
 		Nonce:     header.Nonce,
 		At:        header.wallTime(m),

@@ -113,7 +113,9 @@ func (f *failure) changeTo(status store.Status, text string) store.Update {
 // giveUp returns the update that makes the message a dead letter.
 func (f *failure) giveUp(text string) store.Update {
 	u := f.changeTo(store.Dead, text)
-	u.Reply = f.err.Detail
+	if limit := f.header.maxReply(); limit == 0 || len(f.err.Detail) <= limit {
+		u.Reply = f.err.Detail
+	}
 	if status := httpstatus.Exact(f.err); status != 0 {
 		u.Error += statusSuffix + strconv.Itoa(int(status))
 	}

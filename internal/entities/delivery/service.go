@@ -18,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/usage"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
@@ -43,6 +44,8 @@ type service struct {
 	retention time.Duration
 	policy    *policy.Enforcer
 	catalog   *entityrpc.Catalog
+	caller    rpc.Caller
+	usage     *usage.Ledger
 	audit     zerolog.Logger
 	quotas    quotas
 
@@ -88,7 +91,7 @@ func (s *service) add(ctx context.Context, req *messages.Message) (*struct{}, er
 	if err != nil {
 		return nil, err
 	}
-	if err := s.policy.CheckCaller(ctx, req.Method, req.Key); err != nil {
+	if err := s.checkSender(ctx, sender, req); err != nil {
 		return nil, err
 	}
 	m.ID = storedID(ctx, m.ID)
@@ -106,6 +109,8 @@ func (s *service) add(ctx context.Context, req *messages.Message) (*struct{}, er
 		return nil, rpc.Errorf(rpc.Unavailable, "an earlier message with the id %q has just been deleted; try again", req.ID)
 	case err != nil:
 		return nil, err
+	case old.Status == store.Done && old.Error == messages.DroppedText:
+		return nil, visibility.Errorf(rpc.FailedPrecondition, "%s", messages.DroppedText)
 	case old.Method != m.Method || old.Target != m.Target || old.Timer != "" || !bytes.Equal(old.Body, m.Body) || !isSentBy(old, sender):
 		return nil, visibility.Errorf(rpc.FailedPrecondition, "the id %q belongs to a message with another caller, method, key or request", req.ID)
 	}
@@ -233,8 +238,13 @@ func (s *service) status(ctx context.Context, _ *struct{}) (*queue.Status, error
 	if err != nil {
 		return nil, storeError(err)
 	}
+	done, err := s.store.Messages(ctx, store.MessageQuery{Status: store.Done, Limit: queuerpc.MaxDone})
+	if err != nil {
+		return nil, storeError(err)
+	}
 	status := &queue.Status{
-		Due: b.Due, Oldest: s.store.ToWall(b.Oldest), Blocked: b.Blocked, Scheduled: b.Scheduled, Dead: b.Dead,
+		Done: min(len(done), queuerpc.MaxDone),
+		Due:  b.Due, Oldest: s.store.ToWall(b.Oldest), Blocked: b.Blocked, Scheduled: b.Scheduled, Dead: b.Dead,
 		Now: s.store.ToWall(b.Now),
 	}
 	for _, k := range b.Kinds {
@@ -243,8 +253,8 @@ func (s *service) status(ctx context.Context, _ *struct{}) (*queue.Status, error
 	return status, nil
 }
 
-// updater returns a handler that applies change to a message, unless it is done or already has the
-// status change.To.
+// updater returns a handler that applies change to a message, unless it already has the status change.To. Of a
+// delivered message, it can only drop the request and the reply.
 func (s *service) updater(change store.Update) func(context.Context, *messages.Ref) (*queue.Message, error) {
 	return func(ctx context.Context, req *messages.Ref) (*queue.Message, error) {
 		for {
@@ -252,11 +262,16 @@ func (s *service) updater(change store.Update) func(context.Context, *messages.R
 			if err != nil {
 				return nil, err
 			}
-			if m.Status == store.Done || m.Status == change.To {
+			dropsReply := m.Status == store.Done && change.To == store.Done && m.Error != messages.DroppedText
+			if (m.Status == store.Done || m.Status == change.To) && !dropsReply {
 				return nil, rpc.Errorf(rpc.FailedPrecondition, "the message %q is already %s", m.ID, states[m.Status])
 			}
 			u := change
 			u.Target, u.ID, u.Seq, u.From = m.Target, m.ID, m.Seq, m.Status
+			if dropsReply { // The id stays, or a retry of the sender would be delivered again.
+				u.Delay = s.retention
+				u.Progress = store.Progress{Code: uint64(rpc.FailedPrecondition), Error: messages.DroppedText}
+			}
 			var report []store.Message
 			if m.Status == store.Pending {
 				report = replaceDeadLetter(m, &u)

@@ -7,6 +7,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/usage"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
@@ -21,6 +22,7 @@ type Config struct {
 	Retention time.Duration
 	Catalog   *entityrpc.Catalog
 	Policy    *policy.Enforcer
+	Usage     *usage.Ledger
 	Metrics   *metrics.Registry
 	// Memory counts the claimed messages.
 	Memory *membudget.Account
@@ -31,7 +33,7 @@ type Config struct {
 // Start serves the methods of package queue on n, and delivers the store's messages until n stops.
 // ctx is done when n closes. Call Start once, before n starts.
 func Start(ctx context.Context, n *node.Node, cfg Config) {
-	s := &service{store: cfg.Store, retention: cfg.Retention, policy: cfg.Policy, catalog: cfg.Catalog, audit: n.Logger()}
+	s := &service{store: cfg.Store, retention: cfg.Retention, policy: cfg.Policy, catalog: cfg.Catalog, caller: n, usage: cfg.Usage, audit: n.Logger()}
 	s.register(n)
 	serveTurns(n)
 	d := newDispatcher(ctx, n, cfg)

@@ -18,6 +18,7 @@ import (
 const (
 	maxUserMessages = 100 // pending or dead, per user and accepting node
 	maxUserBody     = 64 << 10
+	maxUserReply    = 64 << 10 // a larger one is not kept
 	maxUserDelay    = 30 * 24 * time.Hour
 	// userAttempts replaces defaultAttempts, or each request that makes a handler throw would block a shared key for minutes.
 	userAttempts = 3
@@ -69,10 +70,6 @@ func (qs *quotas) of(user string) *quota {
 func (s *service) commit(ctx context.Context, m *store.Message, sender *rpc.Identity) (stored bool, err error) {
 	byUser := sender != nil && sender.Role == rpc.RoleUser
 	if byUser {
-		if len(m.Body) > maxUserBody || m.Delay > maxUserDelay {
-			s.usersLimited.Add(1)
-			return false, visibility.Errorf(rpc.InvalidArgument, "a user's message has at most %d bytes, and a delay of at most %v", maxUserBody, maxUserDelay)
-		}
 		q := s.quotas.of(sender.Name)
 		select {
 		case q.turn <- struct{}{}:
@@ -81,6 +78,10 @@ func (s *service) commit(ctx context.Context, m *store.Message, sender *rpc.Iden
 			return false, storeError(ctx.Err())
 		}
 		if err := s.reserve(ctx, q, m.ID); err != nil {
+			return false, err
+		}
+		if err := ChargeUser(ctx, s.usage, s.store, sender.Name, m); err != nil {
+			s.usersLimited.Add(1)
 			return false, err
 		}
 	}

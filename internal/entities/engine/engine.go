@@ -120,7 +120,7 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 	w.journals = env.Memory.Account(membudget.Workflows)
 	w.overShare = make(chan struct{}, 1)
 	w.kind, err = h.AddKind(runtime.KindConfig{
-		Name: name, Durable: true, Workflow: true, CheckDelete: w.checkDelete, Limits: backend.Limits{Idle: 2 * checkInterval},
+		Name: name, Durable: true, Workflow: true, CheckDelete: w.checkDelete, CheckRequest: w.checkRequest, Limits: backend.Limits{Idle: 2 * checkInterval},
 		IndexState: func(_ context.Context, _ admission.Lane, _ string, s backend.Snapshot) (backend.State, []store.IndexEntry, error) {
 			entries, err := index.Add(nil, wf.StatusIndex, 1, nil) // Only an entity that is no run lacks its entry.
 			return s.State, entries, err

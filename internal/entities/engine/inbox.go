@@ -54,8 +54,7 @@ func (t *txn) putItem(it machine.Item) {
 	prefix := outcomePrefix
 	if it.Name != "" {
 		prefix = signalPrefix(it.Name)
-		t.Signals++
-		t.Buffered += signalSize(it.Value)
+		t.countSignal(&it, 1)
 	}
 	t.check(t.run.WriteRows(func(all *rows.Txn) error { return all.Set(inboxMap, inboxKey(prefix, it.Seq), t.encode(&it)) }))
 }
@@ -74,8 +73,7 @@ func (t *txn) restoreSignal(it machine.Item) {
 
 func (t *txn) removeItem(it *machine.Item) {
 	if it.Name != "" {
-		t.Signals--
-		t.Buffered -= signalSize(it.Value)
+		t.countSignal(it, -1)
 	}
 	t.check(t.run.WriteRows(func(all *rows.Txn) error { return all.Set(inboxMap, it.Row, nil) }))
 }
@@ -117,20 +115,20 @@ func (t *txn) signal(s *wf.Signal) (*wf.Status, error) {
 	if err := t.startFor(s); err != nil {
 		return nil, err
 	}
-	if err := t.checkInboxRoom(s.Value); err != nil {
+	if err := t.checkInboxRoom(s); err != nil {
 		return nil, err
 	}
-	t.deliver(machine.Item{Name: s.Name, Value: s.Value})
+	if err := t.charge(s.Value); err != nil {
+		return nil, err
+	}
+	t.deliver(machine.Item{Name: s.Name, Value: s.Value, Caller: wf.CallerOf(&t.run.Info().Caller)})
 	return &t.Status, nil
 }
 
-// startFor starts the run if the signal asks for that, which needs the same permission as Start.
+// startFor starts the run if the signal asks for that. checkRequest has required the permission of Start.
 func (t *txn) startFor(s *wf.Signal) error {
 	if s.Start == nil {
 		return t.checkExists()
-	}
-	if denied := t.w.policy.Check(t.run.Info().Caller, t.w.methods.Start.Name(), t.run.Key()); denied != nil {
-		return denied
 	}
 	return t.start(s.Start.Input)
 }
@@ -138,9 +136,8 @@ func (t *txn) startFor(s *wf.Signal) error {
 // checkInboxRoom returns an error unless the run accepts another signal.
 //
 // A message is never told to wait, because it would hold up the signals behind it, which the function may need to get
-// on. It takes no more room in the inbox than in the queue. Only a user's is given up, because their quota counts just
-// the queue.
-func (t *txn) checkInboxRoom(value wf.Value) error {
+// on. It takes no more room in the inbox than in the queue. Only a user's is given up, so that they keep to their share.
+func (t *txn) checkInboxRoom(s *wf.Signal) error {
 	info := t.run.Info()
 	isMessage := info.Metadata[messages.ReceiptKey] != ""
 	switch {
@@ -148,10 +145,10 @@ func (t *txn) checkInboxRoom(value wf.Value) error {
 		return rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is %s, so it takes no signals", t.run.Key(), t.Status.Status)
 	case t.InboxClosed:
 		return rpc.Errorf(rpc.FailedPrecondition, "the run %.128q has closed its inbox, so it takes no signals", t.run.Key())
-	case t.Buffered+signalSize(value) <= maxBuffered, isMessage && info.Caller.Role != rpc.RoleUser:
+	case t.hasRoomFor(&info.Caller, s), isMessage && info.Caller.Role != rpc.RoleUser:
 		return nil
 	}
-	full := rpc.Errorf(rpc.ResourceExhausted, "the run %.128q keeps 1,024 signals or 8 MiB for which its function has not waited yet", t.run.Key())
+	full := rpc.Errorf(rpc.ResourceExhausted, "the run %.128q keeps 1,024 signals or 8 MiB for which its function has not waited yet, or a quarter of that from this user", t.run.Key())
 	if isMessage {
 		return full.After(rpc.NeverRetry)
 	}
@@ -164,7 +161,7 @@ func (t *txn) listInbox(req *wf.InboxRequest) (*wf.Inbox, error) {
 	page := &wf.Inbox{Signals: []wf.KeptSignal{}}
 	for _, it := range items {
 		if it.Name != "" {
-			page.Signals = append(page.Signals, wf.KeptSignal{Seq: it.Seq, Name: it.Name, Value: it.Value})
+			page.Signals = append(page.Signals, wf.KeptSignal{Seq: it.Seq, Name: it.Name, Value: it.Value, Caller: it.Caller})
 		}
 	}
 	if more {

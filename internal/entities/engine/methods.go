@@ -163,10 +163,18 @@ func (t *txn) start(input wf.Value) error {
 		return nil
 	}
 	first := wf.Entry{Type: wf.EntryStart, Time: t.w.now().Wall, ID: rand.Text(), Value: slices.Clone(input), Format: wf.Format}
+	caller := &t.run.Info().Caller
+	first.Caller = wf.CallerOf(caller)
+	if caller.Role == rpc.RoleUser {
+		t.User = caller.Name
+	}
 	if parent := t.run.Info().Metadata["traceparent"]; parent != "" && len(parent) <= machine.MaxName {
 		t.Trace = map[string]string{"traceparent": parent}
 	}
 	t.Started = first.Time
+	if err := t.charge(input); err != nil {
+		return err
+	}
 	t.append(&first)
 	t.execute()
 	t.next.journal = []wf.Entry{first}

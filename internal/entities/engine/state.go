@@ -39,7 +39,9 @@ type state struct {
 	Postponed    int               `json:"postponed,omitempty"`     // executions in a row that could not proceed
 	Received     int64             `json:"received,omitempty"`      // the latest machine.Item.Seq; a request to cancel takes one too
 	Buffered     int               `json:"buffered,omitempty"`      // the signalSize of the inbox
+	BufferedBy   map[string]int    `json:"buffered_by,omitempty"`   // the part of Buffered that each end user has sent
 	AttemptsLost bool              `json:"attempts_lost,omitempty"` // an execution was lost with its attempts, and the journal does not record that yet
+	Continued    int               `json:"continued,omitempty"`     // how often it has continued as new
 	Origin       string            `json:"origin,omitempty"`        // of a child; see originOf
 	Trace        map[string]string `json:"trace,omitempty"`
 	Parents      []parent          `json:"parents,omitempty"`
@@ -173,6 +175,7 @@ func (t *txn) append(e *wf.Entry) {
 	t.check(t.run.WriteRows(func(all *rows.Txn) error {
 		if continues := e.Type == wf.EntryStart && t.Entries > 0; continues {
 			t.InboxClosed = false
+			t.Continued++
 			t.check(all.Clear(journalList, true))
 		}
 		position, err := all.Push(journalList, t.encode(e))

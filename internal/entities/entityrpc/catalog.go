@@ -50,6 +50,10 @@ type Method struct {
 	Name    string        `json:"name"`                 // without the kind, such as "Add"
 	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 if it declares none
 	Query   bool          `json:"query,omitempty"`
+	// Internal lets only the app and operators call it.
+	Internal bool `json:"internal,omitempty"`
+	// Inline is set for an app's Authorize if the app runs it by itself before each handler.
+	Inline bool `json:"inline,omitempty"`
 	// Participants make it a transaction over several entities.
 	Participants []Participant `json:"participants,omitempty"`
 	// Attempts and Backoff are its retry policy for messages; see rpc.MessageRetries.

@@ -22,6 +22,7 @@ const (
 	countName       = "CountStates"
 	migrateName     = "MigrateStates"
 	visitName       = "VisitState"
+	checkAccessName = "CheckAccess"
 )
 
 // IndexName is the method with which a node asks its app for the index values of a state, and for its conversion
@@ -34,11 +35,14 @@ const (
 	PresenceChangedName = "PresenceChanged"
 )
 
+// IsHook reports whether name is one of those, which makes it internal.
+func IsHook(name string) bool { return name == AuthorizeName || name == PresenceChangedName }
+
 // Reserved reports whether name, such as "Add", belongs to a built-in method of every kind.
 func Reserved(name string) bool {
 	switch name {
 	case listName, findName, rowsName, IndexName, inspectName, deleteName, deleteTimerName, watchName,
-		countName, migrateName, visitName:
+		countName, migrateName, visitName, checkAccessName:
 		return true
 	}
 	return false
@@ -68,6 +72,7 @@ type Methods struct {
 	Count       rpc.Method[struct{}, Counts]    // reads all keys, for up to half of the call's timeout
 	Migrate     rpc.Method[MigrateRequest, Migration]
 	Visit       rpc.Method[VisitRequest, Visited]
+	CheckAccess rpc.Method[AccessRequest, Verdicts]
 }
 
 // Of returns the built-in methods of a kind. It panics if the name is not a valid part of a method
@@ -87,6 +92,7 @@ func Of(kind string) Methods {
 		Count:       rpc.NewMethod[struct{}, Counts](kind+countName, rpc.Idempotent(), rpc.Requires(rpc.RoleRead), slow),
 		Migrate:     rpc.NewMethod[MigrateRequest, Migration](kind+migrateName, rpc.Idempotent(), admin, slow),
 		Visit:       rpc.NewMethod[VisitRequest, Visited](kind+visitName, rpc.Idempotent(), admin),
+		CheckAccess: rpc.NewMethod[AccessRequest, Verdicts](kind+checkAccessName, rpc.Idempotent(), admin),
 	}
 }
 

@@ -1,5 +1,12 @@
 package entityrpc
 
+import (
+	"encoding/json"
+
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/codec/pack"
+)
+
 // Index describes an index of a kind. Only the node that fills it sets the fields after Version.
 type Index struct {
 	Name    string `json:"name"`
@@ -32,6 +39,8 @@ type FindRequest struct {
 	Reverse   bool   `json:"reverse,omitempty"`
 	Limit     int    `json:"limit,omitempty"`  // the default and the maximum is PageSize
 	Cursor    string `json:"cursor,omitempty"` // the Next of the previous page
+	// Query names a query of the kind, such as "Summary". It runs for each match, as the caller and without a request.
+	Query string `json:"query,omitempty"`
 }
 
 // Expect sets Version and Schema to those that a kind declares. It does nothing if that is nil, or lacks the index.
@@ -61,4 +70,21 @@ type Matches struct {
 type Match struct {
 	Key   string `json:"key"`
 	Value any    `json:"value"` // a string or a float64
+	// Result is the reply to FindRequest.Query. It may be newer than Value.
+	Result pack.Raw `json:"result,omitempty"`
+}
+
+// MarshalJSON converts Result to JSON.
+func (m Match) MarshalJSON() (_ []byte, err error) {
+	printed := struct {
+		Key    string          `json:"key"`
+		Value  any             `json:"value"`
+		Result json.RawMessage `json:"result,omitempty"`
+	}{Key: m.Key, Value: m.Value}
+	if len(m.Result) > 0 {
+		if printed.Result, err = jsonpack.ToJSON(m.Result); err != nil {
+			return nil, err
+		}
+	}
+	return json.Marshal(printed)
 }

@@ -87,6 +87,9 @@ type feed struct {
 	transient   transient
 	// wake is closed at the next entry. It is nil if nobody waits.
 	wake chan struct{}
+	// changes counts the calls of Changed, and the jumps. changed is to it what wake is to the entries.
+	changes uint64
+	changed chan struct{}
 }
 
 // entry is a published event, or a jump of the position without one.
@@ -241,6 +244,7 @@ func (h *Hub) advanceLocked(f *feed, to entityrpc.Position) {
 	if f.updates == 1 {
 		f.base = to
 	} else if f.position() != to {
+		f.countChange() // Another node has committed, or the entity was deleted.
 		h.appendLocked(f, to, nil)
 	}
 }

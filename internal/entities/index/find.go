@@ -123,6 +123,12 @@ func skipOtherKeys(m store.Match, req *entityrpc.FindRequest) *store.Match {
 	return &m
 }
 
+// CursorAfter returns the cursor of the page that follows a match of Find.
+func CursorAfter(m *entityrpc.Match) string {
+	value, _ := encode(m.Value) // It was decoded from an entry.
+	return encodeCursor(store.Match{Value: value, Key: m.Key})
+}
+
 // encodeCursor returns the cursor of the page that follows a match.
 func encodeCursor(m store.Match) string {
 	value := base64.RawURLEncoding.EncodeToString([]byte(m.Value))

@@ -1,6 +1,7 @@
 package queuerpc
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
@@ -17,6 +18,7 @@ type Receipt struct {
 	Timer     string        `msgpack:"n,omitempty"`
 	Due       time.Time     `msgpack:"d"`
 	Retention time.Duration `msgpack:"r,omitempty"`
+	MaxReply  int           `msgpack:"y,omitempty"` // the largest that is retained, in bytes; 0: any
 	Schedule  string        `msgpack:"s,omitempty"`
 	Nonce     []byte        `msgpack:"o,omitempty"` // see delivery.Header
 	At        time.Time     `msgpack:"a,omitempty"` // the wall time of the tick; zero if the timer follows store time
@@ -72,8 +74,16 @@ func (r *Receipt) CallID() string { return callid.Digest("message", r.ID, string
 // Complete returns the update that marks the message as delivered.
 func (r *Receipt) Complete(target store.EntityID, reply []byte) store.Update {
 	u := store.Update{Target: target, ID: r.ID, Seq: r.Seq, From: store.Pending, To: store.Done, Delay: r.Retention}
-	if r.Retention > 0 {
+	switch {
+	case r.Retention == 0:
+	case r.MaxReply > 0 && len(reply) > r.MaxReply:
+		u.Code = uint64(rpc.FailedPrecondition)
+		u.Error = fmt.Sprintf("the message was delivered, but its reply of %d bytes is not kept; the limit for users is %d", len(reply), r.MaxReply)
+	default:
 		u.Reply = reply
 	}
 	return u
 }
+
+// MaxDone is the count at which queue.Status.Done saturates.
+const MaxDone = 1000

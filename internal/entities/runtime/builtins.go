@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -19,7 +20,7 @@ func (r keyChecking) Register(h *rpc.Handler) error {
 	return r.Registrar.Register(h)
 }
 
-// serveBuiltins registers the methods of entityrpc.Methods. Only Visit decodes the state.
+// serveBuiltins registers the methods of entityrpc.Methods. Only Visit and CheckAccess decode the state.
 func (k *Kind) serveBuiltins() error {
 	registrar := visibility.Hiding(keyChecking{k.node})
 	k.builtin.List.Handle(registrar, k.list)
@@ -29,7 +30,7 @@ func (k *Kind) serveBuiltins() error {
 	k.builtin.Watch.Handle(registrar, k.watch)
 	k.builtin.Count.Handle(registrar, k.count)
 	k.builtin.Migrate.Handle(registrar, k.migrate)
-	if err := k.node.Register(k.handler(k.visitMethod())); err != nil {
+	if err := cmp.Or(k.node.Register(k.handler(k.visitMethod())), k.node.Register(k.handler(k.checkAccessMethod()))); err != nil {
 		return err
 	}
 	handle := func(spec *rpc.Spec, fn func(*Run, any) (any, error)) error {
@@ -69,13 +70,24 @@ func (k *Kind) list(ctx context.Context, req *entityrpc.ListRequest) (*entityrpc
 		return nil, err
 	}
 	req.Limit = pageLimit(req.Limit)
-	entities, err := k.backend.List(ctx, *req)
+	if s := k.newSearch(ctx); s.authorizes {
+		return s.list(*req)
+	}
+	entities, err := k.listPage(ctx, *req)
 	if err != nil {
-		return nil, rpc.Errorf(rpc.Unavailable, "%s", rpc.AsError(err).Message)
+		return nil, err
 	}
 	page := &entityrpc.Page{Entities: append([]entityrpc.Summary{}, entities...)}
 	if len(entities) == req.Limit {
 		page.Next = entities[req.Limit-1].Key + "\x00"
 	}
 	return page, nil
+}
+
+func (k *Kind) listPage(ctx context.Context, req entityrpc.ListRequest) ([]entityrpc.Summary, error) {
+	entities, err := k.backend.List(ctx, req)
+	if err != nil {
+		return nil, rpc.Errorf(rpc.Unavailable, "%s", rpc.AsError(err).Message)
+	}
+	return entities, nil
 }

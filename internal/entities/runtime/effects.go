@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/feed"
@@ -34,7 +35,7 @@ func (r *Run) update(change func(*backend.Effects) error) error {
 	if r.returned {
 		return r.errReturned()
 	}
-	if r.call.method.Query {
+	if r.call.method.Query || r.authorizing {
 		r.effectInQuery = true
 		return r.errQuery()
 	}
@@ -76,7 +77,7 @@ func (r *Run) Deleted() bool {
 func (r *Run) Cache() any {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.returned {
+	if r.returned || r.authorizing {
 		return nil
 	}
 	return r.input.Cache
@@ -86,7 +87,7 @@ func (r *Run) Cache() any {
 func (r *Run) SetCache(v any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.returned {
+	if !r.returned && !r.authorizing {
 		r.input.Cache = v
 		r.usedCache = true
 	}
@@ -139,6 +140,9 @@ func (r *Run) Send(m messages.Message, sender *rpc.Identity, replyTo *queuerpc.R
 	m.Unordered = m.Unordered || delivery.Overtakes(r, k.host.env.Catalog, m.Method)
 	delivery.ContinueTrace(&m, r.Info().Metadata)
 	message, err := delivery.NewMessage(m, delivery.Header{Caller: sender, ReplyTo: replyTo})
+	if err == nil && sender != nil {
+		err = r.checkSender(sender, &message)
+	}
 	if err == nil {
 		err = r.update(func(e *backend.Effects) error {
 			e.Messages = append(e.Messages, message)
@@ -147,6 +151,16 @@ func (r *Run) Send(m messages.Message, sender *rpc.Identity, replyTo *queuerpc.R
 		})
 	}
 	return id, err
+}
+
+// checkSender applies the policy and a user's limits to a message. Its target checks the rest at the delivery.
+func (r *Run) checkSender(sender *rpc.Identity, m *store.Message) error {
+	k := r.call.kind
+	err := k.host.env.Policy.CheckUse(*sender, policy.Use{Method: m.Method, Key: m.Target.Key, Send: true})
+	if err == nil && sender.Role == rpc.RoleUser && k.cfg.Durable {
+		err = r.withoutRedelivery(delivery.ChargeUser(r, k.host.usage, k.host.store, sender.Name, m))
+	}
+	return err
 }
 
 // Publish adds an event, which the subscribers get after the commit. Here and in Emit, it comes from entityrpc.Address.

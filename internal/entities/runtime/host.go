@@ -13,17 +13,21 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/loan"
+	"github.com/meshnode/meshnode/internal/entities/pages"
 	"github.com/meshnode/meshnode/internal/entities/relay"
+	"github.com/meshnode/meshnode/internal/entities/usage"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/traffic/rates"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store"
 )
@@ -39,6 +43,7 @@ type HostConfig struct {
 	Faults    bool
 
 	MaxDowntime time.Duration
+	UserStorage int
 }
 
 // Host runs the kinds of one node. It is safe for concurrent use.
@@ -49,6 +54,9 @@ type Host struct {
 	streams   *chunks.Running     // nil without a store
 	loans     *loan.Service       // nil without a store
 	relays    *relay.Service      // nil without a store
+	usage     *usage.Ledger
+	visits    rates.Buckets // see userVisits
+	sealer    func() *pages.Sealer
 	retention time.Duration
 	faults    bool
 	byName    sync.Map // kind name → *Kind
@@ -62,6 +70,8 @@ type Host struct {
 // timers, and serves backups.
 func NewHost(n *node.Node, env Env, cfg HostConfig) *Host {
 	h := &Host{node: n, env: env, retention: cmp.Or(cfg.Retention, DefaultRetention), faults: cfg.Faults}
+	h.usage = usage.New(cmp.Or(cfg.UserStorage, usage.DefaultQuota))
+	h.sealer = sync.OnceValue(pages.NewSealer)
 	env.Metrics.Add(h.collect)
 	if cfg.Store != nil {
 		h.useStore(cfg.Store, cfg.IDFile, cmp.Or(cfg.MaxDowntime, storeclient.DefaultMaxDowntime))
@@ -93,11 +103,14 @@ func (h *Host) useStore(s store.Store, idFile string, maxDowntime time.Duration)
 		Retention: h.retention,
 		Catalog:   env.Catalog,
 		Policy:    env.Policy,
+		Usage:     h.usage,
 		Memory:    env.Memory.Account(membudget.Messages),
 		Metrics:   env.Metrics,
 
 		ReportBacklog: env.ReportBacklog,
 	})
+	admin.UserUsage.Handle(n, h.serveUsage)
+	env.Metrics.Add(h.collectUsage)
 	backup.Serve(n, s, maxDowntime)
 	h.loans = loan.Serve(env.Lifetime, n, loan.Config{
 		Store:          h.store,
@@ -139,6 +152,7 @@ type stats struct {
 	stateErrors         atomic.Uint64
 	rowsWritten         atomic.Uint64
 	rowErrors           atomic.Uint64
+	denied              atomic.Uint64
 	subscriptionsDenied atomic.Uint64
 	presenceRejected    atomic.Uint64
 }
@@ -183,6 +197,7 @@ func (h *Host) collect(s *metrics.Sink) {
 		{"meshnode_entities_row_errors_total", "Operations on collections that exceeded a limit, had an invalid key, or met a row that cannot be decoded. An increase indicates a bug in a handler, or unchecked input.", func(k *Kind) uint64 { return k.stats.rowErrors.Load() }},
 		{"meshnode_entities_emitted_total", "Transient events emitted. If gaps rise with it, subscribers cannot keep up.", func(k *Kind) uint64 { return k.stats.emitted.Load() }},
 		{"meshnode_entities_presence_rejected_total", "Subscriptions ended by an invalid presence value or a full set. An increase indicates a faulty client or a crowded key.", func(k *Kind) uint64 { return k.stats.presenceRejected.Load() }},
+		{"meshnode_entities_denied_total", "Calls refused by Authorize, for their participants or signals, or because the method is internal. A surge indicates probing, or a missing rule.", func(k *Kind) uint64 { return k.stats.denied.Load() }},
 		{"meshnode_entities_subscriptions_denied_total", "Subscriptions that Authorize has denied or revoked. A surge indicates probing, or a bug in that query.", func(k *Kind) uint64 { return k.stats.subscriptionsDenied.Load() }},
 		{"meshnode_entities_gaps_total", "Gap notices sent to subscribers. They follow moves, crashes and deletions; a sustained rate indicates slow subscribers.", func(k *Kind) uint64 { _, gaps := k.feeds.Stats(); return gaps }},
 	} {

@@ -78,6 +78,9 @@ func (k *Kind) find(ctx context.Context, req *entityrpc.FindRequest) (*entityrpc
 			kind = all[i]
 		}
 	}
+	if s := k.newSearch(ctx); s.authorizes || req.Query != "" {
+		return s.find(&kind, *req)
+	}
 	return index.Find(ctx, k.host.store, &kind, req)
 }
 

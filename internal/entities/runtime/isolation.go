@@ -13,6 +13,9 @@ import (
 
 // Transaction implements callid.Parent.
 func (r *Run) Transaction() callid.Transaction {
+	if r.IsAuthorizing() { // It has no handles, and decides by what is committed.
+		return ""
+	}
 	if r.isParticipant() {
 		return r.txn.parent.Transaction()
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/feed"
 	"github.com/meshnode/meshnode/internal/entities/index"
 	"github.com/meshnode/meshnode/internal/entities/job"
+	"github.com/meshnode/meshnode/internal/entities/verdicts"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node"
@@ -52,6 +53,8 @@ type KindConfig struct {
 	IndexState func(ctx context.Context, lane admission.Lane, key string, s backend.Snapshot) (backend.State, []store.IndexEntry, error)
 	// CheckDelete, if set, can reject a call of the built-in method that deletes an entity.
 	CheckDelete func(*Run) error
+	// CheckRequest, if set, can refuse a request of a caller who is no admin, before its turn.
+	CheckRequest func(caller rpc.Identity, key string, req any) error
 	// AnyMethod is set if an app serves the kind. It returns the method for a name that a caller has chosen.
 	AnyMethod func(*rpc.Spec) *Method
 }
@@ -73,6 +76,8 @@ type declared struct {
 	timerExpire time.Duration
 	// marks are those of Schema and timerExpire.
 	marks []store.IndexEntry
+	// authorizer is Kind.authorizer. It looks the method up on first use.
+	authorizer func() *Method
 }
 
 func (d *declared) target() entityrpc.Target {
@@ -103,6 +108,13 @@ type Method struct {
 	Participants []entityrpc.Participant
 	KeysOf       func(req any, p entityrpc.Participant) (keys []string, ok bool)
 
+	// Internal lets only the app and operators call it.
+	Internal bool
+	// Decide is set for Authorize. It returns a verdict for each user. Inline means that the kind's other handlers ask it
+	// by themselves; see Run.Access.
+	Decide func(*Run, *Access) ([]entityrpc.Verdict, error)
+	Inline bool
+
 	// isVisit marks the method of a job. It can be repeated, and is never relayed.
 	isVisit bool
 	// borrows makes it run on a loan of its entity, even without participants.
@@ -122,6 +134,7 @@ type Kind struct {
 	declared  atomic.Pointer[declared] // replaces cfg.Declaration
 	jobs      *job.Runner
 	feeds     *feed.Hub
+	verdicts  *verdicts.Table
 	rosters   feed.Rosters
 	batches   batchLinks
 	keyedTxns sync.Map // see awaitDuplicates
@@ -145,6 +158,7 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 	k = &Kind{cfg: cfg, host: h, node: n, builtin: entityrpc.Of(cfg.Name), maxBody: h.env.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
 	k.rosters.MaxSize, k.rosters.Changed = k.maxBody/2, k.presenceChanged // a set fits into one message
 	k.feeds = feed.NewHub(h.env.Memory)
+	k.verdicts = k.newVerdicts()
 	k.serials.Store(wire.ServiceID(n.Name()) + uint64(time.Now().UnixNano()))
 	if k.backend, err = k.newBackend(); err != nil {
 		return nil, err
@@ -163,6 +177,9 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 	h.kinds = append(h.kinds, k)
 	h.byName.Store(cfg.Name, k)
 	go k.sweep()
+	if len(h.kinds) == 1 {
+		go h.keepReviewingPolicy()
+	}
 	return k, k.serveBuiltins()
 }
 
@@ -192,12 +209,12 @@ func (k *Kind) Handle(m *Method) error {
 	d := k.declared.Load().Declaration
 	attempts, backoff := m.Spec.MessageRetries()
 	d.Methods = append(slices.Clip(d.Methods), entityrpc.Method{
-		Name: m.Spec.Name()[len(k.cfg.Name)+1:], Query: m.Query, Participants: m.Participants,
+		Name: m.Spec.Name()[len(k.cfg.Name)+1:], Query: m.Query, Internal: m.Internal, Participants: m.Participants,
 		Timeout: m.Spec.Policy().Timeout, Attempts: attempts, Backoff: backoff,
 	})
 	slices.SortFunc(d.Methods, func(a, b entityrpc.Method) int { return strings.Compare(a.Name, b.Name) })
-	k.Declare(d)
 	k.host.methods.Store(m.Spec.Name(), m)
+	k.Declare(d)
 	return k.node.Register(k.handler(m))
 }
 
@@ -212,10 +229,15 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 	if !m.Query {
 		inbound.UseMailboxes(h)
 	}
-	if k.cfg.Durable && !m.isVisit {
+	if k.takesIDs(m) {
 		inbound.Deduplicate(h, k.backend.Now)
 	}
 	return h
+}
+
+// takesIDs reports whether the calls of a method carry ids. A visit or a check of access can simply be repeated.
+func (k *Kind) takesIDs(m *Method) bool {
+	return k.cfg.Durable && !m.isVisit && m.Spec != k.builtin.CheckAccess.Spec()
 }
 
 // Declare replaces the kind's declaration.
@@ -225,6 +247,7 @@ func (k *Kind) Declare(d Declaration) {
 		next.timerExpire = d.Expire
 	}
 	next.marks = index.Marks(d.Schema, next.timerExpire)
+	next.authorizer = sync.OnceValue(func() *Method { return k.methodNamed(k.cfg.Name + "." + entityrpc.AuthorizeName) })
 	k.declared.Store(next)
 
 	k.host.env.SetConcurrency(k.cfg.Name, d.Concurrency)

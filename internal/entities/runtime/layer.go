@@ -67,6 +67,7 @@ type Serve func(handle func(*Run, any) (any, error)) (any, error)
 // Intercept serves a method through around, which calls serve once, or for a query any number of times. It does not
 // declare the method, and ignores m.Handle.
 func (k *Kind) Intercept(m Method, around func(ctx context.Context, serve Serve) (any, error)) error {
+	k.host.methods.Store(m.Spec.Name(), &m)
 	h := k.handler(&m)
 	h.Serve = func(ctx context.Context, req any) (any, error) {
 		return around(ctx, func(handle func(*Run, any) (any, error)) (any, error) {

@@ -50,6 +50,7 @@ const (
 	unchanged
 	failedPermanently
 	failedTransiently // a retry may succeed
+	refused           // its user is not admitted, or has no room for its outcome
 )
 
 // obstacles are the facts that can keep a call from running again.
@@ -107,7 +108,7 @@ func (m *machine) revised(r result) step {
 
 func (m *machine) storesOutcome(r result) bool {
 	switch {
-	case m.message, m.repeatable:
+	case m.message, m.repeatable, r == refused:
 		return false
 	case r == changed:
 		return true

@@ -38,7 +38,7 @@ type transaction struct {
 	turn         chan struct{}    // held while a participant runs; guards the next fields
 	calls        []int            // of each participant so far
 	changed      bool             // one of them has had effects
-	held         error            // see checkRollout
+	fatal        error            // of a participant; it fails the transaction even if the handler catches it
 
 	// In the run of a participant:
 	parent  *Run

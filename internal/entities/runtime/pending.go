@@ -49,6 +49,8 @@ func (r *Run) finish(err error) error {
 	r.awaitParticipants()
 	if failed := r.awaitReads(); failed != nil {
 		return failed
+	} else if r.txn != nil && r.txn.fatal != nil {
+		return r.txn.fatal
 	} else if err != nil {
 		return err
 	}

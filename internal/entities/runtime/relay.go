@@ -119,7 +119,7 @@ func (c *call) relay(needed *relay.Needs) (*backend.Outcome, error) {
 	lost := 0
 	for maxAge := relay.SurveyTTL; ; maxAge = relay.RetryTTL {
 		for _, reader := range relays.Readers(c.Key, *needed, maxAge) {
-			if c.Receipt == nil {
+			if c.Receipt == nil && c.kind.takesIDs(c.method) {
 				c.ID.Retry = c.machine.mayBeApplied()
 				req.Metadata[callid.Metadata] = c.ID.String()
 			}

@@ -69,7 +69,7 @@ func (r *Run) checkRollout() error {
 	err.Detail = []byte(entityrpc.MigrationHeld)
 	err.RetryAfter = time.Second
 	if r.isParticipant() {
-		r.txn.parent.txn.held = err
+		r.txn.parent.txn.fatal = err
 	}
 	return err
 }

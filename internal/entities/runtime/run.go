@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
@@ -30,9 +31,12 @@ type Run struct {
 	reply       any
 	replyBuffer [16]byte // saves an allocation
 	operations  operations
+	madeCalls   atomic.Bool // the handler has asked to call another entity
 
 	mu            sync.Mutex
 	returned      bool
+	authorizing   bool // Authorize runs, so the run is a query's for now
+	refused       bool // see refuse
 	usedCache     bool
 	wroteRows     bool
 	effectInQuery bool // fails the query, even if its handler ignores the error
@@ -89,6 +93,7 @@ func (r *Run) Version(ctx context.Context) (uint64, error) {
 }
 
 func (r *Run) version(ctx context.Context) (uint64, error) {
+	r.madeCalls.Store(true) // Each call waits for the commits first.
 	c := r.call
 	version := r.input.Version
 	err := error(nil)
@@ -158,6 +163,9 @@ func (r *Run) execute() result {
 func (r *Run) fail(err error) result {
 	e := dispatch.HandlerError(r.call, err)
 	r.effects = backend.Effects{Outcome: backend.Outcome{Err: e}}
+	if r.refused {
+		return refused
+	}
 	if dispatch.IsTransient(e.Code) || e.Code == rpc.Internal {
 		return failedTransiently
 	}
@@ -170,9 +178,6 @@ func (r *Run) handle() (err error) {
 		err = r.invokeStreamed()
 	} else {
 		err = r.invoke()
-	}
-	if r.txn != nil && r.txn.held != nil {
-		return r.txn.held
 	}
 	if err != nil {
 		return err
@@ -215,6 +220,9 @@ func (r *Run) invoke() (err error) {
 		r.input.Cache = nil
 	}
 	defer func() { err = r.finish(err) }()
+	if err := r.authorize(req); err != nil {
+		return err
+	}
 	r.reply, err = r.call.method.Handle(r, req)
 	return visibility.Show(err)
 }

@@ -6,10 +6,12 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/feed"
+	"github.com/meshnode/meshnode/internal/entities/verdicts"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -23,19 +25,22 @@ const (
 	maxFeedRetries = 7
 	// takeoverWatch is how long a fallback owner serves a subscription before it is routed again.
 	takeoverWatch = 2 * time.Second
-	// authorizeInterval is how long a verdict of Authorize is valid.
-	authorizeInterval = time.Minute
+	// A subscription takes up to this much from its feed for one verdict of Authorize.
+	maxBatchEvents = 256
+	maxBatchBytes  = 256 << 10
 )
 
 // watcher serves one subscription.
 //
-// Invariant: it starts to send to a user only within authorizeInterval of authorized.
+// Invariant: it sends something to a user only with a verdict that covers all commits before it.
 type watcher struct {
 	kind       *Kind
 	call       *backend.Call
 	stream     *rpc.ServerStream[entityrpc.WatchRequest, entityrpc.Event]
-	subscriber rpc.Identity // with a Connection if it asks for presence
-	authorized time.Time    // zero unless the subscriber is a user
+	subscriber rpc.Identity     // with a Connection if it asks for presence
+	ticket     *verdicts.Ticket // nil unless the subscriber is a user
+	changes    uint64           // see noteChanges
+	open       bool             // the subscriber has had a message, here or on another node
 	events     *feed.Subscriber
 	cursor     entityrpc.Cursor // after the latest event
 
@@ -55,14 +60,24 @@ func (k *Kind) watch(ctx context.Context, stream *rpc.ServerStream[entityrpc.Wat
 	if err != nil {
 		return err
 	}
-	w := &watcher{kind: k, call: c, stream: stream, subscriber: c.Info.Caller}
-	if err := w.authorize(req.After != nil); err != nil {
+	if req.Presence != "" { // It runs a method, and shows the subscriber's value to all others.
+		if err := k.host.env.Policy.CheckUse(c.Info.Caller, policy.Use{Method: c.Info.Method, Key: c.Key, Writes: true}); err != nil {
+			return err
+		}
+	}
+	w := &watcher{kind: k, call: c, stream: stream, subscriber: c.Info.Caller, open: req.After != nil}
+	w.events = k.feeds.Subscribe(c.Key)
+	defer w.events.Close()
+	if w.subscriber.Role == rpc.RoleUser {
+		w.ticket = k.verdicts.Join(c.Key, c.Info.Failover, w.subscriber)
+		defer w.ticket.Leave()
+	}
+	w.noteChanges()
+	if err := w.authorize(verdicts.MaxAge); err != nil {
 		return err
 	} else if req.OnlySet {
 		return stream.Send(&entityrpc.Event{Type: entityrpc.TypePresence, Reset: true, Set: k.rosters.Get(c.Key)})
 	}
-	w.events = k.feeds.Subscribe(c.Key)
-	defer w.events.Close()
 	for retries := 0; !k.backend.SyncFeed(c, w.events) && !w.events.HasReached(req.After); retries++ {
 		if retries == maxFeedRetries || !durable.BackOff(ctx, retries) {
 			return rpc.Errorf(rpc.Unavailable, "%s %.128q: %v", k.cfg.Name, c.Key, backend.ErrStoreTimeout)
@@ -116,40 +131,40 @@ func (w *watcher) receivePresence() {
 	}
 }
 
-// serve sends next, and all later messages.
-func (w *watcher) serve(next *entityrpc.Event) error {
+// serve sends the first message, and all later ones.
+func (w *watcher) serve(first *entityrpc.Event) error {
 	k := w.kind
 	c := w.call
 	opened := time.Now()
 	interval := minFeedCheck
 	check := time.NewTimer(interval)
 	defer check.Stop()
-	for more := (<-chan struct{})(nil); ; *next, more = w.events.Next() {
-		changed := k.node.Changed()
+	batch := []entityrpc.Event{*first}
+	for more := (<-chan struct{})(nil); ; batch, more = w.nextEvents(batch) {
+		moved := k.node.Changed()
 		if !k.Owns(c.Info.Partition) && (!c.Info.Failover || time.Since(opened) > takeoverWatch) {
 			return rpc.Errorf(rpc.Unavailable, "%s %.128q has moved; subscribe again", k.cfg.Name, c.Key)
 		}
-		if more == nil {
-			if err := w.sendEvent(next); err != nil {
-				return err
-			}
-		}
-		if err := w.sendPresence(); err != nil {
+		changed := w.noteChanges()
+		if err := w.sendAll(batch); err != nil {
 			return err
 		} else if more == nil {
 			continue
 		}
+		verdictExpires, err := w.authorizeIdle()
+		if err != nil {
+			return err
+		}
 		select {
 		case <-more:
 		case <-w.presenceDue:
+		case <-moved:
 		case <-changed:
+		case <-verdictExpires:
 		case <-check.C:
-			if err := w.reauthorize(); err != nil {
-				return err
-			}
 			k.backend.SyncFeed(c, w.events)
 			interval = min(2*interval, maxFeedCheck)
-			check.Reset(min(interval, w.authorizedFor()))
+			check.Reset(interval)
 		case err := <-w.rejected:
 			return err
 		case <-c.Done():
@@ -158,25 +173,43 @@ func (w *watcher) serve(next *entityrpc.Event) error {
 	}
 }
 
-// authorizedFor returns the time until Authorize must run again. It never runs out unless the subscriber is a user.
-func (w *watcher) authorizedFor() time.Duration {
-	if w.authorized.IsZero() {
-		return authorizeInterval
+// nextEvents is feed.Subscriber.Next for a batch. It reuses the previous one, unless that is too large for an idle
+// subscriber to keep.
+func (w *watcher) nextEvents(previous []entityrpc.Event) (batch []entityrpc.Event, more <-chan struct{}) {
+	if cap(previous) == 1 {
+		batch = previous[:0]
 	}
-	return authorizeInterval - time.Since(w.authorized)
+	limit := 1
+	if w.isGuarded() {
+		limit = maxBatchEvents
+	}
+	for bytes := 0; len(batch) < limit && bytes < maxBatchBytes; {
+		e, more := w.events.Next()
+		if more != nil {
+			return batch, more
+		}
+		batch = append(batch, e)
+		bytes += len(e.Data)
+	}
+	return batch, nil
 }
 
-func (w *watcher) reauthorize() error {
-	if w.authorizedFor() > 0 {
-		return nil
+// sendAll sends and clears a batch, and then any presence notice.
+func (w *watcher) sendAll(batch []entityrpc.Event) error {
+	for i := range batch {
+		if err := w.sendEvent(&batch[i]); err != nil {
+			return err
+		}
 	}
-	return w.authorize(true)
+	clear(batch)
+	return w.sendPresence()
 }
 
 func (w *watcher) send(e *entityrpc.Event) error {
-	if err := w.reauthorize(); err != nil {
+	if err := w.authorize(verdicts.MaxAge); err != nil {
 		return err
 	}
+	w.open = true
 	return w.stream.Send(e)
 }
 
@@ -202,5 +235,6 @@ func (w *watcher) sendPresence() error {
 		return nil
 	}
 	notice.Cursor = w.cursor
+	w.noteChanges()
 	return w.send(notice)
 }

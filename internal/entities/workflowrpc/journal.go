@@ -96,6 +96,7 @@ type Entry struct {
 	Seq     int64    `json:"seq,omitempty"`
 	Draws   int      `json:"draws,omitempty"`
 	Format  int      `json:"format,omitempty"`
+	Caller  *Caller  `json:"caller,omitempty"` // of the start, or of a signal
 }
 
 // Target is the entity's method, or the child workflow, of a call.

@@ -121,9 +121,10 @@ type Inbox struct {
 
 // KeptSignal is an element of Inbox.
 type KeptSignal struct {
-	Seq   int64  `json:"seq"` // grows with each arrival
-	Name  string `json:"name"`
-	Value Value  `json:"value"`
+	Seq    int64   `json:"seq"` // grows with each arrival
+	Name   string  `json:"name"`
+	Value  Value   `json:"value"`
+	Caller *Caller `json:"caller,omitempty"`
 }
 
 // Lifecycle is the only event that a run publishes: when it ends, and when a retry resumes it.
@@ -150,6 +151,7 @@ type Status struct {
 	Status          string `json:"status"`
 	Detail          string `json:"detail,omitempty"` // what it waits for, or why it has paused or failed
 	Started         int64  `json:"started"`
+	User            string `json:"user,omitempty"`    // who has started it, if that was an end user
 	Updated         int64  `json:"updated"`           // when its journal last grew
 	Entries         int64  `json:"entries"`           // in its journal
 	Signals         int    `json:"signals,omitempty"` // that it keeps, because its function has not waited for them yet

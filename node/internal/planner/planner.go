@@ -40,6 +40,8 @@ type Config struct {
 	Services func() []string // those that the node has handlers for
 	// StateSizes returns the bytes of in-memory state in some partitions of a service, or nil.
 	StateSizes func(service uint64, partitions []uint32) map[uint32]int
+	// SetBlocked gets the sorted names of the blocked users, whenever they may have changed.
+	SetBlocked func(users []string)
 	Stats      *stats.Stats
 	Log        zerolog.Logger // must be rate-limited
 }
@@ -52,8 +54,9 @@ type Planner struct {
 	fetchErr   atomic.Pointer[error] // why Fetch is still waiting
 	schemas    sync.Map              // kind → the uint32 of DeclareSchema
 
-	saving chan struct{} // a lock; a mutex that is held across a disk sync would stall virtual time
-	saved  string        // the contents of File
+	blocking sync.Mutex    // orders the calls of SetBlocked
+	saving   chan struct{} // a lock; a mutex that is held across a disk sync would stall virtual time
+	saved    string        // the contents of File
 }
 
 // New registers the methods of placement with srv.
@@ -63,6 +66,8 @@ func New(srv rpc.Registrar, cfg Config) *Planner {
 	Measure.Handle(srv, p.serveMeasure)
 	admin.SetRollout.Handle(srv, p.setRollout)
 	adminrpc.App.Handle(srv, p.serveApp)
+	admin.BlockUser.Handle(srv, p.blockUser)
+	admin.BlockedUsers.Handle(srv, func(context.Context, *struct{}) (*[]string, error) { return new(p.blockedUsers()), nil })
 	adminrpc.Rebalance.Handle(srv, p.control)
 	adminrpc.Preview.Handle(srv, p.preview)
 	adminrpc.Placement.Handle(srv, func(context.Context, *struct{}) (*adminrpc.PlacementReply, error) { return p.status(), nil })
@@ -81,6 +86,7 @@ func (p *Planner) Load() error {
 	}
 	if err == nil {
 		p.saved, err = string(data), p.Router.MergeRecords(records)
+		p.applyBlocks()
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("reading the rollouts in %s: %w; delete the file to get them from the other members", p.File, err)

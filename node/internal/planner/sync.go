@@ -52,6 +52,7 @@ func (p *Planner) merge(list []placement.Record) error {
 		p.Log.Warn().Err(err).Msg("rejected an invalid plan or rollout")
 		return rpc.Errorf(rpc.InvalidArgument, "%v", err)
 	}
+	p.applyBlocks()
 	p.save()
 	return nil
 }

@@ -56,12 +56,15 @@ func (s *Server) serveStream(in *transport.Incoming, h *handler, key Key) {
 	stream := in.Stream()
 	stream.Accept()
 	var aborted atomic.Pointer[rpc.Error]
-	unregister := s.onAbort(h, &key, &ctx.Info, func(e *rpc.Error) {
+	abort := func(e *rpc.Error) {
 		aborted.Store(e)
 		ctx.call.End(context.Canceled)
-	})
+	}
+	unregister := s.onAbort(h, &key, &ctx.Info, abort)
+	stopExpiry := s.onExpiry(in, abort)
 	finish := func(e *rpc.Error) {
 		unregister()
+		stopExpiry()
 		key.permit.Release()
 		e = cmp.Or(aborted.Load(), e)
 		if e = streamStatus(ctx, e); e == nil {
@@ -100,6 +103,21 @@ func (s *Server) onAbort(h *handler, key *Key, info *rpc.Info, abort func(*rpc.E
 		unregisterMove()
 		stopWatch()
 	}
+}
+
+// onExpiry registers abort to be called when the certificate of a stream's peer expires. A member is exempt, because it
+// proves its renewed certificate on other connections. The error lets a client that has one open the stream again.
+func (s *Server) onExpiry(in *transport.Incoming, abort func(*rpc.Error)) (stop func() bool) {
+	expires := in.PeerExpiry()
+	if expires.IsZero() {
+		return func() bool { return false }
+	}
+	peer := in.Peer()
+	return time.AfterFunc(time.Until(expires), func() {
+		if !s.router.Vouches(peer) {
+			abort(rpc.Errorf(rpc.Unavailable, "the caller's certificate has expired; open the stream again with a renewed one"))
+		}
+	}).Stop
 }
 
 // streamStatus returns the final status of a stream whose handler returned e. It turns success

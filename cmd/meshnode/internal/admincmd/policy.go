@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/config"
+	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -21,29 +22,38 @@ func newPolicy(a *cli.App) *cobra.Command {
 		"  meshnode policy test --policy policy.yaml --user --claim org=acme alice board.Say acme/plans"
 	var path string
 	var user bool
+	var use policy.Use
 	var claims []string
 	test := &cobra.Command{
 		Use: "test CALLER METHOD [KEY]", Short: "Show whether a policy allows a call",
 		Long: `Evaluates a policy file for a caller with the role call or user, without a node. It exits with status 1
 if the call is denied. A subscription is the method KIND.WatchEvents. A listing is KIND.ListStates,
 and a find is KIND.FindStates, each with the prefix of its keys as the key. No rule applies to
-methods that require the role read or admin.`,
+methods that require the role read or admin.
+
+The CALLER '(anonymous)' is a user without a token. A node also applies what only the app's code
+tells: Authorize, internal methods, and that anonymous callers may only read.`,
 		Example: example,
 		Args:    cli.ArgCount(2, 3, "want a caller, a method and optionally a key"),
 		RunE: cli.Action(func(_ context.Context, _ *cobra.Command, args []string) error {
 			caller := rpc.Identity{Name: args[0], Role: rpc.RoleCall}
-			if user || len(claims) > 0 {
+			if user || len(claims) > 0 || args[0] == rpc.Anonymous {
 				var err error
 				if caller, err = parseUser(args[0], claims); err != nil {
 					return err
 				}
 			}
-			return testPolicy(a, path, caller, args[1], cmp.Or(args[2:]...))
+			use.Method = args[1]
+			use.Key = cmp.Or(args[2:]...)
+			return testPolicy(a, path, caller, use)
 		}),
 	}
 	test.Flags().StringVar(&path, "policy", "", "the policy `file`")
 	test.Flags().BoolVar(&user, "user", false, "the caller is an end user, and CALLER is the claim sub")
 	test.Flags().StringArrayVar(&claims, "claim", nil, "a user's claim as `NAME=VALUE`, with text or JSON as the value; repeatable; implies --user")
+	test.Flags().StringArrayVar(&use.Participants, "participant", nil, "the `key` of a participant of the transaction; repeatable")
+	test.Flags().BoolVar(&use.Send, "send", false, "the caller sends a message, instead of calling")
+	test.Flags().StringVar(&use.Signal, "signal", "", "the `name` of the signal, for the method Signal of a workflow")
 	a.OutputFlag(test)
 	return cli.Parent(&cobra.Command{
 		Use: "policy", Short: "Test an access policy", Example: example,
@@ -71,7 +81,10 @@ type verdict struct {
 	Rule    int  `json:"rule,omitempty"` // counted from 1
 }
 
-func testPolicy(a *cli.App, path string, caller rpc.Identity, method, key string) error {
+func testPolicy(a *cli.App, path string, caller rpc.Identity, use policy.Use) error {
+	if caller.Role == rpc.RoleUser && use.Signal == "" && strings.HasSuffix(use.Method, ".Signal") {
+		return cli.Usagef("a user may send only the signals that a rule names, so give --signal NAME")
+	}
 	if path == "" {
 		return cli.Usagef("want --policy FILE")
 	}
@@ -84,9 +97,9 @@ func testPolicy(a *cli.App, path string, caller rpc.Identity, method, key string
 		return cli.Usagef("%s: %w", path, err)
 	}
 	if p.Exempts(caller) {
-		return a.Print(verdict{Allowed: true}, "allowed: a policy with only rules for users does not limit apps")
+		return a.Print(verdict{Allowed: true}, "allowed: a policy does not limit apps unless a rule names them")
 	}
-	if rule := p.Match(caller, method, key) + 1; rule > 0 {
+	if rule := p.Match(caller, use) + 1; rule > 0 {
 		return a.Print(verdict{true, rule}, fmt.Sprint("allowed by rule ", rule))
 	}
 	return cmp.Or[error](a.Print(verdict{}, "denied: no rule matches"), &cli.Failure{Err: errors.New("denied"), Logged: true})

@@ -193,10 +193,11 @@ func ruleOf(n ast.Node) (rule policy.Rule, err error) {
 	for _, s := range settings {
 		switch s.Name {
 		case "role":
-			if s.IsList || s.Values[0] != "call" && s.Values[0] != "user" {
-				return rule, s.Errorf("want call or user")
+			if s.IsList || !slices.Contains([]string{"call", "user", "anonymous"}, s.Values[0]) {
+				return rule, s.Errorf("want call, user or anonymous")
 			}
 			rule.Users = s.Values[0] == "user"
+			rule.Anonymous = s.Values[0] == "anonymous"
 		case "callers":
 			rule.Callers = s.Values
 		case "methods":
@@ -207,19 +208,32 @@ func ruleOf(n ast.Node) (rule policy.Rule, err error) {
 			} else if rule.Keys, err = keysOf(&s); err != nil {
 				return rule, err
 			}
+		case "participants":
+			rule.Participants = s.Values
+		case "signals":
+			rule.Signals = s.Values
+		case "send":
+			rule.Send, err = flagOf(&s)
 		case "audit":
-			if s.IsList || s.Values[0] != "true" && s.Values[0] != "false" {
-				return rule, s.Errorf("want true or false")
-			}
-			rule.Audit = s.Values[0] == "true"
+			rule.Audit, err = flagOf(&s)
 		default:
-			return rule, s.Errorf("unknown field; a rule has role, callers, methods, keys, claims and audit")
+			err = s.Errorf("unknown field; a rule has role, callers, methods, keys, participants, claims, send, signals and audit")
+		}
+		if err != nil {
+			return rule, err
 		}
 	}
 	if err := rule.Validate(); err != nil {
 		return rule, fmt.Errorf("line %d: %w", lineOf(n), err)
 	}
 	return rule, nil
+}
+
+func flagOf(s *Setting) (bool, error) {
+	if s.IsList || s.Values[0] != "true" && s.Values[0] != "false" {
+		return false, s.Errorf("want true or false")
+	}
+	return s.Values[0] == "true", nil
 }
 
 // keysOf returns the patterns of keys, or of its older form key-prefixes.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -46,6 +47,7 @@ func newFind(a *cli.App) *cobra.Command {
 	optional(&req.To, "to", "find values below this `value`")
 	flags.StringVar(&req.Type, "type", "", "the `type` of the values: string or number")
 	flags.StringVar(&req.KeyPrefix, "key-prefix", "", "find only keys that start with this `text`")
+	flags.StringVar(&req.Query, "query", "", "show the result of the query with this `name` for each match")
 	flags.BoolVar(&req.Reverse, "reverse", false, "start at the highest value")
 	flags.StringVar(&req.Cursor, "cursor", "", "continue at the `cursor` of the previous page")
 	cli.Flag(cmd, &req.Limit, "limit", "n", "100", "list at most `n` entities", cli.ParseCount(1, entityrpc.PageSize))
@@ -57,13 +59,19 @@ func (t *target) find(ctx context.Context, req *entityrpc.FindRequest) error {
 	if err != nil {
 		return err
 	}
-	table := render.NewTable("KEY", "VALUE")
+	columns := []string{"KEY", "VALUE"}
+	if req.Query != "" {
+		columns = append(columns, "RESULT")
+	}
+	table := render.NewTable(columns...)
 	for _, m := range matches.Entities {
 		value := fmt.Sprint(m.Value)
 		if n, ok := m.Value.(float64); ok {
 			value = strconv.FormatFloat(n, 'f', -1, 64)
 		}
-		table.Add(render.Printable(m.Key), render.Printable(value))
+		result, _ := jsonpack.ToJSON(m.Result) // It is empty without a query.
+		cells := []string{render.Printable(m.Key), render.Printable(value), render.OneLine(string(result))}
+		table.Add(cells[:len(columns)]...)
 	}
 	if err := t.app.Print(matches, table.Lines()...); err != nil {
 		return err

@@ -37,7 +37,7 @@ Documentation: docs/how-to/send-messages.md`
 
 const statusLong = `Counts the messages and timers. Due ones wait for a node to deliver them. Blocked ones wait
 behind an earlier message to their key. Scheduled ones wait for their time or a retry, or are
-being delivered.
+being delivered. Delivered ones keep their ids and replies for --store-retention.
 
 A second table shows each kind or service with due messages, the longest wait first.`
 
@@ -82,7 +82,7 @@ func Commands(a *cli.App) []*cobra.Command {
 	}
 	for _, c := range []*change{
 		{name: "retry", short: "Send dead letters again", done: "pending again", state: "pending", apply: (*queue.Queue).Retry, force: true},
-		{name: "drop", short: "Delete dead letters, or cancel and delete pending messages", done: "dropped", state: "dropped", apply: (*queue.Queue).Drop},
+		{name: "drop", short: "Delete pending messages or dead letters, or the requests and replies of delivered ones", done: "dropped", state: "dropped", apply: (*queue.Queue).Drop},
 	} {
 		c.addFlags(add(c.command(), func(ctx context.Context, q *queue.Queue, args []string) error { return c.run(ctx, a, q, args) }))
 	}
@@ -122,6 +122,7 @@ func status(ctx context.Context, a *cli.App, q *queue.Queue) error {
 	t.Add("blocked", countUpTo(s.Blocked, store.MaxBacklog))
 	t.Add("scheduled", countUpTo(s.Scheduled, store.MaxBacklog))
 	t.Add("dead letters", countUpTo(s.Dead, store.MaxBacklog))
+	t.Add("delivered", countUpTo(s.Done, queuerpc.MaxDone))
 	totals := t.Lines()[1:] // skip the empty heading
 	return a.Print(s, append(totals, kindLines(s)...)...)
 }
@@ -216,7 +217,7 @@ func (c *change) addFlags(cmd *cobra.Command) {
 		addFilter(cmd, &c.filter, "dead")
 		return
 	}
-	addFilter(cmd, &c.filter, "pending", "dead")
+	addFilter(cmd, &c.filter, "pending", "done", "dead")
 	cmd.Flags().BoolVar(&c.force, "force", false, "drop the messages that match a filter, instead of counting them")
 }
 

@@ -53,7 +53,7 @@ func (f *httpFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&f.profiles, "pprof", false, "serve /debug/pprof/ on --http to admins")
 	cli.Flag(cmd, &f.public, "http-public", "", "", "serve only end users on `ip:port`, which may face the internet; HTTPS with --http-cert; requires --jwt-issuer", parseBind)
 	f.users.Add(cmd)
-	flags.BoolVar(&f.users.jwt.Dev, "jwt-dev", false, "accept users from pages on localhost, and without --jwt-issuer give anybody a token, as 'meshnode dev' does")
+	flags.BoolVar(&f.users.dev, "jwt-dev", false, "accept users from pages on localhost, and without --jwt-issuer give anybody a token, as 'meshnode dev' does")
 }
 
 // CheckOrigin validates a value of --http-origin.
@@ -121,7 +121,7 @@ func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, cfg *no
 	}
 	cfg.Logger.Info().Str("url", scheme+"://"+l.Addr().String()).Str("for", describeAccess(access, l.Addr())).Msg("serving HTTP")
 	var appTokens []gateway.Token
-	if f.child && (len(tokens) > 0 || access.Certificates) {
+	if f.child && access.RequiresCredentials() {
 		appTokens = []gateway.Token{{Name: dispatch.AppPrefix + n.Name(), Role: rpc.RoleCall, Secret: s.appToken}}
 	}
 	access.Tokens = slices.Concat(tokens, appTokens)
@@ -181,7 +181,7 @@ func (f *httpFlags) tokens(a *cli.App) ([]gateway.Token, string, error) {
 }
 
 func (f *httpFlags) rejectUnused() error {
-	if f.token != "" || f.cert != "" || f.key != "" || len(f.origins) > 0 || f.insecure || f.profiles || f.public != "" || f.users.jwt != (gateway.JWT{}) {
+	if f.token != "" || f.cert != "" || f.key != "" || len(f.origins) > 0 || f.insecure || f.profiles || f.public != "" || f.users.access().JWT != (gateway.JWT{}) {
 		return cli.Usagef("the HTTP flags require --http, such as --http 127.0.0.1:7180")
 	}
 	return nil
@@ -190,7 +190,9 @@ func (f *httpFlags) rejectUnused() error {
 // access returns the access policy for a gateway listening on at, and its TLS configuration, if
 // any.
 func (f *httpFlags) access(tokens []gateway.Token, at net.Addr, mesh *transport.TLS) (gateway.Access, *tls.Config, error) {
-	access := gateway.Access{Tokens: tokens, Origins: f.origins, JWT: f.users.jwt}
+	access := f.users.access()
+	access.Tokens = tokens
+	access.Origins = f.origins
 	if err := f.checkUsers(at); err != nil {
 		return access, nil, err
 	}
@@ -199,7 +201,7 @@ func (f *httpFlags) access(tokens []gateway.Token, at net.Addr, mesh *transport.
 		return access, nil, err
 	}
 	access.Certificates = tlsConfig != nil && f.cert == "" && !f.insecure
-	if !isLoopback(at) && len(tokens) == 0 && !access.Certificates && !f.insecure {
+	if !isLoopback(at) && !access.RequiresCredentials() && !f.insecure {
 		return access, nil, cli.Usagef("--http %s would allow unauthenticated remote access: give --http-token @FILE, certificates (--tls-cert without --http-cert) or --insecure-http", f.addr)
 	}
 	return access, tlsConfig, nil
@@ -265,6 +267,8 @@ func describeAccess(access gateway.Access, at net.Addr) string {
 		return "clients with a token"
 	case access.Certificates:
 		return "clients with a certificate"
+	case access.RequiresCredentials():
+		return "users and the app; backends, the console and metrics need --http-token"
 	case isLoopback(at):
 		return "all local clients"
 	}

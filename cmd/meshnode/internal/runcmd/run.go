@@ -86,7 +86,7 @@ func Commands(a *cli.App) []*cobra.Command {
 }
 
 func runNode(ctx context.Context, a *cli.App, f *runFlags) error {
-	if f.store.faults && !f.http.users.jwt.Dev {
+	if f.store.faults && !f.http.users.access().JWT.Dev {
 		return cli.Usagef("--dev-faults repeats outside effects, so it is only for the nodes of 'meshnode dev --faults'")
 	}
 	defer sidecar.ReapZombies()()

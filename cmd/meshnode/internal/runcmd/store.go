@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
@@ -34,6 +35,7 @@ import (
 // storeFlags select the node's store. url may contain a password, so no message quotes it.
 type storeFlags struct {
 	url, passwordFile, schema string
+	userStorage               int
 	maxDowntime               time.Duration
 	retention                 time.Duration
 	builtin                   builtin.Config
@@ -71,6 +73,16 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 	})
 	cli.Flag(cmd, &f.maxDowntime, "max-downtime", "", "1h",
 		"count at most this `duration` of a stop of all nodes, or of a backup's age, toward delays and expiry, in case the clocks are wrong; or unlimited", parseMaxDowntime)
+	cli.Flag(cmd, &f.userStorage, "user-storage", "", "32MiB",
+		"let this node store at most this `size` of messages, replies, inputs and signals for each end user", parseUserStorage)
+}
+
+func parseUserStorage(text string) (int, error) {
+	bytes, err := humanize.ParseBytes(text)
+	if err != nil || bytes < 1<<20 || bytes > 1<<30 {
+		return 0, errors.New("want a size from 1MiB to 1GiB")
+	}
+	return int(bytes), nil
 }
 
 func parseMaxDowntime(text string) (time.Duration, error) {
@@ -123,7 +135,7 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 	if err != nil {
 		return nil, nil, err
 	}
-	options := []entity.HostOption{entity.WithStore(s), entity.RememberStore(idFile), entity.Retention(f.retention), entity.MaxDowntime(f.maxDowntime)}
+	options := []entity.HostOption{entity.WithStore(s), entity.RememberStore(idFile), entity.Retention(f.retention), entity.MaxDowntime(f.maxDowntime), entity.UserStorage(f.userStorage)}
 	if f.faults {
 		cfg.Logger.Warn().Msg("faults are on: handlers and steps run twice")
 		options = append(options, entity.Faults())

@@ -3,8 +3,11 @@ package runcmd
 import (
 	"context"
 	"crypto/tls"
+	"errors"
+	"fmt"
 	"net"
 	"strconv"
+	"strings"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
@@ -17,20 +20,72 @@ import (
 
 // UserFlags configure end users. The dev command passes them on.
 type UserFlags struct {
-	jwt  gateway.JWT
-	rate int
+	issuers  []string // as written; see parseIssuer
+	audience string
+	keys     string
+	dev      bool
+	rate     int
 }
 
 func (f *UserFlags) Add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.jwt.Issuer, "jwt-issuer", "", "accept end users' tokens from the OpenID Connect provider at this `URL`; --policy says what they may call")
-	flags.StringVar(&f.jwt.Audience, "jwt-audience", "", "the `audience` that users' tokens must have; required with --jwt-issuer")
-	flags.StringVar(&f.jwt.KeyFile, "jwt-keys", "", "read the issuer's public keys from this JWKS or PEM `file` instead of fetching them; reloaded on change")
+	checkIssuer := func(text string) error {
+		_, err := parseIssuer(text, gateway.JWT{})
+		return err
+	}
+	flags.Var(&cli.List{Items: &f.issuers, Check: checkIssuer}, "jwt-issuer", "accept end users' tokens from the OpenID Connect provider at this `URL`; "+
+		"--policy says what they may call; repeat it as 'URL prefix=TEXT [audience=TEXT] [keys=SOURCE]' for further providers")
+	flags.StringVar(&f.audience, "jwt-audience", "", "the `audience` that users' tokens must have in aud, or without that in client_id or azp; required with --jwt-issuer")
+	flags.StringVar(&f.keys, "jwt-keys", "", "take the first issuer's public keys from this `source` instead of discovering them: a JWKS or PEM file, which is reloaded, or the URL of a JWKS")
 	cli.Flag(cmd, &f.rate, "user-rate", "", "100", "allow each user `n` calls per second on a node, with bursts of twice as many", cli.ParseCount(1, 10_000_000))
 }
 
+// parseIssuer adds a value of --jwt-issuer to j.
+func parseIssuer(text string, j gateway.JWT) (gateway.JWT, error) {
+	issuer, options, _ := strings.Cut(strings.TrimSpace(text), " ")
+	if j.Issuer = issuer; issuer == "" {
+		return j, errors.New("want the issuer's URL")
+	}
+	for option := range strings.FieldsSeq(options) {
+		switch name, value, _ := strings.Cut(option, "="); name {
+		case "prefix":
+			j.Prefix = value
+		case "audience":
+			j.Audience = value
+		case "keys":
+			j = withKeys(j, value)
+		default:
+			return j, fmt.Errorf("unknown option %.32q; want prefix=, audience= or keys=", name)
+		}
+	}
+	return j, nil
+}
+
+func withKeys(j gateway.JWT, source string) gateway.JWT {
+	j.KeyFile = source
+	if strings.Contains(source, "://") {
+		j.KeyFile = ""
+		j.KeyURL = source
+	}
+	return j
+}
+
+// access returns the part of a gateway's access that concerns users.
+func (f *UserFlags) access() gateway.Access {
+	access := gateway.Access{JWT: withKeys(gateway.JWT{Audience: f.audience, Dev: f.dev}, f.keys)}
+	for i, text := range f.issuers { // The flag has checked them.
+		if i == 0 {
+			access.JWT, _ = parseIssuer(text, access.JWT)
+		} else {
+			further, _ := parseIssuer(text, gateway.JWT{Audience: f.audience})
+			access.MoreIssuers = append(access.MoreIssuers, further)
+		}
+	}
+	return access
+}
+
 func (f *UserFlags) Check() error {
-	if err := f.jwt.Validate(); err != nil {
+	if err := f.access().Validate(); err != nil {
 		return cli.Usagef("--jwt-issuer, --jwt-audience and --jwt-keys: %w", err)
 	}
 	return nil
@@ -42,11 +97,14 @@ func (f *UserFlags) Rate() int { return f.rate }
 // DevArgs returns the arguments of run for a node of dev.
 func (f *UserFlags) DevArgs() []string {
 	args := []string{"--jwt-dev", "--user-rate", strconv.Itoa(f.rate)}
-	if f.jwt.Issuer != "" {
-		args = append(args, "--jwt-issuer", f.jwt.Issuer, "--jwt-audience", f.jwt.Audience)
+	for _, issuer := range f.issuers {
+		args = append(args, "--jwt-issuer", issuer)
 	}
-	if f.jwt.KeyFile != "" {
-		args = append(args, "--jwt-keys", f.jwt.KeyFile)
+	if f.audience != "" {
+		args = append(args, "--jwt-audience", f.audience)
+	}
+	if f.keys != "" {
+		args = append(args, "--jwt-keys", f.keys)
 	}
 	return args
 }
@@ -54,10 +112,12 @@ func (f *UserFlags) DevArgs() []string {
 // checkUsers validates the flags for users. at is the address of --http.
 func (f *httpFlags) checkUsers(at net.Addr) error {
 	switch {
-	case f.users.jwt.Dev && (!isLoopback(at) || f.public != "" || f.token != ""):
+	case f.users.dev && (!isLoopback(at) || f.public != "" || f.token != ""):
 		return cli.Usagef("--jwt-dev lets anybody be any user, so it requires --http on loopback, without --http-public and --http-token")
-	case f.public != "" && f.users.jwt.Issuer == "":
+	case f.public != "" && len(f.users.issuers) == 0:
 		return cli.Usagef("--http-public serves only users, so it requires --jwt-issuer and --jwt-audience")
+	case f.insecure && len(f.users.issuers) > 0:
+		return cli.Usagef("--insecure-http would let a user become an admin by omitting the token, so it excludes --jwt-issuer; give --http-token")
 	}
 	return f.users.Check()
 }

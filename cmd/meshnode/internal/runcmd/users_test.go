@@ -17,12 +17,14 @@ import (
 func TestUnsafeUserFlagsAreRejected(t *testing.T) {
 	t.Parallel()
 	for flags, want := range map[string]string{
-		"--jwt-issuer https://id.example":                     "an audience",
-		"--jwt-issuer http://id.example --jwt-audience a":     "want an https URL",
-		"--jwt-issuer i --jwt-audience a --jwt-keys users.go": "no public signing key",
-		"--http-public 127.0.0.1:0":                           "requires --jwt-issuer",
-		"--jwt-dev --http-public 127.0.0.1:0":                 "anybody",
-		"--jwt-dev --insecure-http --http 0.0.0.0:0":          "anybody",
+		"--jwt-issuer https://id.example":                                "an audience",
+		"--jwt-issuer http://id.example --jwt-audience a":                "want an https URL",
+		"--jwt-issuer i --jwt-audience a --jwt-keys users.go":            "no public signing key",
+		"--jwt-issuer https://a --jwt-issuer https://b --jwt-audience a": "needs a prefix",
+		"--jwt-issuer https://a --jwt-audience a --insecure-http":        "omitting the token",
+		"--http-public 127.0.0.1:0":                                      "requires --jwt-issuer",
+		"--jwt-dev --http-public 127.0.0.1:0":                            "anybody",
+		"--jwt-dev --insecure-http --http 0.0.0.0:0":                     "anybody",
 	} {
 		b := meshnode.Start(t, strings.Fields("run --bind 127.0.0.1:0 --bootstrap --http 127.0.0.1:0 "+flags)...)
 		if b.Wait(t) != cli.ExitUsage || !strings.Contains(b.Stderr.String(), want) {

@@ -103,7 +103,7 @@ func inboxLines(s *wf.Status, signals []wf.KeptSignal) []string {
 	}
 	table := render.NewTable(heading, "VALUE")
 	for _, signal := range signals[:min(len(signals), maxSignalRows)] {
-		table.Add(render.Printable(signal.Name), valueText(signal.Value))
+		table.Add(render.Printable(signal.Name), valueText(signal.Value)+callerNote(signal.Caller))
 	}
 	lines := append([]string{""}, table.Lines()...)
 	if len(signals) > maxSignalRows {

@@ -43,9 +43,9 @@ func timelineOf(s *wf.Status, journal []wf.Entry) *timeline {
 		switch {
 		case e.Type == wf.EntrySeen: // It only serves replays.
 		case e.Op != "" && e.Type != wf.EntryRetry:
-			t.addOperation(e, outcome(e))
+			t.addOperation(e, outcome(e)+callerNote(e.Caller))
 		default:
-			t.rows = append(t.rows, &row{time: e.Time, branch: e.Branch, name: e.Type, outcome: outcome(e)})
+			t.rows = append(t.rows, &row{time: e.Time, branch: e.Branch, name: e.Type, outcome: outcome(e) + callerNote(e.Caller)})
 		}
 		if e.Type == wf.EntryRetry {
 			t.supersede(journal[:i], e.Op)
@@ -121,6 +121,14 @@ func (t *timeline) lines() []string {
 		table.Add(cells(timestamp(r.time), render.OneLine(r.branch), render.Printable(r.name), r.took, text)...)
 	}
 	return table.Lines()
+}
+
+// callerNote names who has started a run or sent a signal, if that caller has a name.
+func callerNote(c *wf.Caller) string {
+	if c == nil || c.Name == "" {
+		return ""
+	}
+	return fmt.Sprintf(" [by %s, role %s]", render.Printable(c.Name), c.Role)
 }
 
 func outcome(e *wf.Entry) string {

@@ -149,7 +149,11 @@ func (op *operation) send(ctx context.Context, c rpc.Caller, key string) (string
 		if err != nil {
 			return "", err
 		}
-		return fmt.Sprint(found.Entities, found.Incomplete), nil
+		var matches []entity.Row[string, string]
+		for _, m := range found.Entities {
+			matches = append(matches, entity.Row[string, string]{Key: m.Key, Value: m.Value})
+		}
+		return fmt.Sprint(matches, found.Incomplete), nil
 	case peek:
 		call = query.Call
 	}

@@ -788,7 +788,7 @@
   test: TestEachUserHasTheirOwnIDs
   reports: has no result of their own
   edits:
-    - file: internal/entities/runtime/call.go
+    - file: internal/entities/runtime/admit.go
       old: rpc.RoleUser && !c.servesAsReader()
       new: rpc.RoleUser && c.ID.Explicit() && !c.servesAsReader()
 
@@ -799,7 +799,7 @@
   reports: wrong audience
   edits:
     - file: gateway/internal/usertoken/verifier.go
-      old: "!c.Audience.Contains(v.audience)"
+      old: "!c.isFor(v.audience)"
       new: len(c.Audience) == 0
 
 - name: audience-matches-any-role
@@ -812,15 +812,35 @@
       old: to.Role == rpc.RoleUser && to.Name
       new: to.Name
 
-- name: authorize-only-at-the-start
-  why: The subscriber was admitted when the subscription opened.
-  package: entity
-  test: TestAuthorizeGuardsAndRevokesSubscriptions
-  reports: PermissionDenied
+- name: verdict-ignores-commits
+  why: A verdict of the last few seconds is recent enough.
+  package: gateway
+  test: TestRemovedMemberGetsNoFurtherEvent
+  reports: authorize_test.go
   edits:
-    - file: internal/entities/runtime/presence.go
-      old: w.authorized = time.Now()
-      new: w.authorized = time.Time{}
+    - file: internal/entities/verdicts/verdicts.go
+      old: t.changes >= changes && t.asked.After(oldest)
+      new: t.asked.After(oldest)
+
+- name: participants-default-to-all-keys
+  why: The rule does not mention participants.
+  package: gateway
+  test: TestEveryWayToAnEntityIsGuarded
+  reports: participant of a method
+  edits:
+    - file: internal/call/policy/policy.go
+      old: participants = r.Keys
+      new: participants = nil
+
+- name: replies-cost-a-user-nothing
+  why: A call is no message, so it stores nothing.
+  package: gateway
+  test: TestWhatIsStoredForAUserStaysWithinTheQuota
+  reports: usage_test.go
+  edits:
+    - file: internal/entities/runtime/usage.go
+      old: len(c.Key) + len(outcome.Reply)
+      new: len(c.Key)
 
 - name: presence-reported-before-others-resume
   why: A resumed subscriber should get the set as quickly as a new one.

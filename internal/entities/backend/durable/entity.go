@@ -147,6 +147,7 @@ func (e *entity) reloadLocked(c *backend.Call) error {
 
 	unchanged := e.pipeline.Loaded() && record.Version == e.pipeline.Committed().Version
 	if !unchanged {
+		e.backend.cfg.Feeds.Changed(e.key) // Another node may have written it.
 		e.native = false
 		e.cache = nil
 	}
@@ -338,6 +339,9 @@ func (e *entity) Finish(outcome store.Outcome, err error) {
 func (e *entity) confirmLocked(version store.Version) {
 	feeds := e.backend.cfg.Feeds
 	e.backend.advanceRows(e.pipeline.Sent(), version)
+	if changesData(e.pipeline.Sent()) {
+		feeds.Changed(e.key)
+	}
 	for _, run := range e.pipeline.Confirm(version) {
 		if run.events != nil {
 			feeds.Publish(e.key, run.events)

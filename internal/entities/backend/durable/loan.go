@@ -144,6 +144,9 @@ func (l *Lent) Settle(s *Settlement) {
 
 func (e *entity) applySettlementLocked(s *Settlement) {
 	feeds := e.backend.cfg.Feeds
+	if s.Stale || s.Record != nil || len(s.Emitted)+len(s.Events) > 0 { // A large settlement arrives in parts.
+		feeds.Changed(e.key)
+	}
 	for _, event := range s.Emitted {
 		feeds.Emit(e.key, event)
 	}

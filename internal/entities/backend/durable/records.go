@@ -104,6 +104,11 @@ func tickOf(c *backend.Call) *backend.Timer {
 	return tick
 }
 
+// changesData reports whether a change affects the state or the rows, and not only the position of the events.
+func changesData(c *store.Change) bool {
+	return c.Op == store.Put || c.Op == store.Delete || len(c.Rows)+len(c.Discard) > 0
+}
+
 // isReadOnly reports whether a transaction only checks its entity's version.
 func isReadOnly(txn *store.Txn) bool {
 	change := &txn.Changes[0]

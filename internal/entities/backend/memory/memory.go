@@ -267,6 +267,9 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 	for _, t := range effects.Timers {
 		e.setTimerLocked(t)
 	}
+	if effects.Op == store.Put || effects.Op == store.Delete || effects.Rows != nil {
+		sh.cfg.Feeds.Changed(e.key)
+	}
 	if effects.Events != nil {
 		sh.cfg.Feeds.Publish(e.key, effects.Events)
 	}

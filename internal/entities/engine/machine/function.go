@@ -7,11 +7,12 @@ import wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 
 // Event is the end of an operation. The first one of a run has no Op, and the input as its Value.
 type Event struct {
-	Op    wf.Op       `json:"op,omitempty"`
-	Value wf.Value    `json:"value,omitempty"`
-	Bytes bool        `json:"bytes,omitempty"` // Value is binary, which JSON shows as base64
-	Error *wf.Failure `json:"error,omitempty"`
-	Time  int64       `json:"time"`
+	Op     wf.Op       `json:"op,omitempty"`
+	Value  wf.Value    `json:"value,omitempty"`
+	Bytes  bool        `json:"bytes,omitempty"` // Value is binary, which JSON shows as base64
+	Error  *wf.Failure `json:"error,omitempty"`
+	Time   int64       `json:"time"`
+	Caller *wf.Caller  `json:"caller,omitempty"` // of the start, or of a signal
 	// Replay means that earlier code has already reacted to this event.
 	Replay bool `json:"replay,omitempty"`
 	// Patches are those that became true in that reaction.

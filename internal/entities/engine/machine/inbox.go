@@ -14,8 +14,15 @@ type Item struct {
 	ID      string      `json:"id,omitempty"`
 	Value   wf.Value    `json:"value,omitempty"`
 	Error   *wf.Failure `json:"error,omitempty"`
+	Caller  *wf.Caller  `json:"caller,omitempty"` // of a signal
 	// Row is the key under which the engine has found it.
 	Row string `json:"-"`
+}
+
+// takenSignal is what a signal needs, besides its name and its value, to return to the inbox.
+type takenSignal struct {
+	seq    int64
+	caller *wf.Caller
 }
 
 // Inbox is the part of the stored inbox that the engine has read: all outcomes, and the first signals of the names that
@@ -97,7 +104,7 @@ func (m *Machine) Resolve(now Instant) bool {
 	}
 	if o, q := m.firstSignaled(); o != nil && (m.closed || inTime(&q.items[0])) {
 		it := shift(&q.items)
-		m.record(now, o, wf.Entry{Type: wf.EntryResult, Value: it.Value, Seq: it.Seq}).Item = it
+		m.record(now, o, wf.Entry{Type: wf.EntryResult, Value: it.Value, Seq: it.Seq, Caller: it.Caller}).Item = it
 		return true
 	}
 	if expired != nil {

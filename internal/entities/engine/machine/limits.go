@@ -36,7 +36,7 @@ const (
 
 // SizeOf estimates the bytes of an entry.
 func SizeOf(e *wf.Entry) int {
-	size := entryOverhead + len(e.Op) + len(e.Branch) + len(e.Value) + sizeOfFailure(e.Error)
+	size := entryOverhead + len(e.Op) + len(e.Branch) + len(e.Value) + sizeOfFailure(e.Error) + e.Caller.Size()
 	for _, op := range e.Ops {
 		size += len(op)
 	}
@@ -44,7 +44,9 @@ func SizeOf(e *wf.Entry) int {
 }
 
 // Size estimates the bytes of an event.
-func (e *Event) Size() int { return entryOverhead + len(e.Op) + len(e.Value) + sizeOfFailure(e.Error) }
+func (e *Event) Size() int {
+	return entryOverhead + len(e.Op) + len(e.Value) + sizeOfFailure(e.Error) + e.Caller.Size()
+}
 
 func sizeOfFailure(f *wf.Failure) int {
 	if f == nil {

@@ -54,8 +54,10 @@ type Machine struct {
 	unknownBeforeRetry map[wf.Op]bool
 
 	inbox Inbox
-	// taken has the Item.Seq of each signal that an operation has got.
-	taken map[wf.Op]int64
+	// taken has each signal that an operation has got.
+	taken map[wf.Op]takenSignal
+	// startedBy stays the caller when the run continues as new.
+	startedBy *wf.Caller
 	// closed means that the inbox gets no further signals.
 	closed bool
 
@@ -135,7 +137,7 @@ type Change struct {
 // Size estimates the bytes that c writes.
 func (c *Change) Size() int {
 	if c.Action == Restore {
-		return entryOverhead + len(c.Item.Value)
+		return entryOverhead + len(c.Item.Value) + c.Item.Caller.Size()
 	}
 	return SizeOf(&c.Entry)
 }
@@ -168,7 +170,10 @@ func (m *Machine) observe(e *wf.Entry) {
 	if e.Type != wf.EntryResult && e.Type != wf.EntryStart {
 		return
 	}
-	event := Event{Op: e.Op, Value: e.Value, Bytes: wire.IsBin(e.Value), Time: e.Time}
+	event := Event{Op: e.Op, Value: e.Value, Bytes: wire.IsBin(e.Value), Time: e.Time, Caller: e.Caller}
+	if e.Type == wf.EntryStart {
+		m.startedBy = e.Caller
+	}
 	if e.Error != nil {
 		event.Error = new(*e.Error)
 		event.Error.Stack = ""
@@ -176,7 +181,7 @@ func (m *Machine) observe(e *wf.Entry) {
 	m.events = append(m.events, event)
 	m.closed = m.closed || e.Op.Type() == wf.OpClose
 	if e.Seq != 0 {
-		m.taken[e.Op] = e.Seq
+		m.taken[e.Op] = takenSignal{e.Seq, e.Caller}
 	}
 }
 

@@ -178,12 +178,12 @@ func (m *Machine) end(now Instant, out *Outcome) error {
 	case out.Continue && m.latest == startCause:
 		return errors.New("the function continues as new before it has awaited any operation, so it would spin")
 	case out.Continue:
-		e = wf.Entry{Type: wf.EntryStart, Value: out.Value, ID: callid.Digest(m.ids.seed, "", ""), Format: wf.Format}
+		e = wf.Entry{Type: wf.EntryStart, Value: out.Value, ID: callid.Digest(m.ids.seed, "", ""), Format: wf.Format, Caller: m.startedBy}
 	}
 
 	for _, u := range out.Unread {
-		if seq := m.taken[u.Op]; seq != 0 && len(u.Value) > 0 && CheckValue(u.Value) == nil {
-			m.changes = append(m.changes, Change{Action: Restore, Item: &Item{Seq: seq, Name: u.Op.Name(), Value: u.Value}})
+		if signal, ok := m.taken[u.Op]; ok && len(u.Value) > 0 && CheckValue(u.Value) == nil {
+			m.changes = append(m.changes, Change{Action: Restore, Item: &Item{Seq: signal.seq, Name: u.Op.Name(), Value: u.Value, Caller: signal.caller}})
 		}
 	}
 	m.record(now, nil, e)

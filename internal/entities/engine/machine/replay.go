@@ -48,7 +48,7 @@ func Replay(run string, journal []wf.Entry, previous *Machine) *Machine {
 		latest:   effective.latest,
 		history:  h,
 		inbox:    Inbox{signals: map[string]*signalQueue{}},
-		taken:    map[wf.Op]int64{},
+		taken:    map[wf.Op]takenSignal{},
 		refusals: previous.refusals,
 	}
 	for i := range journal {

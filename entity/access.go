@@ -1,0 +1,86 @@
+package entity
+
+import (
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Access is the request of a kind's query Authorize, which decides what end users may do with an entity:
+//
+//	entity.NewQuery[entity.Access, bool](docs, "Authorize").Handle(host,
+//		func(ctx *entity.Context, doc *Doc, a *entity.Access) (*bool, error) {
+//			return new(!a.Exists && a.Method == "Create" || doc.Members[ctx.Caller().Name]), nil
+//		})
+//
+// It runs only for callers with rpc.RoleUser, after the access policy has allowed them. Only the reply true admits. The
+// errors PermissionDenied, Unauthenticated and NotFound deny, and any other fails the request with Internal.
+//
+//   - Before a method or a query, it runs on the state that the handler gets. If it refuses a participant, the whole
+//     transaction fails.
+//   - For a message, it runs before that is stored, and again before its delivery.
+//   - For a listing or a find, it runs for each entity. The page omits those that it does not admit.
+//   - For a subscription, it runs again before the events of a commit that has changed the state or a row. A change of
+//     another entity that it has read takes effect within five seconds.
+type Access struct {
+	// Method is the name of the method or query, such as "Add", or else "WatchEvents", "ListStates" or "FindStates".
+	Method string `json:"method"`
+	// Request is the pointer that the handler gets, or nil if there is no handler. Do not modify it.
+	Request any `json:"request"`
+	// Exists is false for a new entity, which has the zero state.
+	Exists bool `json:"exists"`
+	// Via is the full name of the transaction's method, such as "account.Transfer", if the entity is a participant.
+	Via string `json:"via"`
+}
+
+// Internal lets only the app's handlers, its timers and callers with rpc.RoleAdmin reach a method or a query, whatever
+// the access policy says. Use it for one that trusts its request, such as the target of rpc.ReplyTo.
+func Internal() MethodOption {
+	return entityOption(func(o *methodOptions, _ *kind, _ string) { o.internal = true })
+}
+
+// AsCaller gives a handler's query or message the authority of the handler's caller, instead of the app's. The access
+// policy and Authorize then apply to it.
+//
+// The request is denied inside Authorize, and if the handler's caller is a member or its app, as for a timer or an outcome.
+// The user who has caused those is not known there.
+func (c *Context) AsCaller() rpc.CallOption {
+	caller, err := c.run.Delegator()
+	if err != nil { // An option cannot fail, but the denial quotes this name.
+		caller = rpc.Identity{Name: "(AsCaller without an outside caller)", Role: rpc.RoleRead}
+	}
+	return rpc.OnBehalf(caller)
+}
+
+// decider returns the runtime.Method.Decide for the handler of Authorize. All users of one question share the decoded state.
+func decider[S any](k *kind, fn func(*Context, *S, *Access) (*bool, error)) func(*runtime.Run, *runtime.Access) ([]entityrpc.Verdict, error) {
+	ask := func(r *runtime.Run, state *S, access *runtime.Access, user *rpc.Identity) (admitted bool, err error) {
+		defer func() {
+			if value := recover(); value != nil {
+				err = rpc.Errorf(rpc.Internal, "it panicked: %s", panics.New(value, nil).Text())
+			}
+		}()
+		question := &Access{Method: access.Method, Request: access.Request, Exists: access.Exists, Via: access.Via}
+		reply, err := fn(&Context{r.ContextFor(user), r}, state, question)
+		return reply != nil && *reply, err
+	}
+
+	return func(r *runtime.Run, access *runtime.Access) (_ []entityrpc.Verdict, err error) {
+		before := r.State()
+		state, invalid := k.codec.Decode(&before)
+		if invalid != nil {
+			return nil, r.StateError(invalid)
+		}
+		verdicts := make([]entityrpc.Verdict, len(access.Users))
+		for i := range access.Users {
+			if verdicts[i], err = r.VerdictOf(ask(r, state.(*S), access, &access.Users[i])); err != nil {
+				return nil, err
+			}
+		}
+		if len(verdicts) > 1 { // A change of the state fails, because it may have affected the later verdicts.
+			err = k.save(r, state, before)
+		}
+		return verdicts, err
+	}
+}

@@ -1,0 +1,53 @@
+package entityrpc
+
+import (
+	"github.com/meshnode/meshnode/internal/call/visibility"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// AccessRequest is the request of Methods.CheckAccess. It asks whether users may use an entity in a way that runs no
+// handler now: to subscribe to it, to see it in a page, or to send it a message.
+type AccessRequest struct {
+	Users  []rpc.Identity `json:"users"`
+	Method string         `json:"method"` // a full name, such as "cart.WatchEvents"
+	// Message means that the one user wants to send Request. The call then fails with what its delivery would fail with
+	// before Authorize.
+	Message bool   `json:"message,omitempty"`
+	Request []byte `json:"request,omitempty"`
+}
+
+// Verdict is the answer of Authorize for one user.
+type Verdict uint8
+
+// The verdicts. The zero value admits nobody.
+const (
+	Undecided Verdict = iota // Authorize has failed
+	Denied
+	Admitted
+)
+
+// Verdicts is the reply of Methods.CheckAccess.
+type Verdicts struct {
+	Users []Verdict `json:"users"`
+	// ReadOthers means that Authorize has made calls, so its verdicts may change although the entity does not.
+	ReadOthers bool `json:"read_others,omitempty"`
+}
+
+// Err returns nil if there is one user, who is admitted.
+func (v *Verdicts) Err(method, key string) error {
+	if len(v.Users) != 1 {
+		return Undecided.Err(method, key)
+	}
+	return v.Users[0].Err(method, key)
+}
+
+// Err returns the error of a user who has wanted to use a method with a key, or nil.
+func (v Verdict) Err(method, key string) error {
+	switch v {
+	case Admitted:
+		return nil
+	case Denied:
+		return visibility.Errorf(rpc.PermissionDenied, "%s has not admitted this user to %s with the key %.128q", AuthorizeName, method, key)
+	}
+	return rpc.Errorf(rpc.Internal, "%s has failed for %s; see the log", AuthorizeName, method)
+}
