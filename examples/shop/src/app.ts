@@ -54,8 +54,12 @@ const cart = entity("cart", {
 const stock = entity("stock", {
   state: { sold: 0 },
   queries: { Get: (ctx) => ctx.state.sold },
+  internal: ["Take"],
   methods: {
     Take(ctx, quantity: number) {
+      if (!Number.isSafeInteger(quantity) || quantity <= 0) {
+        throw new EntityError(400, "invalid quantity");
+      }
       if (ctx.state.sold + quantity > catalog[ctx.key as Product].supply) {
         throw new EntityError(409, "out of stock");
       }

@@ -5,11 +5,13 @@ from ._client.client import AsyncClient, AsyncStream
 from ._client.handle import AsyncWorkflowHandle
 from ._client.subscription import Notice
 from ._client.sync import Client, Stream, WorkflowHandle
+from ._common.caller import Caller
 from ._common.duration import Duration
 from ._common.errors import CallError, CallOutcome, Canceled, EffectError, EntityError, JsonError
 from ._common.outcome import Failure, Outcome
+from ._entity.authorize import Access
 from ._entity.collections import List, Map
-from ._entity.context import Caller, Context
+from ._entity.context import Context
 from ._entity.entity import Entity
 from ._entity.index import Match, Page
 from ._entity.participants import AsyncParticipant, Participant
@@ -17,11 +19,12 @@ from ._entity.presence import PresenceEntry
 from ._workflow.attempt import Attempt
 from ._workflow.branch import BranchOutcome
 from ._workflow.concurrency import BranchHandle, Winner
-from ._workflow.operation import TakenSignal
+from ._workflow.operation import SignalWithCaller, TakenSignal
 from ._workflow.run import Run
 from ._workflow.workflow import Workflow, workflow
 
 __all__ = [
+    "Access",
     "AsyncClient",
     "AsyncParticipant",
     "AsyncStream",
@@ -50,6 +53,7 @@ __all__ = [
     "Participant",
     "PresenceEntry",
     "Run",
+    "SignalWithCaller",
     "Stream",
     "TakenSignal",
     "Winner",

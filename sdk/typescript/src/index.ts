@@ -19,7 +19,9 @@ export {
 } from "./common/errors.js";
 export { parse, stringify } from "./common/json.js";
 export type {
+  Access,
   Audience,
+  Authority,
   Caller,
   Context,
   ListRange,
@@ -43,6 +45,7 @@ export {
   type ChildOptions,
   type OperationOptions,
   type RunStatus,
+  type SignalWithCaller,
   type StepOptions,
   type TakenSignal,
   type Winner,

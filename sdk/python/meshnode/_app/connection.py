@@ -15,6 +15,7 @@ from .._common import fork
 from .._common.errors import CallError, EffectError, EntityError, JsonError, log
 from .._common.hints import export
 from .._common.json import LARGE, dumps, loads
+from .._entity.authorize import Denied
 from .._entity.entity import Entity
 from .._entity.run import Run, Until
 from .._workflow.attempt import Attempt
@@ -200,6 +201,8 @@ class _Call:
             result = await (
                 self._serve_workflow(call) if is_workflow else self._serve_entity(call, line)
             )
+        except Denied:
+            result = b'"done":{"denied":true}'
         except BaseException as error:
             # Even a child's CancelledError, or SystemExit, does not concern the other calls.
             result = b"" if self._cancelled else b'"error":' + problem(error, call)

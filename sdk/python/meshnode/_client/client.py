@@ -13,7 +13,7 @@ from .._entity.index import IndexValue, Match, Page, conditions
 from .._entity.run import current_run
 from .._workflow.workflow import Workflow
 from .handle import AsyncWorkflowHandle
-from .handler import Messages, call_headers
+from .handler import Messages, call_headers, find_as_caller
 from .nodes import Nodes, Token
 from .requests import NDJSON, Requests
 from .subscription import Notice, follow
@@ -184,6 +184,9 @@ class AsyncClient:
         reverse: bool = False,
         limit: int | None = None,
         cursor: str | None = None,
+        query: str | None = None,
+        returns: Any = Any,
+        as_caller: bool = False,
         timeout: float | None = None,
         independent: bool = False,
     ) -> Page:
@@ -196,21 +199,36 @@ class AsyncClient:
 
         It sees only committed states, so a method needs independent to search its own kind or a
         participant's.
+
+        query names a query of the kind, such as "Summary". It runs for each match, without a
+        request, and gives its result, of the type returns. The page omits the entities for which it
+        fails, and is incomplete unless the status is 403 or 404. An end user finds only those whose
+        Authorize admits them. So a page may be short or empty although more follow.
+
+        as_caller is as for Context.query.
         """
-        options = present(
+        selection = {name: str(v) for name, v in conditions(equals, prefix, from_, to).items()}
+        selection |= present(
             key_prefix=key_prefix,
-            reverse="true" if reverse else None,
+            reverse=bool(reverse) or None,
             limit=limit,
             cursor=cursor or None,
+            query=query,
         )
-        parameters = {"index": index, **conditions(equals, prefix, from_, to), **options}
-        query = "&".join(
-            f"{name}={percent_encode(str(value), name)}" for name, value in parameters.items()
-        )
-        path = f"/v1/entities/{percent_encode(kind, 'kind')}?{query}"
-        headers = call_headers("application/json", independent)
-        page = await _reply(self._requests.get(path, timeout, headers))
-        matches = [Match(match["key"], match["value"]) for match in page["entities"] or ()]
+        request = {"index": index, **selection}
+        if as_caller and (independent or timeout is not None):
+            raise ValueError("find: as_caller excludes independent and timeout")
+        if as_caller:
+            page = await find_as_caller(kind, request)
+        else:
+            path = f"/v1/entities/{percent_encode(kind, 'kind')}?{_query_string(request)}"
+            headers = call_headers("application/json", independent)
+            page = await _reply(self._requests.get(path, timeout, headers))
+        load = cached_codec_of(returns, "reply").load
+        matches = [
+            Match(match["key"], match["value"], convert(load, match.get("result"), "result"))
+            for match in page["entities"] or ()
+        ]
         return Page(matches, page["next"], page["incomplete"], page.get("reason", ""))
 
     def subscribe(
@@ -225,6 +243,11 @@ class AsyncClient:
         notices.
         """
         return follow(self._nodes, kind, key, after, presence)
+
+
+def _query_string(parameters: dict[str, Any]) -> str:
+    texts = {name: "true" if value is True else str(value) for name, value in parameters.items()}
+    return "&".join(f"{name}={percent_encode(text, name)}" for name, text in texts.items())
 
 
 async def _reply(messages: Messages) -> Any:

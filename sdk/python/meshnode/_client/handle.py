@@ -60,7 +60,7 @@ class AsyncWorkflowHandle(Generic[T]):
     async def cancel(self, *, force: bool = False) -> dict[str, Any]:
         """Make all operations without a shield raise Canceled.
 
-        force ends the run without letting it compensate.
+        force ends the run without letting it compensate, and needs the role admin.
         """
         return await self._call("Cancel", {"force": force})
 

@@ -6,6 +6,8 @@ from contextlib import aclosing
 from typing import Any
 
 from .._common.errors import CallError
+from .._common.json import dumps
+from .._entity.context import authority
 from .._entity.run import Run, current_run, scope
 
 Messages = AsyncGenerator[dict[str, Any], None]  # any number of {"chunk": …}, then one {"reply": …}
@@ -23,6 +25,16 @@ def call_headers(accept: str, independent: bool) -> dict[str, str]:
     elif current := scope.get():
         current.run.abandoned = _NAME  # this matters only if the run has no result yet
     return headers
+
+
+async def find_as_caller(kind: str, request: dict[str, Any]) -> Any:
+    """Search with the permissions of the running handler's caller."""
+    run = current_run()
+    if not run:
+        raise RuntimeError("find: as_caller works only in a handler")
+    key = request.get("key_prefix", "")
+    query = {"method": f"{kind}.FindStates", "key": key, "request": request, **authority(run, True)}
+    return await run.request("query", dumps(query, "find"), "reply")
 
 
 def tracked(messages: Messages, headers: dict[str, str]) -> Messages:

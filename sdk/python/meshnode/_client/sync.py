@@ -244,6 +244,9 @@ class Client:
         reverse: bool = False,
         limit: int | None = None,
         cursor: str | None = None,
+        query: str | None = None,
+        returns: Any = Any,
+        as_caller: bool = False,
         timeout: float | None = None,
         independent: bool = False,
     ) -> Page:
@@ -260,6 +263,9 @@ class Client:
                 reverse=reverse,
                 limit=limit,
                 cursor=cursor,
+                query=query,
+                returns=returns,
+                as_caller=as_caller,
                 independent=independent,
                 timeout=timeout,
             )

@@ -1,10 +1,10 @@
 import asyncio
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
+from .._common.caller import Caller, caller_of
 from .._common.codec import Codec, load_reply
 from .._common.duration import Duration, duration
 from .._common.errors import EntityError, JsonError
@@ -22,19 +22,6 @@ S = TypeVar("S")
 V = TypeVar("V")
 
 
-@dataclass(frozen=True)
-class Caller:
-    """Who made a call. Trust the name only if it is verified."""
-
-    name: str = ""
-    role: str = ""
-    verified: bool = False
-    claims: Mapping[str, Any] = field(default_factory=dict, hash=False)
-    """Those of a user's token, whose sub is the name. Other callers have none."""
-    connection: str | None = None
-    """Identifies the client, if it has called through a socket."""
-
-
 class Context(Generic[S]):
     """One call to an entity.
 
@@ -45,9 +32,9 @@ class Context(Generic[S]):
     committed and the operations of a collection. In a plain function, they block.
     """
 
-    __slots__ = ("_run", "call_id", "key")
+    __slots__ = ("_caller", "_run", "call_id", "key")
 
-    def __init__(self, run: "Run") -> None:
+    def __init__(self, run: "Run", caller: dict[str, Any] | None) -> None:
         self.key: str = run.call["key"]
         self.call_id: str = run.call.get("call_id", "")
         """Unique per kind, key, call and tick.
@@ -55,6 +42,7 @@ class Context(Generic[S]):
         In a durable kind, it is the same each time that the handler runs for this call.
         """
         self._run = run
+        self._caller = caller
 
     @property
     def state(self) -> S:
@@ -87,14 +75,7 @@ class Context(Generic[S]):
     @property
     def caller(self) -> Caller:
         """Who made the call."""
-        caller = self._run.call.get("caller") or {}
-        return Caller(
-            caller.get("name", ""),
-            caller.get("role", ""),
-            caller.get("verified", False),
-            caller.get("claims") or {},
-            caller.get("connection"),
-        )
+        return caller_of(self._caller)
 
     @property
     def metadata(self) -> Mapping[str, str]:
@@ -179,6 +160,7 @@ class Context(Generic[S]):
         *,
         after: Duration | None = None,
         reply_to: str | None = None,
+        as_caller: bool = False,
     ) -> None:
         """Send a message to a method such as "stock.Reserve" after the commit.
 
@@ -186,6 +168,8 @@ class Context(Generic[S]):
 
         reply_to names a method of this entity, which is then called exactly once with the message's
         Outcome.
+
+        as_caller is as for query.
         """
         self._run.check_effect("ctx.send")
         effect = f"send[{len(self._run.messages)}]"
@@ -194,6 +178,7 @@ class Context(Generic[S]):
             message = with_request(dumps({"method": method, "key": key}, "message"), text)
             self._check_reply_to(f"{effect}: reply_to", reply_to, message)
         members = present(method=method, key=key, after=duration(after), reply_to=reply_to)
+        members |= authority(self._run, as_caller)
         self._run.messages.append(with_request(dumps(members, "message"), text))
 
     def publish(
@@ -258,17 +243,30 @@ class Context(Generic[S]):
         if not self._run.state_at_delete:
             self._run.state_at_delete = self._run.entity._encode(self._run.state)
 
-    def query(self, method: str, key: str, request: Any = ABSENT, *, returns: Any = None) -> Any:
+    def query(
+        self,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        returns: Any = None,
+        as_caller: bool = False,
+    ) -> Any:
         """Run a query such as "stock.Level", and return its reply. Raise CallError if it fails.
 
         The reply has the type returns, or else the declared one if this app serves the kind.
 
         The entity may change before this call commits. A method cannot query its own entity or a
         participant this way.
+
+        as_caller applies the policy and Authorize as if this handler's caller had made the request.
+        Without it, the request has the app's authority, so set it if the caller has chosen the key.
         """
         target = self._target(method)
         codec = reply_codec(target, returns)
-        query = dumps({"method": method, "key": _key(key)}, "query")
+        query = dumps(
+            {"method": method, "key": _key(key), **authority(self._run, as_caller)}, "query"
+        )
         text = with_request(query, encode_request(target, request))
         return self._run.ask("query", text, lambda reply: load_reply(codec, reply))
 
@@ -347,6 +345,15 @@ class Context(Generic[S]):
         except EntityError as error:  # this handler's fault, and not its caller's
             raise JsonError(f"{error} (for {method})") from None
         return text
+
+
+def authority(run: "Run", as_caller: bool) -> dict[str, Any]:
+    """Return the members of a query or a message that say whose permissions apply."""
+    if as_caller and run.is_authorizing:
+        raise run.refusal("Authorize cannot use as_caller; pass the caller's name in the request")
+    if run.is_authorizing:  # it has no handles for participants
+        return {"independent": True}
+    return {"as_caller": True} if as_caller else {}
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:

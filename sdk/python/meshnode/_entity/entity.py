@@ -33,6 +33,7 @@ def present(**members: Any) -> dict[str, Any]:
 
 # The built-in methods of every kind.
 _RESERVED = {
+    "CheckAccess",
     "CountStates",
     "DeleteState",
     "DeleteTimer",
@@ -107,6 +108,7 @@ class Entity(Generic[S]):
         name: str,
         *,
         participants: Participants | None = None,
+        internal: bool = False,
         timeout: Duration | None = None,
         attempts: int | None = None,
         backoff: Duration | None = None,
@@ -126,12 +128,20 @@ class Entity(Generic[S]):
         A message or timer whose handler fails gets 12 attempts by default, with a backoff that
         starts at 0.1 s and doubles. Unavailable nodes and the status 503 do not count.
 
+        Only your handlers, timers and operators can reach an internal method, whatever the policy
+        says. Use that for one that trusts its request, such as the target of a reply_to.
+
         The node calls a method named "PresenceChanged" after the presence set has changed.
         """
         return self._register(
             name,
             participants,
-            present(timeout=duration(timeout), attempts=attempts, backoff=duration(backoff)),
+            present(
+                internal=internal or None,
+                timeout=duration(timeout),
+                attempts=attempts,
+                backoff=duration(backoff),
+            ),
         )
 
     def query(
@@ -139,6 +149,7 @@ class Entity(Generic[S]):
         name: str,
         *,
         participants: Participants | None = None,
+        internal: bool = False,
         timeout: Duration | None = None,
     ) -> Callable[[F], F]:
         """Register a handler that changes nothing.
@@ -147,10 +158,13 @@ class Entity(Generic[S]):
 
         It reads its participants, which are declared as for a method, as one snapshot.
 
-        If it is named "Authorize", a user can subscribe only while it returns True. That does not
-        guard calls.
+        One named "Authorize" gets an Access, and decides what end users may do with the entity:
+        call it, subscribe to it, find it, or make it a participant. Only the result True admits.
         """
-        return self._register(name, participants, present(query=True, timeout=duration(timeout)))
+        options = present(query=True, internal=internal or None, timeout=duration(timeout))
+        if name == "Authorize":
+            options["inline"] = True
+        return self._register(name, participants, options)
 
     def index(self, name: str, *, version: int = 1) -> Callable[[IndexFunction], IndexFunction]:
         """Register a function of the state, by whose result Client.find selects entities.
@@ -197,7 +211,7 @@ class Entity(Generic[S]):
             raise ValueError(f"{self.kind}: the name {name} is reserved")
         hook = _HOOKS.get(name.replace("_", "").lower())
         handler_type = "query" if "query" in options else "method"
-        # Without Authorize, subscriptions would be unguarded.
+        # Without Authorize, the entity would be unguarded.
         if hook and hook != (handler_type, name):
             raise ValueError(
                 f"{self.kind}: {name}: the node calls only a {hook[0]} named {hook[1]}; "

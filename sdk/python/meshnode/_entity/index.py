@@ -19,6 +19,8 @@ class Match:
 
     key: str
     value: str | float
+    result: Any = None
+    """The reply of the find's query, which may be newer than the value."""
 
 
 @dataclass(frozen=True)

@@ -13,6 +13,7 @@ from typing import Any, Literal, Protocol
 from .._common.errors import EffectError, EntityError, log
 from .._common.json import ABSENT, LARGE, dumps, loads
 from . import threads
+from .authorize import VERDICTS, Guard
 from .context import Context, running_loop
 from .entity import Entity
 from .method import Method
@@ -60,11 +61,17 @@ class Run:
         self.entities = entities
         self.entity = entities[kind]
         self.method = entities[kind]._methods.get(name, _INDEX_STATE)
+        self._is_guarded = "authorize" in call and "Authorize" in self.entity._methods
+        if self._is_guarded and "callers" in call["authorize"]:
+            self.method = VERDICTS[self.method.is_async]
+            self._is_guarded = False
+        self.is_authorizing = False
         self.call = call
         self.loop = asyncio.get_running_loop()
         self._line = line
         self._node = node
         self.state: Any = None
+        self._baseline = b""  # the state before the handler, if it had to be encoded
         self.cache: Any = None  # after execute, the value for the next run
         self.timers: dict[str, bytes | None] = {}  # None cancels the timer
         self.messages: list[bytes] = []
@@ -85,7 +92,7 @@ class Run:
 
     async def execute(self) -> bytes:
         """Run the handler, and return the JSON of its result. Raise the handler's errors."""
-        ctx: Context[Any] = Context(self)
+        ctx: Context[Any] = Context(self, self.call.get("caller"))
         request = self.call.pop("request", ABSENT)
         schema = self.call["schema"]
         calls = ParticipantCalls(self) if self.method.participants else None
@@ -94,7 +101,8 @@ class Run:
         if self.method is _INDEX_STATE:
             return await self.entity._answer_index_state(self.call.pop("state", None), schema)
         self.state = self.entity._load(self.call.pop("state", None), schema)
-        migrated = self.entity._encode(self.state) if 0 < schema < self.entity.schema else None
+        if 0 < schema < self.entity.schema:
+            self._baseline = self.entity._encode(self.state)
         token = scope.set(Scope(self))
         self._scope = weakref.ref(scope.get())
         try:
@@ -105,7 +113,7 @@ class Run:
             tasks = self.operations.take_tasks()
         await self._settle(calls, tasks)
         state = self.entity._encode(self.state)
-        before = self.state_at_delete or migrated
+        before = self.state_at_delete or self._baseline
         changed = state != before if before else self._differs_from_stored(state)
         result = self._result(reply, state, changed)
         self._check_complete()  # threads have run meanwhile
@@ -149,27 +157,16 @@ class Run:
     async def _invoke(
         self, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]
     ) -> Any:
+        guard = Guard(self, arguments) if self._is_guarded else None
+        if guard and (guard.is_async or self.method.is_async):  # otherwise they share a thread
+            await guard.admit()
+            guard = None
         if self.method.is_async:
             observe_tasks(self.loop, _adopt)
             result = self.method.handler(ctx, *arguments, **handles)
         else:
             pool = threads.pools[bool(handles), self.method.is_query]
-            if len(pool.runs) >= threads.MAX_THREADS and all(
-                run.cancelled for run in pool.runs.copy()
-            ):
-                detail = (
-                    f"all {threads.MAX_THREADS} threads are stuck in cancelled handlers; "
-                    "give blocking calls a timeout, or poll ctx.cancelled"
-                )
-                log.error("%s: %s", self.call["method"], detail)
-                raise EntityError(503, detail)
-            variables = contextvars.copy_context()
-            # The executor's callbacks would otherwise keep the scope alive.
-            result = await contextvars.Context().run(
-                lambda: self.loop.run_in_executor(
-                    pool.threads, variables.run, self._in_thread, pool, ctx, arguments, handles
-                )
-            )
+            result = await pool.call(self, lambda: self._in_thread(guard, ctx, arguments, handles))
         if inspect.isasyncgen(result):
             async with aclosing(result):
                 async for chunk in result:
@@ -179,13 +176,14 @@ class Run:
 
     def _in_thread(
         self,
-        pool: threads.Pool,
+        guard: Guard | None,
         ctx: Context[Any],
         arguments: tuple[Any, ...],
         handles: dict[str, Any],
     ) -> Any:
-        pool.runs.add(self)
         try:
+            if guard:
+                guard.admit_in_thread()
             result = self.method.handler(ctx, *arguments, **handles)
             if isinstance(result, Generator):
                 result = threads.drain(ctx, result)
@@ -193,12 +191,17 @@ class Run:
                 self.returned = True  # other threads go on before the event loop learns of it
                 self.abandoned = self.abandoned or self.operations.awaited()
             return result
-        except (StopIteration, GeneratorExit, concurrent.futures.CancelledError) as error:
-            # A future cannot carry these.
-            raise RuntimeError(f"the handler raised {type(error).__name__}") from error
         finally:
-            pool.runs.remove(self)
             scope.set(None)
+
+    def end_authorizing(self) -> None:
+        """Raise if Authorize has changed a small state. Checking a large one costs too much."""
+        is_small = b',"state":' in self._line[-LARGE:]  # it ends the line
+        if is_small and not self.method.is_query:
+            self._baseline = self.entity._encode(self.state)
+            if self._differs_from_stored(self._baseline):
+                raise EffectError("Authorize is a query, so it cannot change the state")
+        self.is_authorizing = False
 
     def _differs_from_stored(self, state: bytes) -> bool:
         def reload() -> bytes:
@@ -211,7 +214,7 @@ class Run:
             same_text = state == self.entity._initial
         if same_text:
             return False
-        if self.method.is_query:
+        if self.method.is_query or self.is_authorizing:
             stored = reload()
             # A missing field's default, such as the time, may differ with each load.
             return state != stored and stored == reload()
@@ -307,7 +310,7 @@ class Run:
     def check_effect(self, name: str, stored: bool = False) -> None:
         """Raise if an effect would be discarded. A deletion discards the stored ones."""
         self.check_running(name)
-        if self.method.is_query:
+        if self.method.is_query or self.is_authorizing:
             raise self.refusal(f"{name} was used in a query, which cannot have effects")
         if stored and self.state_at_delete:
             raise self.refusal(f"{name} was used after ctx.delete(), which discards it")

@@ -1,11 +1,14 @@
 """The threads of plain handlers."""
 
+import asyncio
 import concurrent.futures
+import contextvars
 from collections import defaultdict
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
+from .._common.errors import EntityError, log
 from .context import Context
 
 if TYPE_CHECKING:
@@ -23,6 +26,31 @@ class Pool:
     def __init__(self) -> None:
         self.threads = concurrent.futures.ThreadPoolExecutor(MAX_THREADS, "meshnode")
         self.runs: set[Run] = set()
+
+    def call(self, run: "Run", function: Callable[[], Any]) -> "asyncio.Future[Any]":
+        """Call a function for a run, in a thread with the current context variables."""
+        if len(self.runs) >= MAX_THREADS and all(other.cancelled for other in self.runs.copy()):
+            detail = (
+                f"all {MAX_THREADS} threads are stuck in cancelled handlers; "
+                "give blocking calls a timeout, or poll ctx.cancelled"
+            )
+            log.error("%s: %s", run.call["method"], detail)
+            raise EntityError(503, detail)
+        variables = contextvars.copy_context()
+        # The executor's callbacks would otherwise keep the scope alive.
+        return contextvars.Context().run(
+            lambda: run.loop.run_in_executor(self.threads, variables.run, self._work, run, function)
+        )
+
+    def _work(self, run: "Run", function: Callable[[], Any]) -> Any:
+        self.runs.add(run)
+        try:
+            return function()
+        except (StopIteration, GeneratorExit, concurrent.futures.CancelledError) as error:
+            # A future cannot carry these.
+            raise RuntimeError(f"the handler raised {type(error).__name__}") from error
+        finally:
+            self.runs.remove(run)
 
 
 # By whether a handler has participants, and whether it is a query. Transactions wait for

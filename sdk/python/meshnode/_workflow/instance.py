@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
+from .._common.caller import Caller, caller_of
 from .._common.codec import ANY, Codec, convert
 from .._common.errors import Canceled, EffectError, EntityError, JsonError, log
 from .._common.hints import export
@@ -37,6 +38,7 @@ class Instance:
     """
 
     root: Branch
+    caller: Caller
 
     def __init__(
         self, workflow: Workflow[Any], id: str, seed: str, entities: Mapping[str, Entity[Any]]
@@ -95,6 +97,7 @@ class Instance:
         if op := event.get("op"):
             self._pending.pop(op).end(event)
         else:
+            self.caller = caller_of(event.get("caller"))
             self.root = Branch(self, None, "", lambda: self._main(event.get("value")))
 
     def _main(self, input: Any) -> Any:

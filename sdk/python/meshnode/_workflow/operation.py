@@ -5,6 +5,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from .._common.caller import Caller, caller_of
 from .._common.codec import Codec, convert
 from .._common.errors import Canceled, EntityError
 from .attempt import Attempt, StopReason
@@ -25,6 +26,14 @@ class TakenSignal:
     value: Any
 
 
+@dataclass(frozen=True)
+class SignalWithCaller:
+    """A signal's value, and who has sent it."""
+
+    value: Any
+    caller: Caller
+
+
 class Operation(Work[T]):
     """Invariant: it is done only once it has had its event, even after cancel."""
 
@@ -41,6 +50,8 @@ class Operation(Work[T]):
     """Whether it has ended with an error other than a cancellation."""
     signal: Json | None = None
     """The signal that it has taken, as a member of unread."""
+    with_caller = False
+    """Whether the function gets a SignalWithCaller."""
     value: Any = None
 
     def __init__(self, branch: "Branch", op: str, name: str, shield: bool, codec: Codec) -> None:
@@ -114,6 +125,8 @@ class Operation(Work[T]):
                 instance.loop.invalid(f"the recorded result {detail}")
             return
         if self.signal:
+            if self.with_caller:
+                self.value = SignalWithCaller(self.value, caller_of(event.get("caller")))
             self.branch.note_signal(self)
         self.set_result(self.value)
 

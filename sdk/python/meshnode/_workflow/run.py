@@ -28,7 +28,7 @@ _WANT_DURATION = 'want seconds, a timedelta, or a string such as "90s", "1h30m" 
 
 
 class Run:
-    """The context of a workflow's function. A step may use only its id.
+    """The context of a workflow's function. A step may use only its id and its caller.
 
     An operation begins at once, and returns a future. Cancelling that withdraws the operation. It
     raises EntityError if it fails, and Canceled if its branch or the run is canceled, unless it has
@@ -40,6 +40,10 @@ class Run:
 
     def __init__(self, branch: Branch) -> None:
         self.id = branch.instance.id
+        self.caller = branch.instance.caller
+        """Who has started the run, with a user's claims as they were then. continue_as_new keeps
+        it. A node starts a child or a cron run, so their caller has the role "admin".
+        """
         self._instance = branch.instance
         self._own = branch
 
@@ -195,16 +199,18 @@ class Run:
         key: Key | None = None,
         shield: bool = False,
         returns: Any = Any,
+        with_caller: bool = False,
     ) -> Pending[Any]:
         """Return the next signal's value, True if it has none, or None after the timeout.
 
         It also returns None if the inbox is closed and has no such signal. A value that does not
-        fit returns raises the status 400.
+        fit returns raises the status 400. with_caller returns a SignalWithCaller, not the value.
         """
         members = present(timeout_ms=self._milliseconds(f"the signal {name}: timeout", timeout))
-        return self._begin(
-            "signal", name, key, shield, members, cached_codec_of(returns, "request")
-        )
+        codec = cached_codec_of(returns, "request")
+        operation = self._begin("signal", name, key, shield, members, codec)
+        operation.with_caller = with_caller
+        return operation
 
     def close_inbox(self) -> Pending[None]:
         """Make further signals fail with the status 412, until the run continues as new.

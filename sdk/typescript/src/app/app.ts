@@ -111,6 +111,8 @@ function manifestOf(entity: Entity): unknown {
   const methods = Array.from(handlers, ([name, handler]) => ({
     name,
     query: handler.query || undefined,
+    internal: handler.internal || undefined,
+    inline: name === "Authorize" || undefined,
     timeout: handler.timeout,
     attempts: handler.attempts,
     backoff: handler.backoff,

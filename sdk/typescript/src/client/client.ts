@@ -2,6 +2,7 @@ import { duration } from "../common/duration.js";
 import { EffectError } from "../common/errors.js";
 import { randomToken, stringify } from "../common/json.js";
 import { runningHandler } from "../common/shared.js";
+import type { Authority } from "../entity/context.js";
 import { type Entity, rejectOptions } from "../entity/entity.js";
 import type {
   Arguments,
@@ -9,10 +10,11 @@ import type {
   HandlerOf,
   IndexesOf,
   MethodName,
+  QueryName,
   ReplyOf,
 } from "../entity/types.js";
 import type { Workflow, WorkflowHandle } from "../workflow/workflow.js";
-import { type Filter, type Page, parametersOf } from "./find.js";
+import { type Filter, findAsCaller, type Page, parametersOf } from "./find.js";
 import { workflowHandle } from "./handle.js";
 import { Nodes } from "./nodes.js";
 import type { CallOptions, ClientOptions, SendOptions, SubscribeOptions } from "./options.js";
@@ -125,22 +127,35 @@ export class Client<E extends Entity = Entity> {
   /**
    * Returns a page of the entities of a durable kind whose value in an index matches. It sees only
    * committed states, so a method needs `independent` to search its own kind or a participant's.
+   * An end user finds only the entities whose `Authorize` admits them.
    */
-  async find<K extends E["kind"], N extends keyof IndexesOf<E, K> & string>(
+  async find<
+    K extends E["kind"],
+    N extends keyof IndexesOf<E, K> & string,
+    Q extends QueryName<E, K> = never,
+  >(
     kind: K,
     index: N,
     {
       timeout,
       signal,
       independent,
+      asCaller,
       ...filter
-    }: Filter<IndexesOf<E, K>[N]> & Pick<CallOptions, "timeout" | "signal" | "independent"> = {},
-  ): Promise<Page<IndexesOf<E, K>[N]>> {
+    }: Filter<IndexesOf<E, K>[N], Q> &
+      Authority &
+      Pick<CallOptions, "timeout" | "signal" | "independent"> = {},
+  ): Promise<
+    Page<IndexesOf<E, K>[N], [Q] extends [never] ? never : ReplyOf<HandlerOf<E, `${K}.${Q}`>>>
+  > {
+    if (asCaller) rejectOptions("find with asCaller", { timeout, signal, independent });
     let path = `/v1/entities/${percentEncode(kind, "kind")}?index=${percentEncode(index, "index")}`;
     for (const [name, value] of Object.entries(parametersOf(filter))) {
       if (value !== undefined) path += `&${name}=${percentEncode(`${value}`, name)}`;
     }
-    const { value: page } = await this.#requests.get(path, { timeout, signal, independent }).next();
+    const page = asCaller
+      ? await findAsCaller(kind, index, filter)
+      : (await this.#requests.get(path, { timeout, signal, independent }).next()).value;
     for (const match of page.entities) {
       if (typeof match.value === "bigint") {
         match.value = Number(match.value); // an index holds floats

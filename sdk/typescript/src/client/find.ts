@@ -1,10 +1,11 @@
+import { runningHandler } from "../common/shared.js";
 import { type IndexValue, rejectOptions } from "../entity/entity.js";
 
 /**
  * Selects a page of an index. Set `equals`, or any of `prefix`, `from` and `to`. With none, all
  * entities that have a value match.
  */
-export interface Filter<V = IndexValue> {
+export interface Filter<V = IndexValue, Query = never> {
   equals?: V;
   prefix?: V extends string ? string : never;
   /** Inclusive. Strings are ordered by their UTF-8 bytes. */
@@ -18,12 +19,20 @@ export interface Filter<V = IndexValue> {
   limit?: number;
   /** The `next` of the previous page. */
   cursor?: string;
+  /**
+   * A query of the kind, such as "Summary". It runs for each match, without a request, and gives
+   * its `result`. The page omits the entities for which it fails, and is `incomplete` unless the
+   * status is 403 or 404.
+   */
+  query?: Query;
 }
 
 /** The entities that match a Filter, ordered by value and then by key. */
-export interface Page<V = IndexValue> {
-  entities: { key: string; value: V }[];
-  /** Empty on the last page. */
+export interface Page<V = IndexValue, Result = never> {
+  entities: ([Result] extends [never]
+    ? { key: string; value: V }
+    : { key: string; value: V; result: Result })[];
+  /** Empty on the last page. Earlier pages may be short or empty, if entities are omitted. */
   next: string;
   /** Some entities are not indexed or not migrated yet, so matches may be missing. */
   incomplete: boolean;
@@ -32,8 +41,8 @@ export interface Page<V = IndexValue> {
 }
 
 /** Checks a filter, and returns the parameters of its HTTP request. */
-export function parametersOf(filter: Filter<any>) {
-  const { equals, prefix, from, to, keyPrefix, reverse, limit, cursor, ...unknown } = filter;
+export function parametersOf(filter: Filter<any, string>) {
+  const { equals, prefix, from, to, keyPrefix, reverse, limit, cursor, query, ...unknown } = filter;
   rejectOptions("find", unknown);
   if ("equals" in filter && equals === undefined) {
     throw new TypeError("find: equals is undefined; to match every value, omit it");
@@ -63,5 +72,24 @@ export function parametersOf(filter: Filter<any>) {
     reverse: reverse || undefined,
     limit,
     cursor: cursor || undefined,
+    query,
   };
+}
+
+/** Searches with the permissions of the running handler's caller. */
+export function findAsCaller(
+  kind: string,
+  index: string,
+  filter: Filter<any, string>,
+): Promise<Page<any>> {
+  const run = runningHandler();
+  if (!run) throw new TypeError("find: asCaller works only in a handler");
+  const { equals, from, to, ...rest } = parametersOf(filter);
+  const bounds = { equals: equals?.toString(), from: from?.toString(), to: to?.toString() };
+  return run.read("client.find", {
+    method: `${kind}.FindStates`,
+    key: filter.keyPrefix ?? "",
+    request: { index, ...bounds, ...rest },
+    as_caller: true,
+  });
 }

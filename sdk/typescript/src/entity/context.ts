@@ -13,7 +13,7 @@ export type Schedule =
  * TLS between nodes.
  */
 export interface Caller {
-  /** For the role "user", the token's `sub`. */
+  /** For the role "user", the token's `sub` after its issuer's prefix, or else "(anonymous)". */
   readonly name: string;
   readonly role: string;
   readonly verified: boolean;
@@ -21,6 +21,27 @@ export interface Caller {
   readonly claims: Readonly<Record<string, any>>;
   /** Identifies the client, if it has called through a socket. */
   readonly connection?: string;
+}
+
+/** The request of the query `Authorize`: what an end user wants to do with an entity. */
+export interface Access<Name extends string = string> {
+  /** The name of a method or a query, or what stands for a subscription, a listing or a find. */
+  readonly method: Name | "WatchEvents" | "ListStates" | "FindStates";
+  /** As the method's handler gets it, after its schema. */
+  readonly request: any;
+  /** False for a new entity, which has the initial state. */
+  readonly exists: boolean;
+  /** For a participant, the method of its transaction, such as "account.Transfer". */
+  readonly via?: string;
+}
+
+/** Whose permissions apply to a handler's query, find or message. */
+export interface Authority {
+  /**
+   * Applies the policy and `Authorize` as if the handler's caller had made the request. Without
+   * it, the request has the app's authority, so set it if the caller has chosen the key.
+   */
+  asCaller?: boolean;
 }
 
 /**
@@ -153,7 +174,7 @@ export interface QueryContext<S> {
   query<N extends string>(
     method: TargetName<N, "queries">,
     key: string,
-    ...args: Arguments<Target<N>, never>
+    ...args: Arguments<Target<N>, Authority>
   ): Promise<ReplyOf<Target<N>>>;
 }
 
@@ -191,7 +212,10 @@ export interface Context<S, K extends string = any, Own extends string = any>
   send<N extends string, To extends Own & string = never>(
     method: TargetName<N, "methods">,
     key: string,
-    ...args: Arguments<Target<N>, { after?: Duration; replyTo?: ReplyTo<K, To, Target<N>> }>
+    ...args: Arguments<
+      Target<N>,
+      Authority & { after?: Duration; replyTo?: ReplyTo<K, To, Target<N>> }
+    >
   ): void;
   /** Sends an event to the entity's subscribers after the commit. */
   publish(event: unknown, audience?: Audience): void;

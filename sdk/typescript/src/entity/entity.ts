@@ -1,6 +1,6 @@
 import { type Duration, duration } from "../common/duration.js";
 import { parse, stringify } from "../common/json.js";
-import type { Context, QueryContext } from "./context.js";
+import type { Access, Context, QueryContext } from "./context.js";
 import type { ParticipantField } from "./participants.js";
 import type { InputOf, OutputOf, Schema } from "./schema.js";
 import type {
@@ -26,10 +26,14 @@ export type IndexValue = string | number;
 type IndexFunction<S> = (state: S) => IndexValue | null | undefined;
 type Indexes<S> = Record<string, IndexFunction<S> | { version?: number; value: IndexFunction<S> }>;
 type Participants = Record<string, Record<string, string | Entity>>;
-type Handlers<Ctx, Names extends string, R, P, K, Own> = {
+type Handlers<Ctx, Names extends string, R, P, K, Own, All extends string = string> = {
   [N in Names]: (
     ctx: Ctx,
-    request: N extends keyof R ? OutputOf<R[N]> : any,
+    request: N extends "Authorize"
+      ? Access<NoInfer<All>>
+      : N extends keyof R
+        ? OutputOf<R[N]>
+        : any,
     participants: N extends keyof P
       ? Handles<P[N], N extends keyof R ? InputOf<R[N]> : unknown, K, NoInfer<Own>>
       : undefined,
@@ -60,10 +64,17 @@ export interface Definition<
    */
   methods: M & Handlers<Context<S, NoInfer<K>, NoInfer<MN>>, MN, R, P, K, OwnHandle<K, MN | QN, R>>;
   /**
-   * Handlers that read an entity, concurrently and without waiting for its methods. If one is named
-   * `Authorize`, a user can subscribe only while it returns true. It does not guard calls.
+   * Handlers that read an entity, concurrently and without waiting for its methods.
+   *
+   * One named `Authorize` gets an Access, and decides what end users may do with the entity: call
+   * it, subscribe to it, find it, or make it a participant. Only the result true admits.
    */
-  queries?: Q & Handlers<QueryContext<S>, QN, R, P, K, OwnHandle<K, QN, R>>;
+  queries?: Q & Handlers<QueryContext<S>, QN, R, P, K, OwnHandle<K, QN, R>, MN | QN>;
+  /**
+   * The methods and queries that only your handlers, timers and operators can reach, whatever the
+   * policy says. List those that trust their request, such as the target of a `replyTo`.
+   */
+  internal?: readonly NoInfer<MN | QN>[];
   /**
    * Makes methods and queries transactions. Each names the fields of its request that hold a key or
    * a list of keys, and their kind. The handler's third argument has a handle, or an array of them,
@@ -120,6 +131,7 @@ export interface Definition<
 export interface Handler {
   readonly run: (ctx: any, request: unknown, participants: unknown) => any;
   readonly query: boolean;
+  readonly internal?: boolean;
   readonly participants?: readonly ParticipantField[];
   readonly request?: Schema;
   readonly timeout?: string;
@@ -218,6 +230,7 @@ function indexOf(where: string, name: string, index: any): Index {
 
 /** The built-in methods of every kind. */
 const reservedNames = new Set([
+  "CheckAccess",
   "CountStates",
   "DeleteState",
   "DeleteTimer",
@@ -246,9 +259,11 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
     timeouts = {},
     retries = {},
     participants = {},
+    internal = [],
     ...unknown
   } = definition;
   rejectOptions(kind, unknown);
+  if (!Array.isArray(internal)) throw new TypeError(`${kind}: internal: want an array of names`);
   const handlers = new Map<string, Handler>();
   for (const group of [methods, queries]) {
     for (const name of Object.keys(group)) {
@@ -270,24 +285,31 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
       handlers.set(name, {
         run: group[name].bind(group),
         query: group === queries,
+        internal: internal.includes(name),
         participants: fields,
         ...options,
       });
     }
   }
   for (const [option, byName] of Object.entries({ requests, timeouts, retries, participants })) {
-    for (const name of Object.keys(byName)) {
-      const handler = handlers.get(name);
-      if (!handler || (handler.query && option === "retries")) {
-        throw new TypeError(`${kind}: ${option}.${name}: there is no such method`);
-      }
-    }
+    checkNames(kind, handlers, option, Object.keys(byName));
   }
+  checkNames(kind, handlers, "internal", internal);
   return handlers;
 }
 
+/** Throws if an option names a handler to which it cannot apply. */
+function checkNames(kind: string, handlers: Map<string, Handler>, option: string, names: string[]) {
+  for (const name of names) {
+    const handler = handlers.get(name);
+    if (!handler || (handler.query && option === "retries")) {
+      throw new TypeError(`${kind}: ${option}.${name}: there is no such method`);
+    }
+  }
+}
+
 /**
- * Throws for a hook that the node would never call. Without Authorize, subscriptions would be
+ * Throws for a hook that the node would never call. Without Authorize, the entity would be
  * unguarded.
  */
 function checkHook(kind: string, name: string, query: boolean) {

@@ -1,4 +1,4 @@
-import type { Caller } from "./context.js";
+import type { Access, Caller } from "./context.js";
 
 /** A call, as the node sends it. */
 export interface Envelope {
@@ -6,6 +6,8 @@ export interface Envelope {
   key: string;
   call_id: string;
   caller?: Partial<Caller>;
+  /** Set if the caller is a user. With `callers`, it is a call of Authorize about each of them. */
+  authorize?: Omit<Access, "request"> & { callers?: Partial<Caller>[] };
   metadata?: Record<string, string>;
   cache?: number;
   request?: unknown;

@@ -4,10 +4,11 @@ import type { App } from "../app/app.js";
 import { type Duration, duration } from "../common/duration.js";
 import { EffectError } from "../common/errors.js";
 import { stringify } from "../common/json.js";
+import type { Authority } from "./context.js";
 import { type Entity, rejectOptions } from "./entity.js";
 import { keysIn } from "./participants.js";
 
-export interface MessageOptions {
+export interface MessageOptions extends Authority {
   after?: Duration;
   replyTo?: string;
 }
@@ -60,9 +61,10 @@ export function encodeMessage(
   message: Message,
   options: MessageOptions,
 ): string {
-  const { after, replyTo, ...unknown } = options;
+  const { after, replyTo, asCaller, ...unknown } = options;
   rejectOptions("ctx.send", unknown);
-  const text = stringify({ ...message, after: duration(after), reply_to: replyTo }, "message");
+  const members = { after: duration(after), reply_to: replyTo, as_caller: asCaller };
+  const text = stringify({ ...message, ...members }, "message");
   app.checkDelivery(`send[${index}]`, message.method, text);
   if (replyTo !== undefined) checkReplyTo(app, sender, replyTo, message);
   return text;

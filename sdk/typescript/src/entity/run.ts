@@ -2,9 +2,11 @@ import { type App, indexState, type Route } from "../app/app.js";
 import { EffectError, isError } from "../common/errors.js";
 import { stringify } from "../common/json.js";
 import { encodeAudience } from "./audience.js";
+import { callerOf, Guard } from "./authorize.js";
 import { isWrite, ListHandle, MapHandle } from "./collections.js";
-import type { Audience, Caller, Context } from "./context.js";
+import type { Audience, Authority, Caller, Context } from "./context.js";
 import { Effects } from "./effects.js";
+import { rejectOptions } from "./entity.js";
 import type { Envelope, Host, Result } from "./host.js";
 import { encodeIndexes, encodeIndexState } from "./indexes.js";
 import { encodeMessage, encodeTimer, type MessageOptions } from "./messages.js";
@@ -33,6 +35,7 @@ export class Run implements Context<unknown> {
   #usedCache = false;
   #operations?: Operations; // created on first use
   #settling = false; // the handler has returned, but the run has no result yet
+  #authorizing = false; // Authorize runs, so the handler has not started
   #returned = false;
   #canceled = false;
   #failure?: Error; // of a task that the handler does not await
@@ -75,7 +78,7 @@ export class Run implements Context<unknown> {
   }
 
   get caller(): Caller {
-    return { name: "", role: "", verified: false, claims: {}, ...this.#call.caller };
+    return callerOf(this.#call.caller);
   }
 
   get metadata() {
@@ -114,13 +117,27 @@ export class Run implements Context<unknown> {
     return this.track("ctx.presence", "read", this.#host.ask("presence", "true"));
   }
 
-  query(method: string, key: string, ...[request]: unknown[]) {
-    this.#checkRunning("ctx.query");
+  query(method: string, key: string, ...[request, options]: [unknown?, Authority?]) {
+    const { asCaller, ...unknown } = options ?? {};
+    rejectOptions("ctx.query", unknown);
     if (typeof key !== "string" || !key) {
       throw new TypeError("ctx.query: key: want a string that is not empty");
     }
-    const reply = this.#host.ask("query", stringify({ method, key, request }, "query"));
-    return this.track("ctx.query", "read", reply);
+    return this.read("ctx.query", { method, key, request, as_caller: asCaller });
+  }
+
+  /** Makes a query or a find through the node. */
+  read(
+    name: string,
+    query: { method: string; key: string; request: unknown; as_caller?: boolean },
+  ) {
+    this.#checkRunning(name);
+    if (query.as_caller && this.#authorizing) {
+      throw new EffectError("Authorize cannot use asCaller; pass the caller's name in the request");
+    }
+    const independent = this.#authorizing || undefined; // it has no handles for participants
+    const text = stringify({ ...query, independent }, "query");
+    return this.track(name, "read", this.#host.ask("query", text));
   }
 
   map(name: string) {
@@ -178,11 +195,17 @@ export class Run implements Context<unknown> {
       if (handler === indexState) {
         return { text: encodeIndexState(entity, this.#call.schema, this.#state.value) };
       }
+      if (this.#call.authorize?.callers) return await this.#verdicts();
       const handles = handler.participants && this.#handles(); // a schema may change the request
       if (handles) this.#operations = new Operations(true);
       let { request } = this.#call;
       if (handler.request) request = validate(handler.request, request);
       if (request instanceof Promise) request = await request;
+      if (this.#call.authorize && entity.handlers.has("Authorize")) {
+        const admitted = await this.#guard(request).admitsCaller(this.#state.value);
+        if (!admitted) return { text: `{"denied":true}` };
+        this.#authorizing = false;
+      }
       this.#checkRunning("the handler");
       let reply = handler.run(this, request, handles);
       if (typeof reply?.then === "function") reply = await reply;
@@ -231,6 +254,23 @@ export class Run implements Context<unknown> {
 
   get #ended(): boolean {
     return this.#returned || this.#canceled;
+  }
+
+  #guard(request: unknown): Guard {
+    const { method, exists, via } = this.#call.authorize!;
+    const hook = this.#route.entity.handlers.get("Authorize")!;
+    this.#authorizing = true;
+    return new Guard(hook, this, { method, request, exists, via });
+  }
+
+  /** Answers a call of Authorize about several callers. */
+  async #verdicts(): Promise<Result> {
+    const { method, callers } = this.#call.authorize!;
+    const schema = this.#route.entity.handlers.get(method)?.request;
+    const request = schema ? await validate(schema, this.#call.request) : this.#call.request;
+    this.#state.freeze();
+    const reply = await this.#guard(request).verdicts(callers!, this.#state.value);
+    return { text: JSON.stringify({ reply }) };
   }
 
   #awaitCommit(): Promise<number> {
@@ -330,6 +370,8 @@ export class Run implements Context<unknown> {
   #checkEffect(effect: string) {
     this.#failIfSettling(effect);
     this.#checkRunning(effect);
+    if (this.#authorizing)
+      throw new EffectError(`Authorize is a query, so it cannot use ${effect}`);
     if (this.#route.handler.query) {
       throw new EffectError(
         `${effect} would be discarded: ${this.#route.name} is a query; make it a method`,

@@ -54,6 +54,10 @@ type Member<E, N> =
 export type MethodName<E, G extends Group = Group> =
   E extends Entity<infer K> ? (string extends K ? string : `${K}.${NamesIn<E, G>}`) : never;
 
+/** The queries of the kind K among the entities E, without that prefix. */
+export type QueryName<E, K> =
+  E extends Entity<infer Kind> ? (K extends Kind ? NamesIn<E, "queries"> : never) : never;
+
 export type HandlerOf<E, Name> =
   E extends Entity<infer K>
     ? string extends K

@@ -5,6 +5,8 @@ import { Canceled, isError } from "../common/errors.js";
 import { stringify } from "../common/json.js";
 import { shared } from "../common/shared.js";
 import { setImmediate } from "../common/timers.js";
+import { callerOf } from "../entity/authorize.js";
+import type { Caller } from "../entity/context.js";
 import { validate } from "../entity/schema.js";
 import type { StepAttempt } from "./attempt.js";
 import { Branch } from "./branch.js";
@@ -41,6 +43,8 @@ export class Instance {
   readonly unread = new Set<Branch>();
   /** The waits that have taken a signal before anything has awaited them. */
   readonly forgottenWaits: Operation[] = [];
+  /** Set by the first event. */
+  caller!: Caller;
   eventCount = 0;
   /** Whether the function has called `continueAsNew`. */
   wantsToContinue = false;
@@ -104,6 +108,7 @@ export class Instance {
       if (!this.#patches.has(name)) this.#patches.set(name, true);
     }
     if (!event.op) {
+      this.caller = callerOf(event.caller);
       void this.root.start(() => this.#main(valueIn(event)));
     } else if (!this.#end) {
       this.#pending.get(event.op)!.end(event);

@@ -1,3 +1,4 @@
+import { callerOf } from "../entity/authorize.js";
 import type { StepAttempt } from "./attempt.js";
 import type { Branch } from "./branch.js";
 import { type Event, errorOf, valueIn } from "./outcome.js";
@@ -38,6 +39,8 @@ export class Operation {
   /** The signal that it has taken, as the node has sent it, and as the function has got it. */
   signal?: { op: string; value: unknown; bytes?: boolean };
   signalValue?: unknown;
+  /** Whether the function gets a SignalWithCaller. */
+  withCaller?: boolean;
   #resolve!: (value: unknown) => void;
   #reject!: (error: Error) => void;
   #onEnd: (() => void)[] = [];
@@ -86,9 +89,10 @@ export class Operation {
   }
 
   #succeed(event: Event) {
-    const value = valueIn(event);
+    let value = valueIn(event);
     if (this.op.startsWith("signal:") && value !== undefined) {
       this.signal = { op: this.op, value: event.value, bytes: event.bytes };
+      if (this.withCaller) value = { value, caller: callerOf(event.caller) };
       this.signalValue = value;
       if (this.promise.awaited) this.branch.noteSignal({ name: this.name, value });
       else this.branch.instance.forgottenWaits.push(this);

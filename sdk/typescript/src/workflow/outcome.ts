@@ -2,6 +2,7 @@
 import { format } from "node:util";
 import { Canceled, EntityError, isError } from "../common/errors.js";
 import { stringify } from "../common/json.js";
+import type { Caller } from "../entity/context.js";
 
 /** The end of an operation, or without `op`, the run's start. */
 export interface Event {
@@ -10,6 +11,7 @@ export interface Event {
   bytes?: boolean;
   error?: Failure;
   time: number;
+  caller?: Partial<Caller>;
   replay?: boolean;
   patches?: string[];
 }

@@ -37,6 +37,10 @@ export class Run implements WorkflowRun {
     this.id = branch.instance.id;
   }
 
+  get caller() {
+    return this.#instance.caller;
+  }
+
   step(name: string, fn: StepFunction, options?: StepOptions) {
     const { timeout, attempts, backoff, ...rest } = options ?? {};
     return this.#begin("step", name, rest, (operation) => {
@@ -81,9 +85,10 @@ export class Run implements WorkflowRun {
     });
   }
 
-  signal(name: string, options?: OperationOptions & { timeout?: Duration }) {
-    const { timeout, ...rest } = options ?? {};
+  signal(name: string, options?: OperationOptions & { timeout?: Duration; withCaller?: boolean }) {
+    const { timeout, withCaller, ...rest } = options ?? {};
     return this.#begin("signal", name, rest, (operation) => {
+      operation.withCaller = withCaller;
       // Otherwise its branch would win a race without a signal.
       operation.needsAwait = operation.branch.parent !== undefined;
       return { timeout_ms: milliseconds(timeout) };

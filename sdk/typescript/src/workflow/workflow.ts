@@ -2,6 +2,7 @@ import type { CallOptions, SubscribeOptions } from "../client/options.js";
 import type { Notice } from "../client/subscription.js";
 import type { Duration } from "../common/duration.js";
 import type { Canceled } from "../common/errors.js";
+import type { Caller } from "../entity/context.js";
 import { type Entity, entity, rejectOptions } from "../entity/entity.js";
 import type { InputOf, OutputOf, Schema } from "../entity/schema.js";
 import type { Arguments, Empty, ReplyOf, Target, TargetName } from "../entity/types.js";
@@ -41,6 +42,12 @@ export type BranchOutcome<T = any> =
   | { status: "completed"; value: T; error?: undefined }
   | { status: "canceled"; error: Canceled; value?: undefined }
   | { status: "failed"; error: unknown; value?: undefined };
+
+/** A signal's value, and who has sent it. */
+export interface SignalWithCaller<T = any> {
+  value: T;
+  caller: Caller;
+}
 
 export interface TakenSignal {
   name: string;
@@ -112,6 +119,11 @@ export interface Attempt {
 export interface WorkflowRun<Input = any> {
   readonly id: string;
   /**
+   * Who has started the run, with a user's claims as they were then. `continueAsNew` keeps it. A
+   * node starts a child or a cron run, so their caller has the role "admin".
+   */
+  readonly caller: Caller;
+  /**
    * Runs `fn` at least once, and records its result, which is JSON or a Uint8Array. An
    * EntityError with a 4xx status other than 408 and 429 is not retried.
    */
@@ -134,6 +146,15 @@ export interface WorkflowRun<Input = any> {
     ...args: Arguments<Target<N>, OperationOptions>
   ): Promise<ReplyOf<Target<N>>>;
   sleep(name: string, duration: Duration, options?: OperationOptions): Promise<void>;
+  /** Returns the next signal's value, and who has sent it. */
+  signal<T = any>(
+    name: string,
+    options: OperationOptions & { withCaller: true; timeout?: undefined },
+  ): Promise<SignalWithCaller<T>>;
+  signal<T = any>(
+    name: string,
+    options: OperationOptions & { withCaller: true; timeout?: Duration },
+  ): Promise<SignalWithCaller<T> | undefined>;
   /**
    * Returns the next signal's value, or true if it has none. It returns undefined after the
    * timeout, or if the inbox is closed and has no such signal.
@@ -212,7 +233,7 @@ export interface WorkflowHandle<Input = any, Result = any> {
     value?: unknown,
     options?: CallOptions & { start?: { input?: Input } },
   ): Promise<RunStatus>;
-  /** With `force`, the function cannot compensate. */
+  /** With `force`, the function cannot compensate. That needs the role "admin". */
   cancel(options?: CallOptions & { force?: boolean }): Promise<RunStatus>;
   status(options?: CallOptions): Promise<RunStatus>;
   /**

@@ -1,0 +1,14 @@
+# region recipe
+rules:
+  - role: user
+    methods: [wallet.Open, wallet.Invite, wallet.Join, wallet.Remove, wallet.Pay, wallet.Balance,
+              wallet.WatchEvents, wallet.FindStates]
+# endregion recipe
+  - role: user
+    methods: [wallet.Deposit, wallet.Remove, agent.Read, agent.Find, agent.Evict, odd.Set, odd.WatchEvents, note.Bill]
+    send: true
+  - role: user
+    methods: [expense.Start, expense.Signal]
+    signals: [approved]
+  - role: anonymous
+    methods: [agent.Read]

@@ -1,0 +1,12 @@
+rules:
+  - role: user
+    methods: [wallet.Open, wallet.Invite, wallet.Join, wallet.Remove, wallet.Pay, wallet.Balance,
+              wallet.WatchEvents, wallet.FindStates]
+  - role: user
+    methods: [wallet.Deposit, wallet.Remove, agent.Read, agent.Find, agent.Evict, odd.Set, note.Bill]
+    send: true
+  - role: user
+    methods: [expense.Start, expense.Signal]
+    signals: [approved]
+  - role: anonymous
+    methods: [agent.Read]
