@@ -187,7 +187,8 @@ run_sdk() {
   require_postgres
   require 'mypy flit python3-pip python3-pytest' "$python" -c 'import mypy, flit_core, pip, pytest'
   require_pydantic "$oldest"
-  require curl has curl
+  PATH=$PATH:/usr/sbin
+  require 'curl nginx openssl' has curl nginx openssl
   build_programs
   export MESHNODE_BINARY=$work/meshnode PYTHONDONTWRITEBYTECODE=1
   mkdir "$dir"
