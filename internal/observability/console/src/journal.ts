@@ -33,6 +33,7 @@ export interface Entry {
   };
   branch?: string;
   shield?: boolean;
+  caller?: { name: string; role: string };
   refused?: boolean;
   lost?: boolean;
   ops?: string[];

@@ -59,6 +59,8 @@ function waitText(e: Entry) {
   return e.delay_ms ? `waits until ${day(due)}, ${time(due)}` : "waits";
 }
 
+const callerNote = ({ caller }: Entry) => (caller?.name ? `by ${caller.name}` : undefined);
+
 class RowBuilder {
   rows: Row[] = [];
   #operations = new Map<string, Operation>();
@@ -68,7 +70,14 @@ class RowBuilder {
     if (e.type === "end") this.#closeRows(e.time);
     if (!e.op || e.type === "retry") {
       const op = e.type.replace("_", " ");
-      this.rows.push({ op, branch: e.branch, from: e.time, to: e.time, ...outcome(e) });
+      this.rows.push({
+        op,
+        note: callerNote(e),
+        branch: e.branch,
+        from: e.time,
+        to: e.time,
+        ...outcome(e),
+      });
       return;
     }
     const operation = this.#operationOf(e);
@@ -79,6 +88,7 @@ class RowBuilder {
       return;
     }
     Object.assign(row, { from: e.began ?? row.from, to: e.time }, outcome(e));
+    row.note ??= callerNote(e);
     if (e.began || e.lost) row.note = `attempt ${operation.failures + 1}`;
     if (e.type === "attempt" && !e.lost) operation.failures++;
     operation.open = undefined;

@@ -8,6 +8,7 @@ import { Balancing } from "./placement";
 import { Rollouts } from "./rollouts";
 import type { State } from "./state";
 import type { Mesh } from "./types";
+import { Users } from "./users";
 
 export function Traffic({ mesh, points }: State & { mesh: Mesh }) {
   const [end, setEnd] = useState<"served" | "made">("served");
@@ -117,6 +118,7 @@ export function Traffic({ mesh, points }: State & { mesh: Mesh }) {
       <Rollouts mesh={mesh} />
       <HotKeys keys={mesh.hot_keys ?? []} />
       <Balancing mesh={mesh} />
+      <Users />
     </>
   );
 }

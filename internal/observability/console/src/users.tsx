@@ -1,0 +1,91 @@
+import { useState } from "preact/hooks";
+import { get, post } from "./api";
+import { Confirm } from "./confirm";
+import { list, percent, size } from "./format";
+import { Failure } from "./request";
+
+interface User {
+  user: string;
+  bytes: number;
+  quota_share: number;
+  blocked: boolean;
+}
+
+interface UserList {
+  users: User[];
+  unreachable?: string[];
+}
+
+const verbOf = (u: User) => (u.blocked ? "Unblock" : "Block");
+
+// Users lists the heaviest end users. It loads them on request, because the nodes read the store.
+export function Users() {
+  const [top, setTop] = useState<UserList>();
+  const [asked, ask] = useState<User>();
+  const [error, setError] = useState<Error>();
+  const load = () => {
+    setError(undefined);
+    get<UserList>("v1/users").then(setTop, setError);
+  };
+  const toggle = (u: User) =>
+    post(`v1/users/${encodeURIComponent(u.user)}/${verbOf(u).toLowerCase()}`).then(load, setError);
+  return (
+    <section class="panel users">
+      <h2>End users</h2>
+      {top && <UserTable users={top.users} ask={ask} />}
+      {top?.unreachable && <p class="problem">No answer from {list(top.unreachable)}.</p>}
+      {error && <Failure error={error} action="Managing users" needs="admin" />}
+      <div class="buttons">
+        <button type="button" onClick={load}>
+          Show the heaviest
+        </button>
+      </div>
+      {asked && (
+        <Confirm
+          question={`${verbOf(asked)} this user?`}
+          effect={`All nodes ${asked.blocked ? "accept" : "refuse"} their requests and sockets.`}
+          label={verbOf(asked)}
+          danger={!asked.blocked}
+          no={() => ask(undefined)}
+          yes={() => toggle(asked)}
+        >
+          <b>{asked.user}</b>
+        </Confirm>
+      )}
+    </section>
+  );
+}
+
+function UserTable({ users, ask }: { users: User[]; ask: (user: User) => void }) {
+  if (users.length === 0) return <p>Nothing is stored for any user, and none is blocked.</p>;
+  return (
+    <table>
+      <thead>
+        <tr>
+          <th scope="col">User</th>
+          {["Stored", "Quota", "Access"].map((title) => (
+            <th key={title} scope="col" class="number">
+              {title}
+            </th>
+          ))}
+        </tr>
+      </thead>
+      <tbody>
+        {users.map((u) => (
+          <tr key={u.user}>
+            <th scope="row">
+              <b class="cut">{u.user}</b>
+            </th>
+            <td class="number">{size(u.bytes)}</td>
+            <td class="number">{percent(u.quota_share)}</td>
+            <td class="number">
+              <button type="button" onClick={() => ask(u)}>
+                {verbOf(u)}
+              </button>
+            </td>
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  );
+}
