@@ -14,6 +14,7 @@ func unixCommands() []*cobra.Command {
 		workflowsCommand(),
 		appsCommand(),
 		socketsCommand(),
+		usersCommand(),
 		transfersCommand(),
 		growthCommand(),
 		capacityCommand(),

@@ -30,6 +30,14 @@ const (
 	roomSize      = 1000 // also the users that call in turn, each within their rate limit
 )
 
+const userPolicy = `rules:
+  - role: user
+    methods: [room.Add, guarded.Add, room.Say, guarded.Say, room.WatchEvents, guarded.WatchEvents,
+              doc.Get, doc.Edit, doc.Export, doc.FindStates, doc.WatchEvents, job.Start, job.Signal]
+    send: true
+    signals: [note]
+`
+
 // page is the socket of one user.
 type page struct {
 	name, token string
@@ -79,8 +87,7 @@ func (c *storeCluster) issueTokens(users int) (tokens []string) {
 	encode := base64.RawURLEncoding.EncodeToString
 	keys := fmt.Appendf(nil, `{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"k","x":%q}]}`, encode(public))
 	c.check(os.WriteFile(filepath.Join(c.dir, "keys.json"), keys, 0o600))
-	policy := []byte("rules: [{role: user, methods: [room.Add, room.Say, room.WatchEvents]}]")
-	c.check(os.WriteFile(filepath.Join(c.dir, "policy.yaml"), policy, 0o600))
+	c.check(os.WriteFile(filepath.Join(c.dir, "policy.yaml"), []byte(userPolicy), 0o600))
 	for i := range users {
 		claims := fmt.Appendf(nil, `{"iss":%q,"aud":"bench","sub":"user-%d","exp":%d}`, socketIssuer, i, time.Now().Add(time.Hour).Unix())
 		signed := encode([]byte(`{"alg":"EdDSA","kid":"k"}`)) + "." + encode(claims)
@@ -94,48 +101,66 @@ func (c *storeCluster) socketRound(ctx context.Context, b build, tokens []string
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute+10*window) // closes the sockets
 	defer cancel()
+	n := c.startForUsers(ctx, b, "--", "node", filepath.Join(b.apps, "room.mjs"))
+	before := c.residentKiB(n.pid)
+	pages := c.openPages(ctx, n.publicURL, tokens)
+	record("RSS per idle socket, KiB", (c.residentKiB(n.pid)-before)/float64(len(pages)))
+	c.eachPage(pages, func(i int, p *page) error {
+		return p.exchange(fmt.Appendf(nil, `{"id":100,"subscribe":{"kind":"room","key":"%d"}}`, i/roomSize), 1, `"open"`)
+	})
+	record("with a subscription, at its owner", (c.residentKiB(n.pid)-before)/float64(len(pages)))
+	h := c.measureRoom(ctx, n.publicURL, "room", pages[:roomSize], 2*window)
+	record("1,000 subscribers, 20 events/s: p50, ms", millis(h.quantile(0.5)))
+	record("1,000 subscribers, 20 events/s: p99, ms", millis(h.quantile(0.99)))
+	c.eachPage(pages[roomSize:], func(_ int, p *page) error { return p.conn.CloseNow() })
+	c.socketRate(ctx, "room", pages[:roomSize], 6, window) // Node.js compiles its hot code
+	for _, depth := range []int{1, 6} {
+		title := fmt.Sprint(depth, " at once per page: ")
+		rate := c.socketRate(ctx, "room", pages[:roomSize], depth, window)
+		record(title+"calls/s", rate)
+		record(title+"ratio to HTTP/1.1", rate/c.httpRate(ctx, n.publicURL, pages[:roomSize], depth, window))
+	}
+}
+
+// userNode is a running node that accepts the tokens of issueTokens.
+type userNode struct {
+	pid       int
+	addr      string
+	publicURL string
+}
+
+// startForUsers starts a node with further arguments, and waits until it is ready.
+func (c *storeCluster) startForUsers(ctx context.Context, b build, args ...string) userNode {
 	urls := c.freeURLs(3)
-	meshURL, internalURL, publicURL := urls[0], urls[1], urls[2]
-	pid := c.startServer(nil, b.daemon, "run",
-		"--bind", hostOf(meshURL),
-		"--http", hostOf(internalURL),
-		"--http-public", hostOf(publicURL),
+	n := userNode{addr: hostOf(urls[0]), publicURL: urls[2]}
+	n.pid = c.startServer(nil, b.daemon, append([]string{
+		"run",
+		"--bind", n.addr,
+		"--http", hostOf(urls[1]),
+		"--http-public", hostOf(n.publicURL),
 		"--jwt-issuer", socketIssuer,
 		"--jwt-audience", "bench",
 		"--jwt-keys", filepath.Join(c.dir, "keys.json"),
 		"--policy", filepath.Join(c.dir, "policy.yaml"),
 		"--log-level", "error",
-		"--", "node", filepath.Join(b.apps, "room.mjs"),
-	)
-	c.awaitPost(ctx, internalURL, "/v1/call/room.Add?key=0", "")
+	}, args...)...)
+	for began := time.Now(); ; c.sleep(ctx, 200*time.Millisecond) {
+		err := exec.CommandContext(ctx, b.daemon, "call", "room.Add", "--key", "ready", "--addr", n.addr).Run()
+		if err == nil || time.Since(began) > time.Minute {
+			c.check(err)
+			return n
+		}
+	}
+}
+
+func (c *storeCluster) openPages(ctx context.Context, url string, tokens []string) []page {
 	pages := make([]page, len(tokens))
-	before := c.residentKiB(pid)
 	c.eachPage(pages, func(i int, p *page) error {
 		p.name = strconv.Itoa(i)
 		p.token = tokens[i]
-		return p.dial(ctx, publicURL)
+		return p.dial(ctx, url)
 	})
-	record("RSS per idle socket, KiB", (c.residentKiB(pid)-before)/float64(len(pages)))
-	c.eachPage(pages, func(i int, p *page) error {
-		return p.exchange(fmt.Appendf(nil, `{"id":100,"subscribe":{"kind":"room","key":"%d"}}`, i/roomSize), 1, `"open"`)
-	})
-	record("with a subscription, at its owner", (c.residentKiB(pid)-before)/float64(len(pages)))
-	h := c.measureRoom(ctx, internalURL, pages[:roomSize], 2*window)
-	record("1,000 subscribers, 20 events/s: p50, ms", millis(h.quantile(0.5)))
-	record("1,000 subscribers, 20 events/s: p99, ms", millis(h.quantile(0.99)))
-	c.eachPage(pages[roomSize:], func(_ int, p *page) error { return p.conn.CloseNow() })
-	c.socketRate(ctx, pages[:roomSize], 6, window) // Node.js compiles its hot code
-	anonymous := slices.Clone(pages[:roomSize])
-	for i := range anonymous {
-		anonymous[i].token = ""
-	}
-	for _, depth := range []int{1, 6} {
-		title := fmt.Sprint(depth, " at once per page: ")
-		rate := c.socketRate(ctx, pages[:roomSize], depth, window)
-		record(title+"calls/s", rate)
-		record(title+"ratio to HTTP/1.1", rate/c.httpRate(ctx, publicURL, pages[:roomSize], depth, window))
-		record(title+"ratio to HTTP/1.1 without tokens", rate/c.httpRate(ctx, internalURL, anonymous, depth, window))
-	}
+	return pages
 }
 
 func (c *storeCluster) residentKiB(pid int) float64 {
@@ -188,11 +213,10 @@ func (p *page) exchange(message []byte, lines int, want string) error {
 }
 
 // measureRoom returns the times from when each event was due until each subscriber had it.
-func (c *storeCluster) measureRoom(ctx context.Context, url string, pages []page, window time.Duration) (total histogram) {
+func (c *storeCluster) measureRoom(ctx context.Context, url, kind string, pages []page, window time.Duration) (total histogram) {
 	const interval = time.Second / 20
-	conn, err := dialCounter(ctx, url)
-	c.check(err)
-	defer conn.Close()
+	speaker := c.openPages(ctx, url, []string{pages[0].token})[0]
+	say := fmt.Appendf(nil, `{"id":1,"call":{"method":"%s.Say","key":"0","request":{"from":"alice","text":"a chat message of an ordinary length"}}}`, kind)
 	events := int(window / interval)
 	each := make([]histogram, len(pages))
 	start := time.Now().Add(4 * interval)
@@ -212,8 +236,7 @@ func (c *storeCluster) measureRoom(ctx context.Context, url string, pages []page
 	}
 	for n := 1; n <= events; n++ {
 		c.sleep(ctx, time.Until(due(n)))
-		_, err := conn.post("/v1/call/room.Say?key=0", `{"from":"alice","text":"a chat message of an ordinary length"}`)
-		c.check(err)
+		c.check(speaker.exchange(say, 1, `"reply"`))
 	}
 	c.check(g.Wait())
 	for i := range each {
@@ -264,11 +287,11 @@ func (c *storeCluster) httpRate(ctx context.Context, url string, pages []page, d
 	})
 }
 
-func (c *storeCluster) socketRate(ctx context.Context, pages []page, depth int, window time.Duration) float64 {
+func (c *storeCluster) socketRate(ctx context.Context, kind string, pages []page, depth int, window time.Duration) float64 {
 	return c.callRate(ctx, pages, depth, window, func(p *page) error {
 		var message []byte
 		for i := range depth {
-			message = fmt.Appendf(message, `{"id":%d,"call":{"method":"room.Add","key":"%s-%d","request":{}}}`+"\n", i+1, p.name, i)
+			message = fmt.Appendf(message, `{"id":%d,"call":{"method":"%s.Add","key":"%s-%d","request":{}}}`+"\n", i+1, kind, p.name, i)
 		}
 		return p.exchange(message, depth, `"reply"`)
 	})
