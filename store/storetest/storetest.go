@@ -36,7 +36,9 @@ func (c testCase) run(t reporter, s store.Store) {
 	h.guard(func() { c.test(h) })
 }
 
-func testCases() []testCase {
+func testCases() []testCase { return append(sequentialCases(), concurrentCases()...) }
+
+func sequentialCases() []testCase {
 	return []testCase{
 		{"EmptyStore", testEmptyStore},
 		{"Clock", testClock},
@@ -85,6 +87,12 @@ func testCases() []testCase {
 		{"Export", testExport},
 		{"ExportStops", testExportStops},
 		{"ExportIsSnapshot", testExportIsSnapshot},
+		{"MatchesReference", testMatchesReference},
+	}
+}
+
+func concurrentCases() []testCase {
+	return []testCase{
 		{"ConcurrentExport", testConcurrentExport},
 		{"ConcurrentIncrements", testConcurrentIncrements},
 		{"ConcurrentDuplicates", testConcurrentDuplicates},
@@ -96,6 +104,5 @@ func testCases() []testCase {
 		{"ConcurrentClaims", testConcurrentClaims},
 		{"ConcurrentSendAndCompletion", testConcurrentSendAndCompletion},
 		{"ConcurrentOrderedDelivery", testConcurrentOrderedDelivery},
-		{"MatchesReference", testMatchesReference},
 	}
 }
