@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 // Counter is the smallest entity.
@@ -63,6 +64,46 @@ func BenchmarkCall(b *testing.B) {
 			})
 		}
 	}
+}
+
+// BenchmarkAuthorize reports the time of a user's call to a durable kind with Authorize, relative to one without.
+// The store is in memory.
+func BenchmarkAuthorize(b *testing.B) {
+	h := newHarness(b)
+	shared := store.NewMemory()
+	guarded := entity.New[Wallet]("guarded")
+	methods := []entity.Method[Wallet, none, int]{
+		entity.NewMethod[none, int](entity.New[Wallet]("open"), "Add"),
+		entity.NewMethod[none, int](guarded, "Add"),
+	}
+	h.Setup = func(n *node.Node) {
+		host := entity.NewHost(n, entity.WithStore(shared), entity.UserStorage(1<<30))
+		for _, add := range methods {
+			add.Handle(host, func(_ *entity.Context, w *Wallet, _ *none) (*int, error) {
+				w.Roles = map[string]string{"alice": "member", "bob": "invited"}
+				w.Balance++
+				return &w.Balance, nil
+			})
+		}
+		entity.NewQuery[entity.Access, bool](guarded, "Authorize").Handle(host, func(ctx *entity.Context, w *Wallet, a *entity.Access) (*bool, error) {
+			return new(!a.Exists || w.Roles[ctx.Caller().Name] == "member"), nil
+		})
+		_ = n.SetPolicy(node.Rule{Users: true, Methods: []string{"open.Add", "guarded.Add"}}) // Otherwise the calls fail.
+	}
+	n := h.Start("a")
+	h.Start("b")
+	h.Agree()
+	alice := rpc.OnBehalf(rpc.Identity{Name: "alice", Role: rpc.RoleUser})
+	var took [2]time.Duration
+	for i := 0; b.Loop(); i++ {
+		which := i / 100 % 2
+		began := time.Now()
+		if _, err := methods[which].Call(b.Context(), n, fmt.Sprint(i%100), nil, alice); err != nil {
+			b.Fatal(err)
+		}
+		took[which] += time.Since(began)
+	}
+	b.ReportMetric(float64(took[1])/float64(took[0]), "ratio")
 }
 
 // BenchmarkMemory reports what an idle entity takes beside its state, with a million of them and

@@ -192,3 +192,10 @@ func TestHandlerCannotActForANode(t *testing.T) {
 		}
 	})
 }
+
+func TestAnonymousQueryIsUnavailableWhileNobodyServesIt(t *testing.T) {
+	runFiles(t, filesConfig{rules: []node.Rule{{Anonymous: true, Methods: []string{"absent.Get"}}}}, func(_ *testing.T, f *files) {
+		nobody := visitor{files: f}
+		nobody.want(503, "", nobody.post("absent.Get", "k", ""))
+	})
+}

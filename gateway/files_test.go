@@ -151,6 +151,10 @@ func (f *files) serveLinks(n *node.Node, host *entity.Host) {
 	entity.NewMethod[fileLink, file](f.kind, "Forward").Handle(host, func(ctx *entity.Context, _ *file, link *fileLink) (*file, error) {
 		return f.get.Call(ctx, n, link.To, nil, ctx.AsCaller())
 	})
+	entity.NewMethod[fileLink, struct{}](f.kind, "Tell").Handle(host, func(ctx *entity.Context, _ *file, link *fileLink) (*struct{}, error) {
+		_, err := f.say.Send(ctx, nil, link.To, new("hello"), ctx.AsCaller())
+		return nil, err
+	})
 	f.review.Handle(host, func(run *workflow.Run, _ string) (bool, error) {
 		_, approved, err := workflow.Signal[bool](run, "approved")
 		return approved, err

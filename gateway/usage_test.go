@@ -150,3 +150,20 @@ func TestRetriesOfAMessageCountOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestMessageWhoseHandlerExceedsTheQuotaDoesNotWait(t *testing.T) {
+	cfg := openToUsers()
+	cfg.rules = append(cfg.rules, node.Rule{Users: true, Send: true, Methods: []string{"file.Tell"}})
+	runFiles(t, cfg, func(t *testing.T, f *files) {
+		f.put("k", "", "*")
+		eve := f.signIn("eve", "")
+		eve.want(202, "", eve.post("file.Tell", "k&durable=tell&delay=10s", `{"To":"k"}`, "Prefer", "respond-async"))
+		for i := 0; eve.post("file.Edit", "k", "60000", "Idempotency-Key", fmt.Sprint(i)).StatusCode == 200; i++ {
+			time.Sleep(50 * time.Millisecond)
+		}
+		time.Sleep(15 * time.Second)
+		if status := mustGet(queue.New(f.nodes[0]).Status(t.Context())); status.Dead != 1 {
+			t.Errorf("%+v; want a dead letter, because a message that waits for room can block its key", status)
+		}
+	})
+}
