@@ -84,7 +84,7 @@ func (d deployment) testLargeValues(t *testing.T) {
 	wantDocuments(t, s, "map[e:1 p:1 w:1]")
 }
 
-// examined profiles f, and returns how many keys and documents the shards have examined in all profiled calls.
+// examined profiles f, and returns how many keys and documents the shards have examined for it.
 func (d deployment) examined(t *testing.T, s *Store, f func() error) (n int) {
 	for _, shard := range d.shards {
 		command(t, shard.Client.Database(s.db.Name()), "profile", 2)
@@ -103,6 +103,7 @@ func (d deployment) examined(t *testing.T, s *Store, f func() error) (n int) {
 		for _, op := range operations {
 			n += op.Keys + op.Docs
 		}
+		wantError(t, db.Collection("system.profile").Drop(t.Context()), nil) // It is capped, so it cannot keep a total.
 	}
 	return n
 }
@@ -162,19 +163,15 @@ func (d deployment) testNoScans(t *testing.T) {
 		q.Limit = 2
 		operations[fmt.Sprint("Messages ", i)] = func() error { return errorOf(s.Messages(ctx, q)) }
 	}
-	small, total := map[string]int{}, 0
-	cost := func(f func() error) int {
-		before := total
-		total = d.examined(t, s, f)
-		return total - before
-	}
+	small := map[string]int{}
+	cost := func(f func() error) int { return d.examined(t, s, f) }
 	fill(t, s, 1, 10)
 	for name, f := range operations {
 		small[name] = cost(f)
 	}
 	fill(t, s, 10, 1000)
 	for name, f := range operations {
-		if large := cost(f); large < 0 || large > 2*small[name]+20 {
+		if large := cost(f); large > 2*small[name]+20 {
 			t.Errorf("%s examines %d keys and documents among 10 entities, and %d among 1000", name, small[name], large)
 		}
 	}
@@ -206,13 +203,10 @@ func (d deployment) testBatchNeedsNoTwoPhaseCommit(t *testing.T) {
 
 func (d deployment) testCostOfClaims(t *testing.T) {
 	s := d.create(t, newStore)
-	total := 0
 	storetest.RunClaimCost(t, s, func(f func()) int {
-		before := total
-		total = d.examined(t, s, func() error {
+		return d.examined(t, s, func() error {
 			f()
 			return nil
 		})
-		return total - before
 	})
 }

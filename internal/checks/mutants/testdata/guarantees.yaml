@@ -916,7 +916,7 @@
   why: An entity's version tells when it was last written.
   package: internal/entities/job
   test: TestJobsDoNotExtendLife
-  reports: want []
+  reports: 'want \[\]'
   edits:
     - file: internal/entities/runtime/visit.go
       old: state.Idle = age.Idle
