@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// checkRequest implements runtime.KindConfig.CheckRequest.
+// checkRequest refuses a forced cancel, and a signal that the policy denies. The runtime skips it for admins.
 func (w *Workflow) checkRequest(caller rpc.Identity, key string, req any) error {
 	switch req := req.(type) {
 	case *wf.Cancel:

@@ -29,7 +29,7 @@ type search struct {
 	info *rpc.Info
 	// authorizes means that Authorize decides which entities the caller sees.
 	authorizes bool
-	// queryFailed means that a match is omitted because of that.
+	// queryFailed means that the page omits a match whose query has failed.
 	queryFailed atomic.Bool
 }
 

@@ -22,7 +22,7 @@ import (
 const (
 	// DefaultQuota is the default of the bytes per user.
 	DefaultQuota = 32 << 20
-	// minHolding is the least that a Holding counts, which bounds their number per user.
+	// minHolding is the minimum charge for a Holding, in bytes. With the quota, it bounds the holdings per user.
 	minHolding = 4 << 10
 	// maxEntries bounds the ledger's memory. Beyond it, the ledger forgets the users who have been idle for longest.
 	maxEntries = 100_000
