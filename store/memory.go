@@ -28,11 +28,11 @@ type Memory struct {
 	advanced time.Duration // the sum of the steps of Advance
 	now      time.Time     // never decreases
 	version  Version       // the greatest that any entity has had
-	entities *btree.BTreeG[*storedEntity]
+	entities tree[*storedEntity]
 	counts   map[string]int // of entities, by kind
 	indexes  map[indexID]memoryIndex
 	results  map[resultID]*storedResult
-	expiry   *btree.BTreeG[*storedResult] // the values of results, by Expires
+	expiry   tree[*storedResult] // the values of results, by Expires
 	messages *messageTable
 }
 
@@ -45,6 +45,22 @@ type storedResult struct {
 	entity EntityID
 	Result
 }
+
+// tree is a *btree.BTreeG, which the packages that use a Memory need not compile.
+type tree[T any] interface {
+	Len() int
+	Get(T) (T, bool)
+	Min() (T, bool)
+	ReplaceOrInsert(T) (T, bool)
+	Delete(T) (T, bool)
+	DeleteMin() (T, bool)
+	Ascend(btree.ItemIteratorG[T])
+	AscendRange(from, to T, visit btree.ItemIteratorG[T])
+	AscendGreaterOrEqual(T, btree.ItemIteratorG[T])
+	DescendLessOrEqual(T, btree.ItemIteratorG[T])
+}
+
+func cloneTree[T any](t tree[T]) tree[T] { return t.(*btree.BTreeG[T]).Clone() }
 
 // treeDegree is the minimum number of children of a B-tree's inner node.
 const treeDegree = 32
@@ -238,14 +254,14 @@ func (s *Memory) Backlog(ctx context.Context) (backlog Backlog, err error) {
 func (s *Memory) Export(ctx context.Context, yield func(Item) error) error {
 	var (
 		entities []storedEntity
-		results  *btree.BTreeG[*storedResult]
+		results  tree[*storedResult]
 		messages []storedMessage // copies, because messages change in place
 	)
 	err := s.do(ctx, func() {
-		results = s.expiry.Clone()
+		results = cloneTree(s.expiry)
 		s.entities.Ascend(func(e *storedEntity) bool {
 			if entities = append(entities, *e); e.rows != nil {
-				entities[len(entities)-1].rows = e.rows.Clone()
+				entities[len(entities)-1].rows = cloneTree(e.rows)
 			}
 			return true
 		})

@@ -13,13 +13,13 @@ import (
 // storedEntity is an entity of a Memory. Only its rows change in place.
 type storedEntity struct {
 	Record
-	rows *btree.BTreeG[Row] // nil before the first row
+	rows tree[Row] // nil before the first row
 }
 
 type indexID struct{ kind, name string }
 
 // memoryIndex has a Match for each entity with an entry in an index, including those with an empty value.
-type memoryIndex = *btree.BTreeG[Match]
+type memoryIndex = tree[Match]
 
 func compareMatches(a, b Match) int {
 	return cmp.Or(strings.Compare(a.Value, b.Value), strings.Compare(a.Key, b.Key))
@@ -131,11 +131,11 @@ func (e *storedEntity) readRows(q RowQuery) (page []Row) {
 }
 
 // walk visits the tree upwards from low, or if reverse is set, downwards from high.
-func walk[T any](tree *btree.BTreeG[T], low, high T, reverse bool, visit func(T) bool) {
+func walk[T any](t tree[T], low, high T, reverse bool, visit func(T) bool) {
 	if reverse {
-		tree.DescendLessOrEqual(high, visit)
+		t.DescendLessOrEqual(high, visit)
 	} else {
-		tree.AscendGreaterOrEqual(low, visit)
+		t.AscendGreaterOrEqual(low, visit)
 	}
 }
 

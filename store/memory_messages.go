@@ -15,7 +15,7 @@ type storedMessage struct {
 
 // messageIndex orders the messages that satisfy a condition.
 type messageIndex struct {
-	*btree.BTreeG[*storedMessage]
+	tree[*storedMessage]
 	includes func(*storedMessage) bool
 }
 

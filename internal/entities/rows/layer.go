@@ -100,11 +100,15 @@ func newSpanTree() *btree.BTreeG[span] {
 //
 // Invariant: its spans do not overlap.
 type Layer struct {
-	// spans is nil before the first insert.
-	spans *btree.BTreeG[span]
+	// spans is nil before the first insert. Read it with spansOf.
+	spans any
 	// size is the sum of the spans' sizes.
 	size int
 }
+
+// spansOf returns a layer's tree. No field or method of Layer has that type, because every package that reaches
+// a Layer would then compile the tree again.
+func spansOf(l *Layer) *btree.BTreeG[span] { return l.spans.(*btree.BTreeG[span]) }
 
 // walk visits the spans that overlap q's range, in its order, until visit returns false.
 func (l *Layer) walk(q store.RowQuery, visit func(span) bool) {
@@ -113,7 +117,7 @@ func (l *Layer) walk(q store.RowQuery, visit func(span) bool) {
 	}
 
 	if q.Reverse {
-		l.spans.DescendLessOrEqual(spanAt(q.To), func(s span) bool {
+		spansOf(l).DescendLessOrEqual(spanAt(q.To), func(s span) bool {
 			if s.From == q.To {
 				return true // The range excludes its upper bound, so skip this span.
 			}
@@ -124,13 +128,13 @@ func (l *Layer) walk(q store.RowQuery, visit func(span) bool) {
 
 	// One span may start before the range, and reach into it.
 	first := spanAt(q.From)
-	l.spans.DescendLessOrEqual(first, func(s span) bool {
+	spansOf(l).DescendLessOrEqual(first, func(s span) bool {
 		if s.To > q.From {
 			first = s
 		}
 		return false
 	})
-	l.spans.AscendRange(first, spanAt(q.To), visit)
+	spansOf(l).AscendRange(first, spanAt(q.To), visit)
 }
 
 // insert adds a span that overlaps no other, unless it is empty.
@@ -139,7 +143,7 @@ func (l *Layer) insert(s span) {
 		l.spans = newSpanTree()
 	}
 	if !isEmpty(s.Range) {
-		l.spans.ReplaceOrInsert(s)
+		spansOf(l).ReplaceOrInsert(s)
 		l.size += s.size()
 	}
 }
@@ -153,7 +157,7 @@ func (l *Layer) forget(r store.Range) {
 	})
 
 	for _, s := range overlapping {
-		l.spans.Delete(s)
+		spansOf(l).Delete(s)
 		l.size -= s.size()
 
 		// Keep the parts of the span below and above the range. Either may be empty.
@@ -222,7 +226,7 @@ func (l *Layer) Over(below Source) Source {
 
 // overlay applies the layer's writes to a page that answers q. It reuses the memory of page.Rows.
 func (l *Layer) overlay(q store.RowQuery, page Page) Page {
-	overwritten := func(row store.Row) bool { return l.spans.Has(spanAt(row.Key)) }
+	overwritten := func(row store.Row) bool { return spansOf(l).Has(spanAt(row.Key)) }
 	merged := slices.DeleteFunc(page.Rows, overwritten)
 
 	// Only the first q.Limit rows of the layer can be among the first q.Limit of the result.

@@ -128,7 +128,7 @@ func TestLayersAgreeWithAModel(t *testing.T) {
 		s.finish(s.begin(), 0)
 		stored := 0
 		for _, l := range s.Table {
-			stored += l.spans.Len()
+			stored += spansOf(l).Len()
 		}
 		if want := len(m.m) + len(m.l) - m.first; stored != want {
 			t.Fatalf("seed %d: %d rows are stored; want %d", seed, stored, want)

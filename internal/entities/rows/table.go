@@ -90,7 +90,7 @@ func (w *Writes) MaxGrowth() (bytes int) {
 func (t Table) Clone() Table {
 	clone := maps.Clone(t)
 	for prefix, layer := range t {
-		clone[prefix] = &Layer{spans: layer.spans.Clone(), size: layer.size}
+		clone[prefix] = &Layer{spans: spansOf(layer).Clone(), size: layer.size}
 	}
 	return clone
 }

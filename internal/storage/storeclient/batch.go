@@ -27,6 +27,13 @@ type batchLimits struct {
 	gather     bool          // see gatherLocked
 }
 
+// batchQueue is a *batcher, which the packages that use a Client need not compile.
+type batchQueue[T any] interface {
+	add(item T)
+	putBack(items []T)
+	overdueBatches() uint64
+}
+
 // batcher groups the items that arrive while a batch is in flight. An item that
 // finds it idle is sent alone. A second batch in flight would only make both smaller, so the next one
 // waits, unless the previous one is overdue.
@@ -131,6 +138,8 @@ func (b *batcher[T]) gatherLocked(finished int) {
 	b.mu.Lock()
 	b.gathered = nil
 }
+
+func (b *batcher[T]) overdueBatches() uint64 { return b.overdue.Load() }
 
 func (b *batcher[T]) markOverdue() {
 	b.overdue.Add(1)

@@ -12,7 +12,7 @@ var errLocked = fmt.Errorf("%w: another session has locked a record for %v", sto
 
 // retryBusy queues a transaction again after half the time that it has waited so far, until the timeout. Meanwhile
 // it occupies neither a batch nor a connection. After the timeout, it fails with cause.
-func (c *Client) retryBusy(to *batcher[Job], job Job, txn store.Txn, cause error) {
+func (c *Client) retryBusy(to batchQueue[Job], job Job, txn store.Txn, cause error) {
 	busy, ok := job.(*preparedJob)
 	if !ok {
 		busy = &preparedJob{Job: job, txn: txn}
@@ -26,7 +26,7 @@ func (c *Client) retryBusy(to *batcher[Job], job Job, txn store.Txn, cause error
 		job.Finish(store.Outcome{}, cause)
 		return
 	}
-	c.workers.Submit(func() {
+	c.workers.Go(func() {
 		pause.For(c.ctx, min(max(waited/2, time.Millisecond), timeout/10))
 		to.add(busy)
 	})

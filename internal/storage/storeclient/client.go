@@ -39,11 +39,11 @@ type Client struct {
 	sharded store.Sharded // nil unless store is one
 	log     zerolog.Logger
 
-	workers *workerpool.Pool[func()] // their stacks have grown already
+	workers *workerpool.Pool // their stacks have grown already
 	stats   stats
 
-	loads, largeLoads     *batcher[*load]
-	commits, largeCommits *batcher[Job]
+	loads, largeLoads     batchQueue[*load]
+	commits, largeCommits batchQueue[Job]
 	largeReads            largeReads
 
 	start     time.Time
@@ -66,15 +66,16 @@ func New(ctx context.Context, s store.Store, log zerolog.Logger) *Client {
 	c := &Client{ctx: ctx, store: s, log: ratelog.Limit(log, 1), start: time.Now(), sent: make(chan struct{}, 1)}
 	c.sharded, _ = s.(store.Sharded)
 	c.clock.Store(c.start.UnixNano())
-	c.workers = workerpool.New(func(task func()) { task() })
+	c.workers = new(workerpool.Pool)
 	context.AfterFunc(ctx, c.workers.Close)
 	ordinary := batchLimits{items: 1024, inFlight: 5, maxOverdue: timeout}
 	large := batchLimits{items: 16, inFlight: 3, maxOverdue: minOverdue} // their latencies have nothing in common
-	c.loads = newBatcher(ordinary, c.workers.Submit, c.flushLoads)
-	c.largeLoads = newBatcher(large, c.workers.Submit, c.flushLoads)
-	c.commits = newBatcher(ordinary, c.workers.Submit, func(jobs []Job) bool { return c.flushCommits(c.commits, jobs) })
-	c.commits.limits.gather = true
-	c.largeCommits = newBatcher(large, c.workers.Submit, func(jobs []Job) bool { return c.flushCommits(c.largeCommits, jobs) })
+	c.loads = newBatcher(ordinary, c.workers.Go, c.flushLoads)
+	c.largeLoads = newBatcher(large, c.workers.Go, c.flushLoads)
+	gathering := ordinary
+	gathering.gather = true
+	c.commits = newBatcher(gathering, c.workers.Go, func(jobs []Job) bool { return c.flushCommits(c.commits, jobs) })
+	c.largeCommits = newBatcher(large, c.workers.Go, func(jobs []Job) bool { return c.flushCommits(c.largeCommits, jobs) })
 	return c
 }
 
@@ -103,7 +104,7 @@ func run[T any](ctx context.Context, c *Client, op operation, f func(context.Con
 	defer cancel()
 	began := time.Now()
 	done := make(chan error, 1)
-	c.workers.Submit(func() {
+	c.workers.Go(func() {
 		panics.GuardTo(func() (_ any, err error) {
 			result, err = f(bounded)
 			return nil, err

@@ -148,7 +148,7 @@ func TestOverdueBatchDoesNotBlockTheNext(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		if loads, commits := c.loads.overdue.Load(), c.commits.overdue.Load(); loads != 3 || commits != 3 {
+		if loads, commits := c.loads.overdueBatches(), c.commits.overdueBatches(); loads != 3 || commits != 3 {
 			t.Errorf("%d loads and %d commits were overdue; want 3 of each", loads, commits)
 		}
 	})

@@ -20,7 +20,7 @@ type Job interface {
 func (c *Client) Submit(job Job) { c.commits.add(job) }
 
 // prepare returns the next batch of from. It queues the other jobs again.
-func (c *Client) prepare(from *batcher[Job], queued []Job) ([]Job, []store.Txn) {
+func (c *Client) prepare(from batchQueue[Job], queued []Job) ([]Job, []store.Txn) {
 	jobs := make([]Job, 0, len(queued))
 	txns := make([]store.Txn, 0, len(queued))
 	total := 0
@@ -46,7 +46,7 @@ func (c *Client) prepare(from *batcher[Job], queued []Job) ([]Job, []store.Txn) 
 	return jobs, txns
 }
 
-func (c *Client) flushCommits(from *batcher[Job], queued []Job) (sent bool) {
+func (c *Client) flushCommits(from batchQueue[Job], queued []Job) (sent bool) {
 	jobs, txns := c.prepare(from, queued)
 	if len(jobs) == 0 {
 		return false

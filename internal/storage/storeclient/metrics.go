@@ -63,6 +63,6 @@ func (c *Client) Collect(s *metrics.Sink) {
 	s.Counter(c.stats.largeReads.Load(), operations[opLoad])
 	s.Counter(c.stats.largeTxns.Load(), operations[opCommit])
 	s.Family("meshnode_store_overdue_batches_total", "Batches of ordinary size that took over three times the recent latency, so that the next one did not wait for them. A high share means that the store stalls.", "operation")
-	s.Counter(c.loads.overdue.Load(), operations[opLoad])
-	s.Counter(c.commits.overdue.Load(), operations[opCommit])
+	s.Counter(c.loads.overdueBatches(), operations[opLoad])
+	s.Counter(c.commits.overdueBatches(), operations[opCommit])
 }

@@ -31,7 +31,7 @@ func (c *Client) failUnavailable(l *load) bool {
 // holdUnavailable keeps a transaction that needs an unavailable shard out of its batch, and reports whether it has.
 // The transaction waits as for a lock. It fails at once only if the reload of its entities will too, because its call
 // would otherwise run again without a pause.
-func (c *Client) holdUnavailable(from *batcher[Job], job Job, txn *store.Txn) bool {
+func (c *Client) holdUnavailable(from batchQueue[Job], job Job, txn *store.Txn) bool {
 	if c.checkShard(store.EntityID{}) == nil {
 		return false
 	}

@@ -24,7 +24,7 @@ func (b *Backend) List(ctx context.Context, req entityrpc.ListRequest) (page []e
 		members = slices.Concat(members, members) // An entity may move to a member that has just answered.
 	}
 	for _, m := range members {
-		part, err := entityrpc.Of(b.cfg.Kind).List.Call(ctx, dispatch.IsolatedCaller{Caller: b.cfg.Node}, &req, rpc.Peer(m.Name))
+		part, err := entityrpc.List(b.cfg.Kind).Call(ctx, dispatch.IsolatedCaller{Caller: b.cfg.Node}, &req, rpc.Peer(m.Name))
 		if err != nil {
 			return nil, err
 		}

@@ -13,13 +13,20 @@ import (
 // checkpoint reads only items, so scans may go on during it.
 type memtable struct {
 	items   map[string]Item
-	sorted  map[byte]*btree.BTreeG[string]
-	used    [256]bool // by table: items has a key of it
-	skipped int       // see DB.Skipped
+	sorted  map[byte]any // by table; read it with sortedKeys
+	used    [256]bool    // by table: items has a key of it
+	skipped int          // see DB.Skipped
 }
 
 func newMemtable(size int) *memtable {
-	return &memtable{items: make(map[string]Item, size), sorted: make(map[byte]*btree.BTreeG[string])}
+	return &memtable{items: make(map[string]Item, size), sorted: make(map[byte]any)}
+}
+
+// sortedKeys returns a table's tree, or nil. No field or method of memtable has that type, because every package
+// that reaches a DB would then compile the tree again.
+func sortedKeys(m *memtable, table byte) *btree.BTreeG[string] {
+	keys, _ := m.sorted[table].(*btree.BTreeG[string])
+	return keys
 }
 
 func (m *memtable) put(it Item) {
@@ -32,7 +39,7 @@ func (m *memtable) put(it Item) {
 	before := len(m.items)
 	m.items[it.Key] = it
 	if len(m.items) > before { // the key is new
-		if keys := m.sorted[it.Key[0]]; keys != nil {
+		if keys := sortedKeys(m, it.Key[0]); keys != nil {
 			keys.ReplaceOrInsert(it.Key)
 		}
 	}
@@ -43,7 +50,7 @@ func (m *memtable) next(s span, previous string) (found string) {
 	if !m.used[s.from[0]] {
 		return ""
 	}
-	keys := m.sorted[s.from[0]]
+	keys := sortedKeys(m, s.from[0])
 	if keys == nil {
 		keys = btree.NewOrderedG[string](32)
 		for key := range m.items {
