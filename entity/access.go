@@ -54,7 +54,7 @@ func (c *Context) AsCaller() rpc.CallOption {
 }
 
 // decider returns the runtime.Method.Decide for the handler of Authorize. All users of one question share the decoded state.
-func decider[S any](k *kind, fn func(*Context, *S, *Access) (*bool, error)) func(*runtime.Run, *runtime.Access) ([]entityrpc.Verdict, error) {
+func decider(k *kind, fn handler) func(*runtime.Run, *runtime.Access) ([]entityrpc.Verdict, error) {
 	return func(r *runtime.Run, access *runtime.Access) (_ []entityrpc.Verdict, err error) {
 		before := r.State()
 		state, invalid := k.codec.Decode(&before)
@@ -63,7 +63,7 @@ func decider[S any](k *kind, fn func(*Context, *S, *Access) (*bool, error)) func
 		}
 		verdicts := make([]entityrpc.Verdict, len(access.Users))
 		for i := range access.Users {
-			if verdicts[i], err = r.VerdictOf(ask(fn, r, state.(*S), access, &access.Users[i])); err != nil {
+			if verdicts[i], err = r.VerdictOf(ask(fn, r, state, access, &access.Users[i])); err != nil {
 				return nil, err
 			}
 		}
@@ -75,15 +75,13 @@ func decider[S any](k *kind, fn func(*Context, *S, *Access) (*bool, error)) func
 }
 
 // ask runs the handler of Authorize for one user.
-func ask[S any](
-	authorize func(*Context, *S, *Access) (*bool, error), r *runtime.Run, state *S, access *runtime.Access, user *rpc.Identity,
-) (admitted bool, err error) {
+func ask(authorize handler, r *runtime.Run, state any, access *runtime.Access, user *rpc.Identity) (admitted bool, err error) {
 	defer func() {
 		if value := recover(); value != nil {
 			err = rpc.Errorf(rpc.Internal, "it panicked: %s", panics.New(value, nil).Text())
 		}
 	}()
 	question := &Access{Method: access.Method, Request: access.Request, Exists: access.Exists, Via: access.Via}
-	reply, err := authorize(&Context{r.ContextFor(user), r}, state, question)
-	return reply != nil && *reply, err
+	reply, err := authorize.run(&Context{r.ContextFor(user), r}, state, question)
+	return *reply.(*bool), err
 }

@@ -16,7 +16,7 @@ type Events[E any] struct{ kind *kind }
 // NewEvents declares the type of a kind's events. It panics if E cannot be encoded, or if the kind
 // already has another one; use a struct with a field for each case.
 func NewEvents[E, S any](k Kind[S]) Events[E] {
-	rpc.NewMethod[struct{}, E](k.Name() + ".WatchEvents") // checks the type
+	rpc.NewCodec[E](k.Name()+".WatchEvents", "event") // checks the type
 	other := k.kind.eventType.Swap(reflect.TypeFor[E]())
 	k.kind.require(other == nil || other == reflect.TypeFor[E](), "its events already have the type %v", other)
 	return Events[E](k)
@@ -27,19 +27,19 @@ func NewEvents[E, S any](k Kind[S]) Events[E] {
 // The error is InvalidArgument if the event cannot be encoded, or the entity is of another kind. It is
 // ResourceExhausted if the event exceeds 256 KiB, or the call's events exceed 1,000 or 1 MiB.
 func (e Events[E]) Publish(ctx *Context, event *E, audience ...Audience) error {
-	return e.send(ctx, ctx.run.Publish, event, audience)
+	return e.kind.sendEvent(ctx, ctx.run.Publish, event, audience)
 }
 
 // Emit sends a transient event at once, such as a token, a cursor or a tick. It first waits for the commits
 // of earlier calls, but not for its own: the call can still fail, and a handler that runs again emits
 // again. A handler must return its errors, which are those of Publish for one event, and Unavailable.
 func (e Events[E]) Emit(ctx *Context, event *E, audience ...Audience) error {
-	return e.send(ctx, ctx.run.Emit, event, audience)
+	return e.kind.sendEvent(ctx, ctx.run.Emit, event, audience)
 }
 
-func (e Events[E]) send(ctx *Context, to func([]byte) error, event *E, audience []Audience) error {
-	if own := ctx.run.Kind(); own != e.kind.cfg.Name {
-		return rpc.Errorf(rpc.InvalidArgument, "an entity of %s cannot send the events of %s", own, e.kind.cfg.Name)
+func (k *kind) sendEvent(ctx *Context, to func([]byte) error, event any, audience []Audience) error {
+	if own := ctx.run.Kind(); own != k.cfg.Name {
+		return rpc.Errorf(rpc.InvalidArgument, "an entity of %s cannot send the events of %s", own, k.cfg.Name)
 	}
 	conditions := make([]entityrpc.Condition, len(audience))
 	for i, a := range audience {
@@ -85,35 +85,39 @@ func (e Events[E]) Subscribe(ctx context.Context, c rpc.Caller, key, after strin
 
 // SubscribeWith is Subscribe with presence. Its value is in the entity's presence set until the iteration stops, or for
 // 10 s after c has become unreachable. It gets the set after the first notice, and after changes, up to 20 times a second.
+//
+//go:noinline
 func (e Events[E]) SubscribeWith(ctx context.Context, c rpc.Caller, key, after string, p *Presence) iter.Seq2[Notice[E], error] {
 	return func(yield func(Notice[E], error) bool) {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		if n, ok := c.(*node.Node); ok { // an open stream would keep it from draining
-			go func() {
-				select {
-				case <-n.Stopping():
-					cancel()
-				case <-ctx.Done():
-				}
-			}()
-		}
-		from, err := entityrpc.ParseCursor(after)
-		if err != nil {
-			yield(Notice[E]{}, err)
-			return
-		}
 		set := presenceSet{}
-		for event, err := range entityrpc.Subscribe(ctx, c, e.kind.builtin.Watch, key, from, p.value) {
+		e.kind.subscribe(ctx, c, key, after, p, func(event *entityrpc.Event, err error) bool {
 			var notice Notice[E]
 			if err == nil {
 				notice, err = newNotice[E](event, set)
 			}
-			if !yield(notice, err) || err != nil {
-				return
-			}
-		}
+			return yield(notice, err) && err == nil
+		})
 	}
+}
+
+func (k *kind) subscribe(ctx context.Context, c rpc.Caller, key, after string, p *Presence, yield func(*entityrpc.Event, error) bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if n, ok := c.(*node.Node); ok { // an open stream would keep it from draining
+		go func() {
+			select {
+			case <-n.Stopping():
+				cancel()
+			case <-ctx.Done():
+			}
+		}()
+	}
+	from, err := entityrpc.ParseCursor(after)
+	if err != nil {
+		yield(nil, err)
+		return
+	}
+	entityrpc.Subscribe(ctx, c, entityrpc.Watch(k.cfg.Name), key, from, p.value)(yield)
 }
 
 func newNotice[E any](e *entityrpc.Event, set presenceSet) (Notice[E], error) {

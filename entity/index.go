@@ -20,6 +20,7 @@ type Index[V cmp.Ordered] struct {
 	kind    *kind
 	name    string
 	version uint32
+	find    rpc.Method[entityrpc.FindRequest, entityrpc.Matches]
 }
 
 // indexFunc is the declaration of an Index, without its types. value returns what index.Add takes.
@@ -50,11 +51,11 @@ func NewIndex[V cmp.Ordered, S any](k Kind[S], name string, version uint32, valu
 		}
 		return nil, nil
 	}})
-	return Index[V]{k.kind, name, version}
+	return Index[V]{k.kind, name, version, entityrpc.Find(k.Name())}
 }
 
 // indexValue converts v to a string or a float64.
-func indexValue[V cmp.Ordered](v V) (any, error) {
+func indexValue(v any) (any, error) {
 	const maxExact = 1 << 53
 	switch r := reflect.ValueOf(v); {
 	case r.Kind() == reflect.String:
@@ -175,11 +176,14 @@ func (x Index[V]) Find(ctx context.Context, c rpc.Caller, f Filter[V]) (_ *Page[
 		}
 		opts = append(opts, handler.AsCaller())
 	}
-	found, err := read(ctx, c, x.kind.builtin.Find, f.KeyPrefix, req, opts)
+	found, handled, err := readTracked(ctx, c, x.find.Spec(), f.KeyPrefix, req, opts)
+	if !handled {
+		found, err = x.find.Call(ctx, c, req, withKey(opts, f.KeyPrefix)...)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return x.pageOf(found)
+	return x.pageOf(found.(*entityrpc.Matches))
 }
 
 func (x Index[V]) requestOf(f Filter[V]) (_ *entityrpc.FindRequest, err error) {

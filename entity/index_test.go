@@ -70,7 +70,7 @@ func TestFindSelectsAndPages(t *testing.T) {
 			}
 		}
 		for _, name := range []string{"number", "text"} { // as over HTTP, without a type
-			found, err := entityrpc.Of("account").Find.Call(t.Context(), n, &entityrpc.FindRequest{Index: name, Equals: new("10")}, rpc.Key(""))
+			found, err := entityrpc.Find("account").Call(t.Context(), n, &entityrpc.FindRequest{Index: name, Equals: new("10")}, rpc.Key(""))
 			if err != nil || len(found.Entities) != 1 {
 				t.Errorf("%s: %v, %v", name, found, err)
 			}
@@ -192,7 +192,7 @@ func TestOlderNodeServesFindForNewerApp(t *testing.T) {
 		}
 		n := h.start("b")
 		h.Agree()
-		if _, err := entityrpc.Of("account").Find.Call(t.Context(), n, &entityrpc.FindRequest{Index: "added"}, rpc.Peer("a")); err != nil {
+		if _, err := entityrpc.Find("account").Call(t.Context(), n, &entityrpc.FindRequest{Index: "added"}, rpc.Peer("a")); err != nil {
 			t.Errorf("an index that the serving node lacks: %v", err)
 		}
 	})

@@ -3,7 +3,6 @@ package entity
 import (
 	"context"
 	"iter"
-	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -55,22 +54,26 @@ type TimerInfo struct {
 // List iterates over the entities whose keys start with prefix, in bytewise order of their keys. It
 // reads pages of 1,000, so the result is not a snapshot. It stops after an error. For an in-memory
 // kind, each page scans the entities of all nodes, and omits those that are being handed off.
+//
+//go:noinline
 func (k Kind[S]) List(ctx context.Context, c rpc.Caller, prefix string) iter.Seq2[Summary, error] {
-	return func(yield func(Summary, error) bool) {
-		for req := (entityrpc.ListRequest{Prefix: prefix}); ; {
-			page, err := k.kind.builtin.List.Call(ctx, c, &req, rpc.Key(prefix)) // any key leads to a node that serves the kind
-			if err != nil {
-				yield(Summary{}, err)
+	return func(yield func(Summary, error) bool) { k.kind.list(ctx, c, prefix, yield) }
+}
+
+func (k *kind) list(ctx context.Context, c rpc.Caller, prefix string, yield func(Summary, error) bool) {
+	for req := (entityrpc.ListRequest{Prefix: prefix}); ; {
+		page, err := entityrpc.List(k.cfg.Name).Call(ctx, c, &req, rpc.Key(prefix)) // any key leads to a node that serves the kind
+		if err != nil {
+			yield(Summary{}, err)
+			return
+		}
+		for _, e := range page.Entities {
+			if !yield(Summary(e), nil) {
 				return
 			}
-			for _, e := range page.Entities {
-				if !yield(Summary(e), nil) {
-					return
-				}
-			}
-			if req.From = page.Next; req.From == "" {
-				return
-			}
+		}
+		if req.From = page.Next; req.From == "" {
+			return
 		}
 	}
 }
@@ -78,7 +81,11 @@ func (k Kind[S]) List(ctx context.Context, c rpc.Caller, prefix string) iter.Seq
 // Inspect returns the state, collections and timers of an entity, without running a handler. The error is
 // NotFound if the entity does not exist. The caller needs rpc.RoleAdmin.
 func (k Kind[S]) Inspect(ctx context.Context, c rpc.Caller, key string) (*Details, error) {
-	d, err := k.kind.builtin.Inspect.Call(ctx, c, nil, rpc.Key(key))
+	return k.kind.inspect(ctx, c, key)
+}
+
+func (k *kind) inspect(ctx context.Context, c rpc.Caller, key string) (*Details, error) {
+	d, err := entityrpc.Inspect(k.cfg.Name).Call(ctx, c, nil, rpc.Key(key))
 	if err != nil {
 		return nil, err
 	}
@@ -98,22 +105,26 @@ func (k Kind[S]) Inspect(ctx context.Context, c rpc.Caller, key string) (*Detail
 // InspectRows iterates over a collection of an entity, without running a handler. It reads pages, so the result
 // is not a snapshot. It stops after an error, which is NotFound if the entity or the collection does not exist.
 // The caller needs rpc.RoleAdmin.
+//
+//go:noinline
 func (k Kind[S]) InspectRows(ctx context.Context, c rpc.Caller, key, collection string) iter.Seq2[RowInfo, error] {
-	return func(yield func(RowInfo, error) bool) {
-		for req := (entityrpc.RowsRequest{Collection: collection}); ; {
-			page, err := k.kind.builtin.InspectRows.Call(ctx, c, &req, rpc.Key(key))
-			if err != nil {
-				yield(RowInfo{}, err)
+	return func(yield func(RowInfo, error) bool) { k.kind.inspectRows(ctx, c, key, collection, yield) }
+}
+
+func (k *kind) inspectRows(ctx context.Context, c rpc.Caller, key, collection string, yield func(RowInfo, error) bool) {
+	for req := (entityrpc.RowsRequest{Collection: collection}); ; {
+		page, err := entityrpc.InspectRows(k.cfg.Name).Call(ctx, c, &req, rpc.Key(key))
+		if err != nil {
+			yield(RowInfo{}, err)
+			return
+		}
+		for _, row := range page.Rows {
+			if !yield(RowInfo{row.Key, row.Value.Data, row.Value.JSON}, nil) {
 				return
 			}
-			for _, row := range page.Rows {
-				if !yield(RowInfo{row.Key, row.Value.Data, row.Value.JSON}, nil) {
-					return
-				}
-			}
-			if req.After = page.Next; req.After == "" {
-				return
-			}
+		}
+		if req.After = page.Next; req.After == "" {
+			return
 		}
 	}
 }
@@ -122,6 +133,10 @@ func (k Kind[S]) InspectRows(ctx context.Context, c rpc.Caller, key, collection 
 // that no handler can load. Deleting a nonexistent entity is not an error. The caller needs
 // rpc.RoleAdmin, and a handler needs the option rpc.Independent.
 func (k Kind[S]) Delete(ctx context.Context, c rpc.Caller, key string, opts ...rpc.CallOption) error {
-	_, err := k.kind.builtin.Delete.Call(ctx, c, nil, append(slices.Clip(opts), rpc.Key(key))...)
+	return k.kind.delete(ctx, c, key, opts)
+}
+
+func (k *kind) delete(ctx context.Context, c rpc.Caller, key string, opts []rpc.CallOption) error {
+	_, err := entityrpc.Delete(k.cfg.Name).Call(ctx, c, nil, withKey(opts, key)...)
 	return err
 }

@@ -22,7 +22,6 @@ type Kind[S any] struct{ kind *kind }
 type kind struct {
 	cfg       runtime.KindConfig
 	codec     *statecodec.Codec
-	builtin   entityrpc.Methods
 	eventType atomic.Value // the reflect.Type of NewEvents
 	indexes   []indexFunc
 	served    atomic.Bool // a host has copied cfg
@@ -49,13 +48,16 @@ func (k *kind) require(ok bool, format string, args ...any) {
 //
 // New also panics if an option does not apply.
 func New[S any](name string, opts ...Option) Kind[S] {
+	return Kind[S]{newKind(name, statecodec.New[S], opts)}
+}
+
+func newKind(name string, newCodec func(kind string) (*statecodec.Codec, error), opts []Option) *kind {
 	k := &kind{cfg: runtime.KindConfig{Name: name, Durable: true}}
 	err := entityrpc.CheckKind(name)
 	if err == nil {
-		k.codec, err = statecodec.New[S](name)
+		k.codec, err = newCodec(name)
 	}
 	k.require(err == nil, "%v", err)
-	k.builtin = entityrpc.Of(name)
 	k.cfg.NewState = k.codec.Initial
 	k.cfg.IndexState = k.indexState
 	k.cfg.CheckEdit = k.codec.Check
@@ -68,7 +70,7 @@ func New[S any](name string, opts ...Option) Kind[S] {
 	k.require(!cfg.Durable || moves.Merge == nil && !moves.Takeovers && moves.InterruptAfter == 0,
 		"Merge, Takeovers and InterruptAfter need InMemory, because a durable kind has no handoff")
 	k.require(min(cfg.Expire, cfg.Idle, moves.InterruptAfter) >= 0 && min(cfg.MaxQueued, cfg.MaxEntities, cfg.Concurrency) >= 0, "an option has a negative value")
-	return Kind[S]{k}
+	return k
 }
 
 // Name returns the name of the kind.

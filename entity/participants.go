@@ -1,11 +1,11 @@
 package entity
 
 import (
-	"cmp"
 	"context"
 	"reflect"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/rpc"
@@ -25,15 +25,21 @@ import (
 // participants, or if a method names its own entity. A repeated key is one participant. All effects together have at most
 // 16 MiB. NewMethod and NewQuery panic if the field or a kind does not qualify.
 func Participants[S any](k Kind[S], field string) MethodOption {
+	return participants(k.kind, field)
+}
+
+//go:noinline
+func participants(k *kind, field string) MethodOption {
 	return entityOption(func(o *methodOptions, own *kind, method string) {
-		k.kind.require(k.kind.cfg.Durable && own.cfg.Durable, "%s and its participants must belong to durable kinds", method)
+		k.require(k.cfg.Durable && own.cfg.Durable, "%s and its participants must belong to durable kinds", method)
 		name, optional := strings.CutSuffix(field, "?")
-		o.participants = append(o.participants, entityrpc.Participant{Field: name, Kind: k.Name(), Optional: optional})
+		o.participants = append(o.participants, entityrpc.Participant{Field: name, Kind: k.cfg.Name, Optional: optional})
 	})
 }
 
 // checkParticipants panics unless keysOf can read the fields that a method names.
-func (k *kind) checkParticipants(method string, o *methodOptions, request reflect.Type) {
+// It is no method, because all users of a Kind would then compile the generic types behind reflect.Type.
+func checkParticipants(k *kind, method string, o *methodOptions, request reflect.Type) {
 	for _, p := range o.participants {
 		k.require(!o.cachedRead, "%s has participants, so CachedRead does not apply", method)
 		k.require(request.Kind() == reflect.Struct, "%s has participants, so its request must be a struct", method)
@@ -65,23 +71,23 @@ func keysOf(req any, p entityrpc.Participant) (keys []string, ok bool) {
 }
 
 // callParticipant is Call within the transaction of r. The request and the reply pass through their encodings.
-func (m Method[S, Req, Reply]) callParticipant(ctx context.Context, r *runtime.Run, key string, req *Req, opts []rpc.CallOption) (*Reply, error) {
-	method := r.MethodOf(m.Name())
+func (m *method) callParticipant(ctx context.Context, r *runtime.Run, key string, req any, opts []rpc.CallOption) (any, error) {
+	method := r.MethodOf(m.spec.Name())
 	if len(opts) > 0 {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "%s: a call to a participant is part of the transaction, so it takes no options", m.Name())
+		return nil, rpc.Errorf(rpc.InvalidArgument, "%s: a call to a participant is part of the transaction, so it takes no options", m.spec.Name())
 	} else if method == nil {
-		return nil, rpc.Errorf(rpc.Unimplemented, "%s has no handler on the node that runs %s", m.Name(), r.Info().Method)
+		return nil, rpc.Errorf(rpc.Unimplemented, "%s has no handler on the node that runs %s", m.spec.Name(), r.Info().Method)
 	}
-	data, err := m.rpc.Spec().Request().Encode(nil, cmp.Or(req, new(Req)), 0)
+	data, err := m.spec.Request().Encode(nil, pack.OrZero(req), 0)
 	if err == nil {
 		data, err = r.CallParticipant(ctx, method, key, data)
 	}
 	if err != nil {
 		return nil, err
 	}
-	reply, err := m.rpc.Spec().Reply().Decode(data)
+	reply, err := m.spec.Reply().Decode(data)
 	if err != nil {
-		return nil, rpc.Errorf(rpc.Internal, "%s was applied, but its reply cannot be decoded: %v", m.Name(), err)
+		return nil, rpc.Errorf(rpc.Internal, "%s was applied, but its reply cannot be decoded: %v", m.spec.Name(), err)
 	}
-	return reply.(*Reply), nil
+	return reply, nil
 }

@@ -189,7 +189,7 @@ func TestPresenceOfAFailedNodeExpires(t *testing.T) {
 func TestPresenceCannotBeForged(t *testing.T) {
 	forBothRooms(t, func(t *testing.T, r *room) {
 		open := func(user, token string, values ...[]byte) *rpc.ClientStream[entityrpc.WatchRequest, entityrpc.Event] {
-			s, err := entityrpc.Of("account").Watch.Open(t.Context(), asUser(r.a, user, ""), rpc.Key(r.key), rpc.Timeout(time.Minute))
+			s, err := entityrpc.Watch("account").Open(t.Context(), asUser(r.a, user, ""), rpc.Key(r.key), rpc.Timeout(time.Minute))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,9 +1,9 @@
 package entity
 
 import (
-	"cmp"
 	"context"
 
+	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -12,7 +12,7 @@ type StreamingMethod[S, Req, Chunk, Reply any] struct{ Method[S, Req, Reply] }
 
 // NewStreamingMethod declares a method like NewMethod. It also panics if Chunk cannot be encoded.
 func NewStreamingMethod[Req, Chunk, Reply, S any](k Kind[S], name string, opts ...MethodOption) StreamingMethod[S, Req, Chunk, Reply] {
-	rpc.NewMethod[Req, Chunk](k.Name() + "." + name) // checks the type
+	rpc.NewCodec[Chunk](k.Name()+"."+name, "chunk") // checks the type
 	return StreamingMethod[S, Req, Chunk, Reply]{NewMethod[Req, Reply](k, name, opts...)}
 }
 
@@ -28,8 +28,8 @@ func (m StreamingMethod[S, Req, Chunk, Reply]) Handle(h *Host, fn func(ctx *Cont
 	})
 }
 
-func encodeTo[T any](send func([]byte) error, v *T) error {
-	data, err := rpc.Encode(nil, cmp.Or(v, new(T)))
+func encodeTo(send func([]byte) error, pointer any) error {
+	data, err := rpc.Encode(nil, pack.OrZero(pointer))
 	if err != nil {
 		return err
 	}

@@ -1,9 +1,9 @@
 package entity
 
 import (
-	"cmp"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/rpc"
@@ -52,14 +52,18 @@ func Cron(expression, zone string) Schedule {
 // The error is InvalidArgument if the name, the schedule or req is invalid, or if the method
 // belongs to another kind. It is ResourceExhausted if req exceeds the node's body limit.
 func (m Method[S, Req, Reply]) SetTimer(ctx *Context, name string, s Schedule, req *Req) error {
+	return m.untyped.setTimer(ctx, name, s, req)
+}
+
+func (m *method) setTimer(ctx *Context, name string, s Schedule, req any) error {
 	if m.kind.cfg.Name != ctx.run.Kind() {
-		return rpc.Errorf(rpc.InvalidArgument, "%s is not a method of %s: an entity sets timers for itself only", m.Name(), ctx.run.Kind())
+		return rpc.Errorf(rpc.InvalidArgument, "%s is not a method of %s: an entity sets timers for itself only", m.spec.Name(), ctx.run.Kind())
 	} else if s.err != nil {
 		return rpc.Errorf(rpc.InvalidArgument, "timer %q: %v", name, s.err)
 	}
-	body, err := m.rpc.Spec().Request().Encode(nil, cmp.Or(req, new(Req)), 0)
+	body, err := m.spec.Request().Encode(nil, pack.OrZero(req), 0)
 	if err != nil {
 		return err
 	}
-	return ctx.run.SetTimer(backend.Timer{Name: name, Method: m.Name(), Body: body, Schedule: s.when})
+	return ctx.run.SetTimer(backend.Timer{Name: name, Method: m.spec.Name(), Body: body, Schedule: s.when})
 }

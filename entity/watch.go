@@ -3,9 +3,9 @@ package entity
 import (
 	"context"
 	"iter"
-	"slices"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/live"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
@@ -26,11 +26,20 @@ type Update[T any] struct {
 //
 // An error does not end the watch: the previous result is stale until the next arrives. req has at most 4 KiB when
 // encoded, and a result at most half of a node's limit on a reply.
+//
+//go:noinline
 func (q Query[S, Req, Reply]) Watch(ctx context.Context, c rpc.Caller, key string, req *Req) iter.Seq2[Update[Reply], error] {
-	return watch(ctx, c, q.RPC(), key, req)
+	return func(yield func(Update[Reply], error) bool) {
+		watch(ctx, c, q.untyped.spec, key, req, func(untyped any, reset bool, err error) bool {
+			reply, _ := untyped.(*Reply)
+			return yield(Update[Reply]{reply, reset}, err)
+		})
+	}
 }
 
 // Watch is Query.Watch for a page of Find.
+//
+//go:noinline
 func (x Index[V]) Watch(ctx context.Context, c rpc.Caller, f Filter[V]) iter.Seq2[Update[Page[V]], error] {
 	return func(yield func(Update[Page[V]], error) bool) {
 		req, err := x.requestOf(f)
@@ -38,69 +47,63 @@ func (x Index[V]) Watch(ctx context.Context, c rpc.Caller, f Filter[V]) iter.Seq
 			yield(Update[Page[V]]{}, err)
 			return
 		}
-		for found, err := range watch[entityrpc.FindRequest](ctx, c, x.kind.builtin.Find, f.KeyPrefix, req) {
-			u := Update[Page[V]]{Reset: found.Reset}
+		watch(ctx, c, x.find.Spec(), f.KeyPrefix, req, func(found any, reset bool, err error) bool {
+			u := Update[Page[V]]{Reset: reset}
 			if err == nil {
-				u.Value, err = x.pageOf(found.Value)
+				u.Value, err = x.pageOf(found.(*entityrpc.Matches))
 			}
-			if !yield(u, err) {
-				return
-			}
-		}
+			return yield(u, err)
+		})
 	}
 }
 
-func watch[Req, Reply any](ctx context.Context, c rpc.Caller, m rpc.Method[Req, Reply], key string, req *Req) iter.Seq2[Update[Reply], error] {
-	return func(yield func(Update[Reply], error) bool) {
-		target, err := targetOf(m, key, req)
-		if err != nil {
-			yield(Update[Reply]{}, err)
+// watch passes each result of a query or a find to yield, until that returns false.
+func watch(ctx context.Context, c rpc.Caller, m *rpc.Spec, key string, req any, yield func(reply any, reset bool, err error) bool) {
+	target, err := targetOf(m, key, req)
+	if err != nil {
+		yield(nil, false, err)
+		return
+	}
+	for result, err := range live.Watch(ctx, c, target) {
+		var reply any
+		if err == nil {
+			reply, err = decodeReply(m, result.Body)
+		}
+		if !yield(reply, result.Reset, err) {
 			return
 		}
-		for reply, err := range live.Watch(ctx, c, target) {
-			u := Update[Reply]{Reset: reply.Reset}
-			if err == nil {
-				u.Value, err = decodeReply(m, reply.Body)
-			}
-			if !yield(u, err) {
-				return
-			}
-		}
 	}
 }
 
-func targetOf[Req, Reply any](m rpc.Method[Req, Reply], key string, req *Req) (live.Target, error) {
-	if req == nil {
-		req = new(Req)
-	}
-	body, err := m.Spec().Request().EncodeSorted(nil, req, wire.MaxBody)
+func targetOf(m *rpc.Spec, key string, req any) (live.Target, error) {
+	body, err := m.Request().EncodeSorted(nil, pack.OrZero(req), wire.MaxBody)
 	return live.Target{Method: m.Name(), Key: key, Request: string(body)}, err
 }
 
-func decodeReply[Req, Reply any](m rpc.Method[Req, Reply], body []byte) (*Reply, error) {
-	reply, err := m.Spec().Reply().Decode(body)
+func decodeReply(m *rpc.Spec, body []byte) (any, error) {
+	reply, err := m.Reply().Decode(body)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Internal, "the reply of %s cannot be decoded: %v", m.Name(), err)
 	}
-	return reply.(*Reply), nil
+	return reply, nil
 }
 
-// read calls a query or a find. If a watched handler does so through its own node, and without options, the watch
-// follows what the call reads. Otherwise it runs again at each check.
-func read[Req, Reply any](ctx context.Context, c rpc.Caller, m rpc.Method[Req, Reply], key string, req *Req, opts []rpc.CallOption) (*Reply, error) {
+// readTracked calls a query or a find for a watched handler, so that the watch follows what the call reads. That needs
+// the handler's own node, and no options. Otherwise handled is false, and the watch runs again at each check.
+func readTracked(ctx context.Context, c rpc.Caller, m *rpc.Spec, key string, req any, opts []rpc.CallOption) (reply any, handled bool, err error) {
 	r, inHandler := ctx.Value(callid.ParentKey{}).(*runtime.Run)
 	if !inHandler || len(opts) > 0 || !r.TracksQueries() || !r.RunsOn(c) {
-		return m.Call(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
+		return nil, false, nil
 	}
 	target, err := targetOf(m, key, req)
 	if err != nil {
-		return nil, err
+		return nil, true, err
 	}
 	body, err := r.Query(ctx, live.Call{Target: target})
-	if err != nil {
-		return nil, err
+	if err == nil {
+		reply, err = decodeReply(m, body)
 	}
-	return decodeReply(m, body)
+	return reply, true, err
 }
 
 // Value implements context.Context. Any value may tell who calls, such as the rpc.Info or one of an interceptor, so a

@@ -172,7 +172,7 @@ func (p *policyCaller) endpoints(ctx context.Context, key string) map[string]fun
 		all["Edit "+name] = func() error { return errOf(docEdit.Call(ctx, c, key, nil)) }
 		all["Edit durable, "+name] = func() error { return errOf(docEdit.Send(ctx, c, key, nil)) }
 		all["Peek "+name] = func() error { return errOf(docPeek.Call(ctx, c, nil, rpc.Key(key))) }
-		all["ListStates "+name] = func() error { return errOf(entityrpc.Of("doc").List.Call(ctx, c, list, rpc.Key("eu-routing"))) }
+		all["ListStates "+name] = func() error { return errOf(entityrpc.List("doc").Call(ctx, c, list, rpc.Key("eu-routing"))) }
 		all["FindStates "+name] = func() error { return errOf(docIndex.Find(ctx, c, entity.Filter[string]{KeyPrefix: key})) }
 		all["unkeyed "+name] = func() error { return errOf(docPeek.Call(ctx, c, nil, rpc.Peer("b"))) }
 	}

@@ -22,18 +22,18 @@ import (
 // userEndpoints is policyCaller.endpoints for a user. Those on behalf of the user skip the gateway's own check.
 func (c *policyCluster) userEndpoints(n *node.Node, url string, claims map[string]any, key string) map[string]func() error {
 	user := rpc.OnBehalf(rpc.Identity{Name: claims["sub"].(string), Role: rpc.RoleUser, Claims: string(format.Line(claims))})
-	ctx, builtin, routing := c.t.Context(), entityrpc.Of("doc"), rpc.Key("acme/routing")
+	ctx, routing := c.t.Context(), rpc.Key("acme/routing")
 	all := map[string]func() error{
 		"Edit on behalf":          func() error { return errOf(docEdit.Call(ctx, n, key, nil, user)) },
 		"Edit on behalf, durable": func() error { return errOf(docEdit.Send(ctx, n, key, nil, user)) },
 		"Peek on behalf":          func() error { return errOf(docPeek.Call(ctx, n, nil, rpc.Key(key), user)) },
 		"Peek on behalf, delayed": func() error { return errOf(docPeek.Send(ctx, n, nil, rpc.Key(key), rpc.After(1), user)) },
-		"DeleteTimer on behalf":   func() error { return errOf(builtin.DeleteTimer.Call(ctx, n, nil, rpc.Key(key), user)) },
+		"DeleteTimer on behalf":   func() error { return errOf(entityrpc.DeleteTimer("doc").Call(ctx, n, nil, rpc.Key(key), user)) },
 		"ListStates on behalf": func() error {
-			return errOf(builtin.List.Call(ctx, n, &entityrpc.ListRequest{Prefix: key}, routing, user))
+			return errOf(entityrpc.List("doc").Call(ctx, n, &entityrpc.ListRequest{Prefix: key}, routing, user))
 		},
 		"FindStates on behalf": func() error {
-			return errOf(builtin.Find.Call(ctx, n, &entityrpc.FindRequest{Index: "all", KeyPrefix: key}, routing, user))
+			return errOf(entityrpc.Find("doc").Call(ctx, n, &entityrpc.FindRequest{Index: "all", KeyPrefix: key}, routing, user))
 		},
 	}
 	p := &policyCaller{cluster: c, name: mustGet(usertoken.IssueDev(claims)), url: url}
@@ -53,7 +53,7 @@ func TestAccessMatrixOfUsers(t *testing.T) {
 		for _, n := range c.nodes {
 			mustGet(0, n.SetPolicy(node.Rule{Callers: []string{"*"}, Methods: []string{"*"}}, node.Rule{
 				Users: true, Send: true, Keys: []string{"{sub}", "{org}/*"},
-				Methods: []string{"doc.Edit", "doc.WatchEvents", "doc.ListStates", "doc.FindStates", entityrpc.Of("doc").DeleteTimer.Name()},
+				Methods: []string{"doc.Edit", "doc.WatchEvents", "doc.ListStates", "doc.FindStates", entityrpc.DeleteTimer("doc").Name()},
 			}))
 		}
 		for _, n := range c.nodes {

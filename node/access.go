@@ -35,11 +35,7 @@ type Rule struct {
 	Signals []string
 }
 
-// SetPolicy replaces the node's access policy, and closes the streams that it no longer allows. From then on,
-// callers with rpc.RoleCall may only make the calls that a rule allows; for rpc.RoleUser that always holds.
-// The members' apps are limited only if a rule names them, as "app@*" does.
-// Give all nodes the same rules, and do not modify them afterwards. An invalid rule leaves the policy unchanged.
-func (n *Node) SetPolicy(rules ...Rule) error {
+func (n *core) SetPolicy(rules ...Rule) error {
 	p := new(policy.Policy)
 	for i, rule := range rules {
 		p.Rules = append(p.Rules, policy.Rule(rule))

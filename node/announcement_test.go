@@ -178,7 +178,7 @@ func TestTakeoverWithoutOwners(t *testing.T) {
 			}
 			return nil
 		})
-		conn, err := nodes[0].router.View().Peers["b"].Conn(t.Context())
+		conn, err := coreOf(nodes[0]).router.View().Peers["b"].Conn(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

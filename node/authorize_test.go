@@ -37,8 +37,8 @@ func TestBuiltinRoles(t *testing.T) {
 			want["mesh."+name] = role
 		}
 	}
-	for _, name := range n.server.Methods() {
-		got[name] = n.server.Spec(name).Role()
+	for _, name := range coreOf(n).server.Methods() {
+		got[name] = coreOf(n).server.Spec(name).Role()
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("built-in methods require %v, want %v", got, want)
@@ -266,16 +266,16 @@ func TestAdminRequiresMembership(t *testing.T) {
 		conn, answered := l.rawPeer(t, "x", 7, l.b), make(chan rpc.Code, 1)
 		go func() { answered <- call(conn, m.plain.Name()) }()
 		testkit.EventuallyNoError(t, waitTimeout, "the call to arrive", func() error {
-			if l.b.router.Endpoint.Serving() == 0 && len(answered) == 0 {
+			if coreOf(l.b).router.Endpoint.Serving() == 0 && len(answered) == 0 {
 				return errors.New("not yet")
 			}
 			return nil
 		})
-		l.b.router.InjectPeer("x", 7, true)
+		coreOf(l.b).router.InjectPeer("x", 7, true)
 		if code := await(t, "an answer", answered); code != rpc.OK {
 			t.Errorf("a member that has just joined: %v", code)
 		}
-		l.b.router.InjectPeer("x", 0, false)
+		coreOf(l.b).router.InjectPeer("x", 0, false)
 		if log := l.log("a").String() + l.log("b").String(); strings.Contains(log, "admin call") {
 			t.Errorf("a member's call was logged:\n%s", log)
 		}

@@ -46,8 +46,8 @@ func BenchmarkMetrics(b *testing.B) {
 			if again.Load() {
 				for i := range more {
 					if handler.opts == nil {
-						start := z.router.Now()
-						more[i].Running.Observe(z.router.Now() - start)
+						start := coreOf(z).router.Now()
+						more[i].Running.Observe(coreOf(z).router.Now() - start)
 					}
 					more[i].Served.Add(rpc.OK)
 				}
@@ -149,7 +149,7 @@ func cpuTime(b *testing.B) time.Duration {
 func BenchmarkScrape(b *testing.B) {
 	a, _ := benchNodes(b)
 	for i := range 200 {
-		m := a.stats.Methods.Of(fmt.Sprint("bench.Method", i))
+		m := coreOf(a).stats.Methods.Of(fmt.Sprint("bench.Method", i))
 		for _, took := range []time.Duration{time.Microsecond, time.Millisecond, time.Second} {
 			m.RecordCall(rpc.ToKey, nil, took)
 			m.Running.Observe(took)

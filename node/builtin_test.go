@@ -29,7 +29,7 @@ func TestPing(t *testing.T) {
 				Fingerprint: nodes[0].ClusterTable().Fingerprint().String(), MembersDigest: fmt.Sprintf("%016x", nodes[0].Members().Digest),
 			}
 			i := slices.IndexFunc(nodes, func(n *Node) bool { return n.Name() == r.Peer })
-			want.Boot, want.Time = member.FormatBoot(nodes[i].boot), r.Reply.Time
+			want.Boot, want.Time = member.FormatBoot(coreOf(nodes[i]).boot), r.Reply.Time
 			if *r.Reply != want || time.Since(time.UnixMicro(want.Time)).Abs() > time.Second {
 				t.Errorf("%s answers %+v, want %+v", r.Peer, *r.Reply, want)
 			}
@@ -103,7 +103,7 @@ func TestMembers(t *testing.T) {
 			for i, m := range r.Reply.Members {
 				n := nodes[i]
 				if m.Name != n.Name() || m.Addr != n.Addr().String() || m.State != "alive" || m.Serving != "serving" ||
-					m.Zone != "zone of "+n.Name() || m.Weight != float64(1+i) || m.Boot != member.FormatBoot(n.boot) || m.AgeSeconds < 0 || m.AgeSeconds > 60 {
+					m.Zone != "zone of "+n.Name() || m.Weight != float64(1+i) || m.Boot != member.FormatBoot(coreOf(n).boot) || m.AgeSeconds < 0 || m.AgeSeconds > 60 {
 					t.Errorf("%s lists %+v", r.Peer, m)
 				}
 				share += m.Share

@@ -151,7 +151,7 @@ func (l *callerHarness) rawPeer(t *testing.T, name string, boot uint64, at *Node
 	t.Helper()
 	cfg := transport.Config{Network: hostNetwork(at), Name: name, Cluster: l.name, Boot: boot}
 	if name != "" {
-		cfg.KeyIDs = l.a.keyring.IDs
+		cfg.KeyIDs = coreOf(l.a).keyring.IDs
 	}
 	switch {
 	case l.pki != nil && name != "":

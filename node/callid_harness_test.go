@@ -83,7 +83,7 @@ func (l *idHarness) onFirstAttempt(fault func(n *Node)) {
 		go fault(n)
 		select {
 		case <-ctx.Done():
-		case <-n.ctx.Done():
+		case <-coreOf(n).ctx.Done():
 		}
 		return nil, context.Canceled
 	}

@@ -127,7 +127,7 @@ func TestCallWithIDIgnoresRetryBudget(t *testing.T) {
 		l := newIDHarness(t)
 		l.onFirstAttempt(func(*Node) { l.Freeze("b") })
 		a := l.cluster("a", "b", "c")[0]
-		for a.caller.MayYield() { // uses up the budget
+		for coreOf(a).caller.MayYield() { // uses up the budget
 		}
 		key, start := keysOf(a, "b", 1)[0], time.Now()
 		if _, err := deposit.Call(t.Context(), a, &job{Key: key, Do: "fault"}, rpc.Key(key)); err != nil || time.Since(start) > 2*time.Second {

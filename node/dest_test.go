@@ -249,7 +249,7 @@ func TestAnySkipsDrainingMembers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
-		if err := nodes[1].router.Cluster().SetState(membership.StateDraining); err != nil {
+		if err := coreOf(nodes[1]).router.Cluster().SetState(membership.StateDraining); err != nil {
 			t.Fatal(err)
 		}
 		testkit.EventuallyNoError(t, waitTimeout, "b is out of the table", func() error {

@@ -161,7 +161,7 @@ func TestFailoverToTheCallerIsConfirmed(t *testing.T) {
 			t.Error("nobody else was asked")
 		}
 		var recorded uint64
-		for _, e := range a.router.Journal.Events(0) {
+		for _, e := range coreOf(a).router.Journal.Events(0) {
 			if e.Kind == adminrpc.EventTakeover {
 				recorded += uint64(e.Count)
 			}

@@ -159,7 +159,7 @@ func TestOwnerCrashWithCallsInFlight(t *testing.T) {
 		}
 		c.Close()
 		testkit.EventuallyNoError(t, waitTimeout, "a notices the broken connection", func() error {
-			if p := a.router.View().Peers["c"]; p != nil && p.Current() != nil {
+			if p := coreOf(a).router.View().Peers["c"]; p != nil && p.Current() != nil {
 				return errors.New("it does not")
 			}
 			return nil

@@ -128,7 +128,7 @@ func TestHandlerPanicsAreContained(t *testing.T) {
 		var ran atomic.Int64
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, n := range l.nodes {
-				if n.server.Spec(misWork.Name()) == nil {
+				if coreOf(n).server.Spec(misWork.Name()) == nil {
 					handleMisbehaving(n, &ran)
 				}
 			}
@@ -148,12 +148,12 @@ func TestHandlerPanicsAreContained(t *testing.T) {
 			}
 		})
 		for _, n := range l.nodes {
-			await(t, "the handlers to return", n.server.DrainHandlers())
+			await(t, "the handlers to return", coreOf(n).server.DrainHandlers())
 			testkit.EventuallyNoError(t, waitTimeout, "everything is given back", func() error {
 				var text strings.Builder
 				_ = n.WriteMetrics(&text)
-				if held := regexp.MustCompile(`meshnode_admission_inflight.* [1-9]`).FindString(text.String()); held != "" || n.router.Endpoint.Serving() != 0 {
-					return fmt.Errorf("%s: %d calls, %s", n.Name(), n.router.Endpoint.Serving(), held)
+				if held := regexp.MustCompile(`meshnode_admission_inflight.* [1-9]`).FindString(text.String()); held != "" || coreOf(n).router.Endpoint.Serving() != 0 {
+					return fmt.Errorf("%s: %d calls, %s", n.Name(), coreOf(n).router.Endpoint.Serving(), held)
 				}
 				return nil
 			})
@@ -180,7 +180,7 @@ func TestOneWayHandlerPanicsAreContained(t *testing.T) {
 		var ran atomic.Int64
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, n := range l.nodes {
-				if n.server.Spec(misWork.Name()) == nil {
+				if coreOf(n).server.Spec(misWork.Name()) == nil {
 					handleMisbehaving(n, &ran)
 				}
 			}
@@ -201,10 +201,10 @@ func TestOneWayHandlerPanicsAreContained(t *testing.T) {
 			}
 		})
 		for _, n := range l.nodes {
-			await(t, "the handlers to return", n.server.DrainHandlers())
+			await(t, "the handlers to return", coreOf(n).server.DrainHandlers())
 			testkit.EventuallyNoError(t, waitTimeout, "everything is given back", func() error {
-				if n.router.Endpoint.Serving() != 0 {
-					return fmt.Errorf("%s: %d calls", n.Name(), n.router.Endpoint.Serving())
+				if coreOf(n).router.Endpoint.Serving() != 0 {
+					return fmt.Errorf("%s: %d calls", n.Name(), coreOf(n).router.Endpoint.Serving())
 				}
 				return nil
 			})

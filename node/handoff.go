@@ -79,17 +79,7 @@ type Arrival struct {
 	Conflicts int
 }
 
-// OnHandoff moves the state of a service with its keys. When this node loses a partition, the calls
-// in it finish, Export runs, and Drop runs once the owner has imported the state. Only the drain
-// timeout of Stop discards state. Calls wait meanwhile, and fail without being executed at their
-// deadline. Keyed streams fail with Unavailable.
-//
-// Each call of the service needs a key, or fails with InvalidArgument. Declare methods for any or all
-// nodes, such as one that reports statistics, in another service.
-//
-// Call OnHandoff once for a service, before Start, on all nodes that serve it. A crash loses the
-// state of the node's partitions. docs/how-to/state-handoff.md has the details.
-func (n *Node) OnHandoff(service string, h Handoff) error {
+func (n *core) OnHandoff(service string, h Handoff) error {
 	switch {
 	case !routing.ValidService(service) || service == routing.MeshName:
 		return fmt.Errorf("node: bad service name %.128q; want what precedes the last dot of a method's name", service)
@@ -117,7 +107,7 @@ func (n *Node) OnHandoff(service string, h Handoff) error {
 // whileSenderLives registers handlers whose streams are canceled when the member that opened them is
 // declared dead. The stream of a frozen member would otherwise stay open, and delay Stop until its
 // drain timeout.
-type whileSenderLives struct{ node *Node }
+type whileSenderLives struct{ node *core }
 
 func (w whileSenderLives) Register(h *rpc.Handler) error {
 	if serve := h.Serve; h.Spec.IsStream() {
@@ -136,9 +126,9 @@ func (w whileSenderLives) Register(h *rpc.Handler) error {
 	return w.node.Register(h)
 }
 
-func (n *Node) process() handoff.Process { return handoff.Process{Name: n.cfg.Name, Boot: n.boot} }
+func (n *core) process() handoff.Process { return handoff.Process{Name: n.cfg.Name, Boot: n.boot} }
 
-func (n *Node) handoffConfig(service string, h Handoff) handoff.Config {
+func (n *core) handoffConfig(service string, h Handoff) handoff.Config {
 	log := ratelog.Limit(n.log.With().Str("service", service).Logger(), 20)
 	state := handoff.State{Export: h.Export, Drop: h.Drop, Interrupt: h.Interrupt, Size: h.Size}
 	if h.Drop == nil {

@@ -177,7 +177,7 @@ func TestMalformedHandoffMessages(t *testing.T) {
 		a, _ := l.startCounterNode("a")
 		b := l.start("b")
 		wantCounts(t, a, 1)
-		good := handoff.Header{Service: "tally", From: handoff.Process{Name: "b", Boot: b.boot}, To: handoff.Process{Name: "a", Boot: a.boot}}
+		good := handoff.Header{Service: "tally", From: handoff.Process{Name: "b", Boot: coreOf(b).boot}, To: handoff.Process{Name: "a", Boot: coreOf(a).boot}}
 		forged, misdirected := good, good
 		forged.From.Name, misdirected.To.Boot = "c", 1
 		for _, c := range []struct {

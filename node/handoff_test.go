@@ -221,11 +221,11 @@ func TestRawImportReportsMerge(t *testing.T) {
 		l.Agree()
 		time.Sleep(2 * time.Second)
 		wantCounts(t, a, 3)
-		events := slices.DeleteFunc(c.router.Journal.Events(0), func(e adminrpc.Event) bool { return e.Kind != adminrpc.EventMerged })
+		events := slices.DeleteFunc(coreOf(c).router.Journal.Events(0), func(e adminrpc.Event) bool { return e.Kind != adminrpc.EventMerged })
 		var shown, counted int
 		for _, n := range l.Nodes() {
 			counted += int(n.Stats()["merge_conflicts"])
-			for _, e := range n.router.Journal.Events(0) {
+			for _, e := range coreOf(n).router.Journal.Events(0) {
 				shown += e.Conflicts
 			}
 		}
@@ -245,8 +245,8 @@ func TestResumedNodeConfirmsOwnershipBeforeServing(t *testing.T) {
 		l.Agree()
 		wantCounts(t, a, 1)
 		l.Freeze("b")
-		a.router.SetPaused(true)
-		a.router.SetPaused(false)
+		coreOf(a).router.SetPaused(true)
+		coreOf(a).router.SetPaused(false)
 		_, err := increment.Call(t.Context(), a, nil, rpc.Key(keysOf(a, "a", 1)[0]), rpc.Timeout(100*time.Millisecond))
 		if !rpc.NotExecuted(err) {
 			t.Errorf("a call returned %v; want that it is not executed", err)

@@ -86,7 +86,7 @@ func (l *harness) defaults(h testcluster.Host) Config {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, n := range l.nodes {
-		if addr := n.Addr().String(); !n.router.Stopping() && !slices.Contains(cfg.Seeds, addr) {
+		if addr := n.Addr().String(); !coreOf(n).router.Stopping() && !slices.Contains(cfg.Seeds, addr) {
 			cfg.Seeds = append(cfg.Seeds, addr)
 		}
 	}
@@ -164,7 +164,7 @@ func agree(t testing.TB, nodes ...*Node) {
 	t.Helper()
 	for _, n := range nodes {
 		testkit.EventuallyNoError(t, waitTimeout, n.Name()+" announces its services", func() error {
-			services := member.NewServices(n.announcer.Services()...)
+			services := member.NewServices(coreOf(n).announcer.Services()...)
 			if m, _ := n.Members().Find(n.Name()); m.Services != services || m.State != membership.StateServing {
 				return fmt.Errorf("it lists itself as %+v", m)
 			}
@@ -200,3 +200,5 @@ func keysOf(n *Node, owner string, count int) (keys []string) {
 	}
 	return keys
 }
+
+func coreOf(n *Node) *core { return n.core.(*core) }

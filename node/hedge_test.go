@@ -78,7 +78,7 @@ func TestHedgeBypassesFrozenOwner(t *testing.T) {
 		for _, key := range keys {
 			began := time.Now()
 			got, err := hedgedWork.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key))
-			if took := time.Since(began); err != nil || took >= 3*a.cfg.Limits.ProbeTimeout {
+			if took := time.Since(began); err != nil || took >= 3*coreOf(a).cfg.Limits.ProbeTimeout {
 				t.Fatalf("%s: %v after %v", key, err, took)
 			}
 			if got.Node == "b" || string(got.Data) != "true" {

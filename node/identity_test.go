@@ -225,7 +225,7 @@ func TestCallerMembershipFollowsView(t *testing.T) {
 			{7, true, true},
 			{0, false, false}, // it has left
 		} {
-			l.a.router.InjectPeer("x", c.boot, c.verified)
+			coreOf(l.a).router.InjectPeer("x", c.boot, c.verified)
 			id := fmt.Sprint(i)
 			body, err := who.Spec().Request().Encode(nil, &whoRequest{ID: id}, 0)
 			if err != nil {
@@ -240,7 +240,7 @@ func TestCallerMembershipFollowsView(t *testing.T) {
 			if got := l.awaitRecords(t, id, 1)[0].Caller; got != want {
 				t.Errorf("%d: %+v, want %+v", i, got, want)
 			}
-			l.a.router.InjectPeer("x", 0, false)
+			coreOf(l.a).router.InjectPeer("x", 0, false)
 		}
 	})
 }
@@ -266,7 +266,7 @@ func TestCallsFromNewMemberWaitForGossip(t *testing.T) {
 			}()
 		}
 		testkit.EventuallyNoError(t, waitTimeout, "two calls that wait", func() error {
-			if got := l.b.router.Endpoint.Serving(); got < 2 {
+			if got := coreOf(l.b).router.Endpoint.Serving(); got < 2 {
 				return fmt.Errorf("%d", got)
 			}
 			return nil
@@ -276,13 +276,13 @@ func TestCallsFromNewMemberWaitForGossip(t *testing.T) {
 			t.Errorf("a call of a node that is not known yet was answered: %v", code)
 		default:
 		}
-		l.b.router.InjectPeer("x", 7, true)
+		coreOf(l.b).router.InjectPeer("x", 7, true)
 		for range 2 {
 			if code := await(t, "an answer", answered); code != rpc.OK {
 				t.Errorf("a call of a node that is known now: %v", code)
 			}
 		}
-		l.b.router.InjectPeer("x", 0, false)
+		coreOf(l.b).router.InjectPeer("x", 0, false)
 		for id, want := range map[string]rpc.Identity{
 			"itself": {Name: "x", Member: true, Verified: l.pki != nil, Role: rpc.RoleAdmin}, "for another": {Name: "guest", Role: rpc.RoleCall},
 		} {

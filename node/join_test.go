@@ -42,7 +42,7 @@ func callBack(l *harness) {
 func wantRouted(t *testing.T, n *Node, members ...*Node) {
 	t.Helper()
 	for _, m := range members {
-		if listed, _ := m.Members().Find(n.Name()); listed.Boot != n.boot || !m.TableOf("lab").Has(n.Name()) {
+		if listed, _ := m.Members().Find(n.Name()); listed.Boot != coreOf(n).boot || !m.TableOf("lab").Has(n.Name()) {
 			t.Errorf("%s does not route to %s: it lists %+v", m.Name(), n.Name(), listed)
 		}
 	}
@@ -94,7 +94,7 @@ func TestCallBackToNodeThatIsNotListedYet(t *testing.T) {
 		other := c.cluster("a", "c")[1]
 		n := c.build(c.config("b"))
 		go func() { _ = n.Run(t.Context()) }()
-		_ = n.router.WaitView(t.Context(), func(v *routing.View) bool { return v.Peers["c"] != nil })
+		_ = coreOf(n).router.WaitView(t.Context(), func(v *routing.View) bool { return v.Peers["c"] != nil })
 		if _, listed := other.Members().Find("b"); listed {
 			t.Fatal("c lists b already")
 		}
@@ -184,7 +184,7 @@ func TestNodeThatReachesOnlyItsSeedIsNotReady(t *testing.T) {
 					}
 					cfg := c.config(name)
 					for _, other := range joiners {
-						cfg.Seeds = append(cfg.Seeds, other.cfg.Bind)
+						cfg.Seeds = append(cfg.Seeds, coreOf(other).cfg.Bind)
 					}
 					n := c.build(cfg)
 					go func() { _ = n.Start(t.Context()) }()
@@ -211,7 +211,7 @@ func wantRejected(c *harness, n *Node, members []*Node) {
 	c.t.Helper()
 	ready, why := n.Ready()
 	log := c.log(n.Name()).String()
-	if ready || !errors.Is(n.router.Cluster().JoinError(), membership.ErrUnreachable) {
+	if ready || !errors.Is(coreOf(n).router.Cluster().JoinError(), membership.ErrUnreachable) {
 		c.t.Errorf("%s: ready %v, %q", n.Name(), ready, why)
 	}
 	for i, m := range members {

@@ -137,7 +137,7 @@ func TestCompletedCallsRetainNoMemory(t *testing.T) {
 func hasCallsInFlight(nodes []*Node) error {
 	serving := -1
 	for _, n := range nodes {
-		serving += int(n.router.Endpoint.Serving())
+		serving += int(coreOf(n).router.Endpoint.Serving())
 	}
 	if serving != 0 {
 		return fmt.Errorf("%d more than the client's watch", serving)

@@ -60,7 +60,7 @@ func (l *lifecycle) start() error {
 
 // beginStop moves to stopping. first is true only for the first caller. running reports whether
 // the node was started.
-func (n *Node) beginStop() (first, running bool) {
+func (n *core) beginStop() (first, running bool) {
 	l := &n.life
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,16 +87,7 @@ func (l *lifecycle) reason(err error) error {
 	return cmp.Or(l.cause, err)
 }
 
-// Start listens, joins the cluster, and returns when the node is ready. A ready node has found a
-// seed, if it was given any, and has seen as many members as it expects. Start closes the node and
-// returns an error if the cluster rejects it (its name is taken, or its cluster name or gossip key
-// differs), or if ctx is done first. ctx does not limit how long the node runs. It runs until Stop,
-// or until it finds an older process with its name; see Done.
-//
-// Before it returns, Start waits up to 2 s until the other members route to the node: all of them
-// in a cluster of up to 64, and the seed in a larger one. The rest follow by gossip. It skips a
-// member that accepts no connection within ten times Limits.ProbeTimeout (at least its default).
-func (n *Node) Start(ctx context.Context) error {
+func (n *core) Start(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
 		return err
 	}
@@ -109,7 +100,7 @@ func (n *Node) Start(ctx context.Context) error {
 
 // abortStart closes a node whose start has failed with err, and returns the reason. That is
 // ErrStopped if the start failed because the node was stopped.
-func (n *Node) abortStart(ctx context.Context, err error) error {
+func (n *core) abortStart(ctx context.Context, err error) error {
 	if n.router.Stopping() && ctx.Err() == nil {
 		<-n.life.stopped // not Close, which would abort a Stop
 		return n.life.reason(ErrStopped)
@@ -118,11 +109,7 @@ func (n *Node) abortStart(ctx context.Context, err error) error {
 	return n.life.reason(err)
 }
 
-// Run starts the node and serves until ctx is done, mesh.Leave is called, or the cluster rejects
-// the node. Unlike Start, it retries its seeds indefinitely. Meanwhile the node reports that it is
-// not ready. When ctx is done, the node leaves gracefully, as Stop describes. Run returns nil if the
-// drain completes in time.
-func (n *Node) Run(ctx context.Context) error {
+func (n *core) Run(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
 		return err
 	}
@@ -147,14 +134,12 @@ func (n *Node) Run(ctx context.Context) error {
 	return n.Stop(context.WithoutCancel(ctx))
 }
 
-// Done returns a channel that is closed when the node has stopped, for whatever reason.
-func (n *Node) Done() <-chan struct{} { return n.life.stopped }
+func (n *core) Done() <-chan struct{} { return n.life.stopped }
 
-// Stopping returns a channel that is closed when the node begins to stop, for whatever reason.
-func (n *Node) Stopping() <-chan struct{} { return n.life.leaving }
+func (n *core) Stopping() <-chan struct{} { return n.life.leaving }
 
 // open opens the port and starts serving. On an error it closes the node.
-func (n *Node) open(ctx context.Context) error {
+func (n *core) open(ctx context.Context) error {
 	if err := n.life.start(); err != nil {
 		return err
 	}
@@ -171,7 +156,7 @@ func (n *Node) open(ctx context.Context) error {
 
 // openLocked runs with life.opening held, which blocks shut. So it must return soon after ctx is
 // done, even if the PeerStore hangs.
-func (n *Node) openLocked(ctx context.Context) error {
+func (n *core) openLocked(ctx context.Context) error {
 	if err := n.planner.Load(); err != nil {
 		return fmt.Errorf("node %s cannot start: %w", n.cfg.Name, err)
 	}
@@ -205,7 +190,7 @@ func (n *Node) openLocked(ctx context.Context) error {
 }
 
 // startGossip loads the known peers, chooses the advertised address, and starts the membership.
-func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*membership.Cluster, error) {
+func (n *core) startGossip(ctx context.Context, port *portmux.Port) (*membership.Cluster, error) {
 	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, Network: n.cfg.Network}
 	cfg := membership.EmbedConfig{
 		Cluster: n.cfg.Cluster, Network: n.cfg.Network, Packets: port.Packets(), GossipKey: n.cfg.Gossip.Key, SecondaryKey: n.cfg.Gossip.Secondary,
@@ -242,7 +227,7 @@ func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*membership
 }
 
 // watch stops the node when the membership reports a fatal error.
-func (n *Node) watch(failed <-chan error) {
+func (n *core) watch(failed <-chan error) {
 	select {
 	case err := <-failed:
 		n.life.fail(fmt.Errorf("node %s must stop: %w", n.cfg.Name, err))
@@ -252,7 +237,7 @@ func (n *Node) watch(failed <-chan error) {
 }
 
 // fail stops the node because of an error that no caller waits for.
-func (n *Node) fail(err error) {
+func (n *core) fail(err error) {
 	n.life.fail(err)
 	n.log.Error().Err(err).Msg("stopping after a fatal error")
 	go n.Close() // in a goroutine, because Close waits for the task that calls fail

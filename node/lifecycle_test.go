@@ -60,7 +60,7 @@ func TestSecondStopHasItsOwnContext(t *testing.T) {
 		stopped := make(chan error, 1)
 		go func() { stopped <- b.Stop(context.Background()) }()
 		testkit.EventuallyNoError(t, waitTimeout, "Stop has begun", func() error {
-			if !b.router.Stopping() {
+			if !coreOf(b).router.Stopping() {
 				return errors.New("it has not")
 			}
 			return nil
@@ -193,9 +193,9 @@ func TestFatalMembershipErrorStopsNode(t *testing.T) {
 			a := newHarness(t).start("a")
 			failed := make(chan error, 1)
 			failed <- taken
-			a.watch(failed)
+			coreOf(a).watch(failed)
 			await(t, "the end", a.Done())
-			if err := a.life.reason(nil); !errors.Is(err, membership.ErrNameTaken) {
+			if err := coreOf(a).life.reason(nil); !errors.Is(err, membership.ErrNameTaken) {
 				t.Errorf("the reason is %v", err)
 			}
 		})
@@ -207,7 +207,7 @@ func TestFatalMembershipErrorStopsNode(t *testing.T) {
 			ended := make(chan error, 1)
 			go func() { ended <- a.Run(t.Context()) }()
 			agree(t, a)
-			a.watch(failed)
+			coreOf(a).watch(failed)
 			if err := await(t, "the end of Run", ended); !errors.Is(err, membership.ErrNameTaken) || !strings.Contains(err.Error(), "node a") {
 				t.Errorf("Run gives %v", err)
 			}
@@ -251,17 +251,17 @@ func TestStopLeaksNothing(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if conns := nodes[0].router.Endpoint.Conns(); conns < 4 {
+		if conns := coreOf(nodes[0]).router.Endpoint.Conns(); conns < 4 {
 			t.Errorf("%d connections, want one each way to both others", conns)
 		}
 		for i, n := range nodes {
 			stopNode(t, n)
-			if left := n.router.Endpoint.Conns(); left != 0 {
+			if left := coreOf(n).router.Endpoint.Conns(); left != 0 {
 				t.Errorf("%s has %d connections after its end", n.Name(), left)
 			}
 			for _, other := range nodes[i+1:] {
 				testkit.EventuallyNoError(t, waitTimeout, other.Name()+" lets go", func() error {
-					if conns, others := other.router.Endpoint.Conns(), len(nodes)-i-2; conns > 2*others {
+					if conns, others := coreOf(other).router.Endpoint.Conns(), len(nodes)-i-2; conns > 2*others {
 						return fmt.Errorf("%d connections to %d others", conns, others)
 					}
 					return nil
@@ -278,7 +278,7 @@ func TestPausedNodeRejectsKeyedCalls(t *testing.T) {
 		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		b := nodes[1]
-		conn, err := nodes[0].router.View().Peers["b"].Conn(t.Context())
+		conn, err := coreOf(nodes[0]).router.View().Peers["b"].Conn(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -293,14 +293,14 @@ func TestPausedNodeRejectsKeyedCalls(t *testing.T) {
 			defer reply.Release()
 			return rpc.Code(reply.Code) == rpc.NotOwner
 		}
-		b.router.SetPaused(true)
+		coreOf(b).router.SetPaused(true)
 		if ready, why := b.Ready(); ready || !strings.Contains(why, "it was paused") {
 			t.Errorf("ready %v: %q", ready, why)
 		}
 		if !refused() {
 			t.Error("it serves a key")
 		}
-		b.router.SetPaused(false)
+		coreOf(b).router.SetPaused(false)
 		if ready, why := b.Ready(); !ready || refused() {
 			t.Errorf("it does not go on: %q", why)
 		}

@@ -17,7 +17,7 @@ import (
 // dials would not do, because membership dials as well.
 func keepsConn(t *testing.T, n *Node) (check func()) {
 	t.Helper()
-	b := n.router.View().Peers["b"]
+	b := coreOf(n).router.View().Peers["b"]
 	before, err := b.Conn(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -40,12 +40,12 @@ func (l *Limits) maxHeldForClients() int { return int(min(l.Memory/4, mprpc.Defa
 
 // isOverMemory reports whether the node holds more in-memory entities than it would let calls create. That follows
 // a handoff, which it never refuses.
-func (n *Node) isOverMemory() bool {
+func (n *core) isOverMemory() bool {
 	entities := n.memory.Account(membudget.InMemory)
 	return entities.Used() > entities.Share()
 }
 
-func (n *Node) collectMemory(s *metrics.Sink) {
+func (n *core) collectMemory(s *metrics.Sink) {
 	usage := n.memory.Usage()
 	s.Family("meshnode_memory_limit_bytes", "The node's memory limit, which its consumers divide.")
 	s.Gauge(float64(n.memory.Limit()))

@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-func (n *Node) collectApp(s *metrics.Sink) {
+func (n *core) collectApp(s *metrics.Sink) {
 	app := n.announcer.App()
 	if app == nil {
 		return
@@ -25,13 +25,9 @@ func (n *Node) collectApp(s *metrics.Sink) {
 	s.Gauge(float64(app.Processes))
 }
 
-// WriteMetrics writes the node's metrics in the Prometheus text format, version 0.0.4.
-// docs/reference/metrics.md lists them. Package prom exports them to a Prometheus registry instead.
-func (n *Node) WriteMetrics(out io.Writer) error { return extension.Of(n).Metrics.WriteText(out) }
+func (n *core) WriteMetrics(out io.Writer) error { return extension.Of(n).Metrics.WriteText(out) }
 
-// Stats returns a copy of the counters of the node and its transport. A counter named x is the
-// metric meshnode_x_total.
-func (n *Node) Stats() map[string]uint64 {
+func (n *core) Stats() map[string]uint64 {
 	all := n.stats.Values()
 	maps.Copy(all, n.router.Endpoint.Stats())
 	maps.Copy(all, n.server.Gateway.Stats())
@@ -41,7 +37,7 @@ func (n *Node) Stats() map[string]uint64 {
 	return all
 }
 
-func (n *Node) collect(s *metrics.Sink) {
+func (n *core) collect(s *metrics.Sink) {
 	n.stats.Methods.Collect(s)
 	n.router.Links.CollectAttempts(s)
 	n.collectGossip(s)
@@ -59,7 +55,7 @@ func (n *Node) collect(s *metrics.Sink) {
 	}
 }
 
-func (n *Node) collectState(s *metrics.Sink) {
+func (n *core) collectState(s *metrics.Sink) {
 	s.Family("meshnode_info", "Always 1. The labels name the node, its cluster and its zone, for joins with other metrics.", "name", "cluster", "zone")
 	s.Gauge(1, n.cfg.Name, n.cfg.Cluster, n.cfg.Zone)
 	v := n.router.View()
@@ -100,7 +96,7 @@ func oneIf(b bool) float64 {
 	return 0
 }
 
-func (n *Node) collectGossip(s *metrics.Sink) {
+func (n *core) collectGossip(s *metrics.Sink) {
 	cluster := n.router.Cluster()
 	if cluster == nil {
 		return

@@ -29,7 +29,7 @@ func TestMinMembersWaitsForCompleteTable(t *testing.T) {
 		}
 		t.Cleanup(n.Close)
 		nodes[i] = n
-		if err := n.open(ctx); err != nil {
+		if err := coreOf(n).open(ctx); err != nil {
 			t.Fatal(err)
 		}
 		seeds = []string{nodes[0].Addr().String()}
@@ -37,7 +37,7 @@ func TestMinMembersWaitsForCompleteTable(t *testing.T) {
 	var wg sync.WaitGroup
 	for _, n := range nodes {
 		wg.Go(func() {
-			if err := n.router.WaitView(ctx, func(v *routing.View) bool { return v.Ready }); err != nil {
+			if err := coreOf(n).router.WaitView(ctx, func(v *routing.View) bool { return v.Ready }); err != nil {
 				t.Errorf("%s was never ready: %v", n.Name(), err)
 				return
 			}
@@ -46,7 +46,7 @@ func TestMinMembersWaitsForCompleteTable(t *testing.T) {
 			}
 		})
 		wg.Go(func() {
-			if err := n.joiner.Join(ctx); err != nil {
+			if err := coreOf(n).joiner.Join(ctx); err != nil {
 				t.Error(err)
 			}
 		})
@@ -67,12 +67,12 @@ func TestOneTablePerJoin(t *testing.T) {
 			cfg := l.config(fmt.Sprintf("n%d", i))
 			cfg.Seeds = seeds
 			nodes[i] = l.build(cfg)
-			if err := nodes[i].open(t.Context()); err != nil {
+			if err := coreOf(nodes[i]).open(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			seeds = []string{nodes[0].Addr().String()}
 			started.Go(func() {
-				if err := nodes[i].joiner.Join(t.Context()); err != nil {
+				if err := coreOf(nodes[i]).joiner.Join(t.Context()); err != nil {
 					t.Error(err)
 				}
 			})
@@ -89,7 +89,7 @@ func TestOneTablePerJoin(t *testing.T) {
 			if n.Name() == "late" {
 				want = 1
 			}
-			if h := n.router.History(); len(h) != want {
+			if h := coreOf(n).router.History(); len(h) != want {
 				t.Errorf("%s has made %d tables, want %d: %+v", n.Name(), len(h), want, h)
 			}
 		}

@@ -57,7 +57,7 @@ func (w *faultNetwork) attach(cfg *Config) { w.Network, cfg.Network = cfg.Networ
 
 // hostNetwork returns the network of n's machine, without the faults that a test has put before it.
 func hostNetwork(n *Node) transport.Network {
-	switch network := n.cfg.Network.(type) {
+	switch network := coreOf(n).cfg.Network.(type) {
 	case *faultNetwork:
 		return network.Network
 	case *freezer:

@@ -49,9 +49,8 @@ import (
 // with different versions refuse to join each other. Clients are not affected.
 const Protocol = 10
 
-// Node is one member of the mesh. Create it with New, register handlers, and start it with Start or
-// Run. All methods are safe for concurrent use.
-type Node struct {
+// core implements Node, whose methods have the documentation.
+type core struct {
 	extensible
 	cfg  Config
 	log  zerolog.Logger
@@ -92,7 +91,7 @@ func New(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), stats: stats.New()}
+	n := &core{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), stats: stats.New()}
 	n.boot = member.NewBootID(sim.Hooks.Wall(), rand.New(rand.NewPCG(sim.Seed, 0)))
 	n.guard = &guard.Guard{Node: cfg.Name, Log: ratelog.Limit(n.log, 100), Stats: n.stats}
 	n.life.leaving = make(chan struct{})
@@ -134,11 +133,11 @@ func New(cfg Config) (*Node, error) {
 	join.Reach.Handle(n, n.joiner.AnswerReach)
 	n.handoffs.Register(whileSenderLives{n}, n.process())
 	forward.Register(n, n.router.Identity())
-	return n, nil
+	return &Node{n.extensible, n}, nil
 }
 
 // wire creates the router, the announcer, the joiner, the server, the caller and their endpoint.
-func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
+func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	cfg := &n.cfg
 	limits := &n.cfg.Limits
 	codec := new(rpcwire.Codec)
@@ -191,52 +190,33 @@ func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	return err
 }
 
-// Invoke makes a call or opens a stream. It implements rpc.Caller. Use rpc.Method or rpc.Stream
-// instead, except in gateways.
-func (n *Node) Invoke(ctx context.Context, call *rpc.Call) error {
-	if n == nil {
-		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.FailedPrecondition, "%s: a nil *Node makes no calls", call.Spec.Name()), true)
-	}
+func (n *core) Invoke(ctx context.Context, call *rpc.Call) error {
 	return n.caller.Invoke(ctx, call)
 }
 
-// Targets returns the names of the nodes that Gather calls. It implements
-// rpc.Caller.
-func (n *Node) Targets(_ context.Context, dest rpc.Dest) ([]string, error) {
+func (n *core) Targets(_ context.Context, dest rpc.Dest) ([]string, error) {
 	return n.caller.Targets(dest)
 }
 
-// Name returns the node's name.
-func (n *Node) Name() string { return n.cfg.Name }
+func (n *core) Name() string { return n.cfg.Name }
 
-// Logger returns Config.Logger with the node's name added as a field.
-func (n *Node) Logger() zerolog.Logger { return n.log }
+func (n *core) Logger() zerolog.Logger { return n.log }
 
-// Addr returns the address that the node advertises. It is zero until Start has chosen it.
-func (n *Node) Addr() netip.AddrPort {
+func (n *core) Addr() netip.AddrPort {
 	if addr := n.addr.Load(); addr != nil {
 		return *addr
 	}
 	return netip.AddrPort{}
 }
 
-// ClusterTable returns the cluster-wide ownership table, whose members are all serving nodes, with or
-// without services. It is immutable. The keys of your services follow TableOf instead.
-func (n *Node) ClusterTable() *router.Table { return n.router.View().Table }
+func (n *core) ClusterTable() *router.Table { return n.router.View().Table }
 
-// TableOf returns the ownership table of a service, such as "cart" for the method "cart.Add". Its
-// members are the nodes that serve the service; it is empty if there are none. It is immutable.
-func (n *Node) TableOf(service string) *router.Table {
+func (n *core) TableOf(service string) *router.Table {
 	return n.router.TableOf(wire.ServiceID(service))
 }
 
-// Members returns the live members that the node knows, itself included. The snapshot is immutable.
-func (n *Node) Members() *membership.Snapshot { return n.router.View().Members }
+func (n *core) Members() *membership.Snapshot { return n.router.View().Members }
 
-// Changed returns a channel that is closed at the next change of Members, a table or Ready, except
-// when Ready turns false because of Stopping. To miss no change, get the channel before you read.
-func (n *Node) Changed() <-chan struct{} { return n.router.View().Changed }
+func (n *core) Changed() <-chan struct{} { return n.router.View().Changed }
 
-// Ready reports whether the node routes and serves keyed calls, and if not, why. A node that is
-// leaving or has stopped is not ready, even if it still serves calls.
-func (n *Node) Ready() (ready bool, why string) { return n.router.Readiness(n.router.View()) }
+func (n *core) Ready() (ready bool, why string) { return n.router.Readiness(n.router.View()) }

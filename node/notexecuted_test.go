@@ -181,7 +181,7 @@ func TestNotExecuted(t *testing.T) {
 			}
 		}
 		nobody, _ := l.a.ClusterTable().With(nil)
-		l.a.router.InjectTable(nobody)
+		coreOf(l.a).router.InjectTable(nobody)
 		forwarded, err := forward.Method.Call(t.Context(), client, &forward.Request{Method: work.Name(), Keyed: true, Key: "k", Owners: 2})
 		if err != nil || len(forwarded.Answers) != 1 {
 			t.Fatalf("%+v, %v", forwarded, err)

@@ -28,16 +28,7 @@ type OwnershipChange struct {
 	Joined, Left, Crashed, Changed []string
 }
 
-// OnOwnership calls fn whenever the table of a service changes, once the node is ready. The service
-// of "cart.Add" is "cart"; "mesh" stands for the table of all members. The first change starts from
-// an empty table. Changes come in order and one at a time, and those that happen while fn runs are
-// combined. A panic in fn is logged and counted.
-//
-// fn only notifies: calls do not wait for it. To move state with its keys, use OnHandoff.
-//
-// A node that leaves gracefully loses all its partitions, and Stop waits for fn within its drain
-// timeout. So fn must not call Stop.
-func (n *Node) OnOwnership(service string, fn func(OwnershipChange)) {
+func (n *core) OnOwnership(service string, fn func(OwnershipChange)) {
 	h := &ownershipHook{service: wire.ServiceID(service), fn: fn}
 	h.table, _ = n.ClusterTable().With(nil) // a table without members can always be made
 	n.life.mu.Lock()
@@ -58,7 +49,7 @@ type ownershipHook struct {
 }
 
 // notify starts the hook's goroutine, unless it is running.
-func (n *Node) notify(h *ownershipHook) {
+func (n *core) notify(h *ownershipHook) {
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
 	if h.running != nil || n.ctx.Err() != nil {
@@ -74,7 +65,7 @@ func (n *Node) notify(h *ownershipHook) {
 }
 
 // nextTable returns the next change for a hook. It returns nil if its goroutine must exit.
-func (n *Node) nextTable(h *ownershipHook) (old, table *router.Table) {
+func (n *core) nextTable(h *ownershipHook) (old, table *router.Table) {
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
 	v := n.router.View()
@@ -88,7 +79,7 @@ func (n *Node) nextTable(h *ownershipHook) (old, table *router.Table) {
 	return nil, nil
 }
 
-func (n *Node) changeOf(old, table *router.Table) OwnershipChange {
+func (n *core) changeOf(old, table *router.Table) OwnershipChange {
 	moves, _ := table.Diff(old) // all tables of a node have the same parameters
 	c := OwnershipChange{Old: old, New: table, OldFingerprint: old.Fingerprint(), NewFingerprint: table.Fingerprint(), Moved: len(moves)}
 	for _, m := range moves {
@@ -104,7 +95,7 @@ func (n *Node) changeOf(old, table *router.Table) OwnershipChange {
 }
 
 // waitHooks waits until every hook has returned from the latest table, or ctx is done.
-func (n *Node) waitHooks(ctx context.Context) {
+func (n *core) waitHooks(ctx context.Context) {
 	n.life.mu.Lock()
 	hooks := n.life.hooks
 	n.life.mu.Unlock()

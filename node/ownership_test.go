@@ -88,7 +88,7 @@ func TestOnOwnership(t *testing.T) {
 		if got := a.Stats(); got["panics"] == 0 || got["table_changes"] < 3 || got["moved_partitions"] == 0 || got["lost_partitions"] == 0 {
 			t.Errorf("counted: %v", got)
 		}
-		history := a.router.History()
+		history := coreOf(a).router.History()
 		last := history[len(history)-1]
 		early.mu.Lock()
 		if c := early.last; !slices.Equal(c.Left, []string{"c"}) || len(c.Joined) != 0 || len(c.Changed) != 0 {

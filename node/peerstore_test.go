@@ -178,13 +178,13 @@ func TestSimultaneousLeaveKeepsStoredPeers(t *testing.T) {
 			r.books[name].has(t, others...)
 		}
 		for _, n := range nodes {
-			n.beginStop() // all begin to stop before any has left
+			coreOf(n).beginStop() // all begin to stop before any has left
 		}
 		for _, n := range nodes {
-			n.leave(t.Context(), n.router.Cluster())
+			coreOf(n).leave(t.Context(), coreOf(n).router.Cluster())
 		}
 		for _, n := range nodes {
-			n.shut(t.Context())
+			coreOf(n).shut(t.Context())
 		}
 		for name, others := range map[string][]string{"a": {"b", "c"}, "b": {"a", "c"}, "c": {"a", "b"}} {
 			r.books[name].has(t, others...)

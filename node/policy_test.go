@@ -182,7 +182,7 @@ func TestHedgeP95(t *testing.T) {
 			}
 		}
 		testkit.EventuallyNoError(t, waitTimeout, "the p95 is known", func() error {
-			if got := a.stats.Methods.Of("lab.Safe").P95.Value(a.router.Now()); got == 0 || got > 50*time.Millisecond {
+			if got := coreOf(a).stats.Methods.Of("lab.Safe").P95.Value(coreOf(a).router.Now()); got == 0 || got > 50*time.Millisecond {
 				return fmt.Errorf("it is %v", got)
 			}
 			return nil

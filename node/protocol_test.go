@@ -80,10 +80,10 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 	for _, key := range []string{"", "a", "user-42", "ключ", "\x00\xff", strings.Repeat("long", 20)} {
 		add("key %+q partition %d", key, n.ClusterTable().Partition(key))
 	}
-	if err := n.router.Apply(&event); err != nil {
+	if err := coreOf(n).router.Apply(&event); err != nil {
 		t.Fatal(err)
 	}
-	placed := n.router.View()
+	placed := coreOf(n).router.View()
 	add("records digest %x", placed.Records.Digest())
 	for _, service := range []string{"mesh", "cart", "example.v1.Orders", "unserved", "planned"} {
 		id := wire.ServiceID(wire.ServiceOf(service + ".Get"))
@@ -107,8 +107,8 @@ func pinnedRecords() []placement.Record {
 
 // methodFacts describes the built-in methods, and the messages that members send each other.
 func methodFacts(n *Node) (facts []string) {
-	for _, name := range n.server.Methods() {
-		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, n.server.Spec(name).IsStream()))
+	for _, name := range coreOf(n).server.Methods() {
+		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, coreOf(n).server.Spec(name).IsStream()))
 	}
 	var describe func(path string, typ reflect.Type)
 	describe = func(path string, typ reflect.Type) {

@@ -26,11 +26,11 @@ func injectOwners(t *testing.T, n *Node, names ...string) {
 	for i, name := range names {
 		members[i] = router.Member{Name: name}
 	}
-	table, err := router.New(members, n.cfg.Table)
+	table, err := router.New(members, coreOf(n).cfg.Table)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.router.InjectTable(table)
+	coreOf(n).router.InjectTable(table)
 }
 
 // A node with an old table asks the wrong owner, which names the right one.
@@ -239,7 +239,7 @@ func keyIn(n *Node, partition int64) string {
 // ask makes one keyed call with a partition that the test chooses.
 func ask(t *testing.T, from *Node, to string, partition int64) (code rpc.Code, owner string, fingerprint uint64) {
 	t.Helper()
-	conn, err := from.router.View().Peers[to].Conn(t.Context())
+	conn, err := coreOf(from).router.View().Peers[to].Conn(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -302,7 +302,7 @@ func TestKeyMustMatchPartition(t *testing.T) {
 		key := keysOf(a, "b", 1)[0]
 		other := keysOf(a, "a", 1)[0]
 		partition := int64(a.ClusterTable().Partition(key))
-		conn, err := a.router.View().Peers["b"].Conn(t.Context())
+		conn, err := coreOf(a).router.View().Peers["b"].Conn(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -354,7 +354,7 @@ func TestUnreadyNodeRejectsKeyedCalls(t *testing.T) {
 		failed := make(chan error, 1)
 		go func() { failed <- b.Start(t.Context()) }()
 		testkit.EventuallyNoError(t, waitTimeout, "a sees b", func() error {
-			if a.router.View().Peers["b"] == nil {
+			if coreOf(a).router.View().Peers["b"] == nil {
 				return errors.New("it does not")
 			}
 			return nil

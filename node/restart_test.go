@@ -38,8 +38,8 @@ func TestRestart(t *testing.T) {
 					addr = netip.AddrPortFrom(b.Addr().Addr(), 7102).String()
 				}
 				again := l.start("b")
-				if again.Addr().String() != addr || again.boot == b.boot {
-					t.Errorf("it is at %v with boot %d, was %d", again.Addr(), again.boot, b.boot)
+				if again.Addr().String() != addr || coreOf(again).boot == coreOf(b).boot {
+					t.Errorf("it is at %v with boot %d, was %d", again.Addr(), coreOf(again).boot, coreOf(b).boot)
 				}
 				agree(t, a, again, nodes[2])
 				for _, key := range keys {

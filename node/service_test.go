@@ -23,7 +23,7 @@ func TestHandleService(t *testing.T) {
 		if err := b.HandleService("cart", func(context.Context, string, []byte) ([]byte, error) { return []byte{0xc0}, nil }); err != nil {
 			t.Fatal(err)
 		}
-		conn, err := a.router.View().Peers["b"].Conn(t.Context())
+		conn, err := coreOf(a).router.View().Peers["b"].Conn(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

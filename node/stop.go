@@ -17,20 +17,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Stop leaves gracefully. It reports that the node is not ready, keeps serving for
-// Limits.ShutdownDelay, announces the leave, and waits up to 3 s until the others stop routing to
-// the node. Then it hands off its state while the OnDrain functions run, lets in-flight calls and
-// streams finish, and closes everything.
-//
-// If state stays behind although another member serves its service, or the node's copy of the built-in
-// store could not be moved to a spare in time, the error wraps ErrStateLeft.
-//
-// If ctx is done, Limits.DrainTimeout expires or Close is called first, Stop aborts the rest and
-// returns an error. Calls then fail because their connection is closed, and both ends of a stream
-// get Unavailable. Stop returns at most a second or two after the drain timeout. Further calls of
-// Stop return the result of the first one. A handler that calls Stop waits for itself until the
-// drain timeout; call it on a new goroutine instead.
-func (n *Node) Stop(ctx context.Context) error {
+func (n *core) Stop(ctx context.Context) error {
 	first, running := n.beginStop()
 	if !first {
 		select {
@@ -61,7 +48,7 @@ func (n *Node) Stop(ctx context.Context) error {
 
 // leaveError returns the error of Stop. aborted is why the leave was aborted, and stateErr says
 // which state stays behind. Either may be nil.
-func (n *Node) leaveError(ctx context.Context, aborted, stateErr error) (err error) {
+func (n *core) leaveError(ctx context.Context, aborted, stateErr error) (err error) {
 	switch {
 	case aborted == nil:
 	case stateErr != nil: // the handoff has used up the time
@@ -82,27 +69,23 @@ func (n *Node) leaveError(ctx context.Context, aborted, stateErr error) (err err
 	return err
 }
 
-// OnDrain registers a function that Stop runs once the node has given up its keys. Use it to drain
-// a server in front of the node: stop accepting, and return when the accepted requests are
-// complete. The node makes and serves calls until drain returns or a tenth of the drain time is
-// left. drain's context is done at the drain timeout. Functions run concurrently. Close runs none.
-func (n *Node) OnDrain(drain func(ctx context.Context)) {
+func (n *core) OnDrain(drain func(ctx context.Context)) {
 	n.onStop(func(ctx context.Context) error { drain(ctx); return nil })
 }
 
-func (n *Node) onStop(drain func(context.Context) error) {
+func (n *core) onStop(drain func(context.Context) error) {
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
 	n.life.drains = append(n.life.drains, drain)
 }
 
-func (n *Node) onCordon(f func(context.Context) error) {
+func (n *core) onCordon(f func(context.Context) error) {
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
 	n.life.cordons = append(n.life.cordons, f)
 }
 
-func (n *Node) afterCordon(ctx context.Context) (err error) {
+func (n *core) afterCordon(ctx context.Context) (err error) {
 	n.life.mu.Lock()
 	cordons := n.life.cordons
 	n.life.mu.Unlock()
@@ -113,7 +96,7 @@ func (n *Node) afterCordon(ctx context.Context) (err error) {
 }
 
 // runDrains starts the OnDrain functions. The first channel is closed when all have returned, and failed holds their errors.
-func (n *Node) runDrains(ctx context.Context) (_ <-chan struct{}, failed chan error) {
+func (n *core) runDrains(ctx context.Context) (_ <-chan struct{}, failed chan error) {
 	n.life.mu.Lock()
 	drains := n.life.drains
 	n.life.mu.Unlock()
@@ -138,7 +121,7 @@ func (n *Node) runDrains(ctx context.Context) (_ <-chan struct{}, failed chan er
 }
 
 // delayShutdown waits for Limits.ShutdownDelay, unless the node was never ready.
-func (n *Node) delayShutdown(ctx context.Context) {
+func (n *core) delayShutdown(ctx context.Context) {
 	delay := n.cfg.Limits.ShutdownDelay
 	if delay <= 0 || !n.router.View().Joined {
 		return
@@ -160,7 +143,7 @@ const (
 // leave gives up the node's keys, drains it, and leaves the cluster. The channel is closed when the
 // handlers that were running at its start have returned, which may be later. The error says which
 // state was not handed off.
-func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers <-chan struct{}, err error) {
+func (n *core) leave(ctx context.Context, cluster *membership.Cluster) (handlers <-chan struct{}, err error) {
 	n.log.Info().Msg("leaving")
 	if err := cluster.SetState(membership.StateDraining); err != nil {
 		n.log.Warn().Err(err).Msg("failed to announce that this node is draining")
@@ -199,9 +182,7 @@ func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 	return handlers, err
 }
 
-// Close stops the node at once, as a crash would: it notifies no member and hands off no state. It
-// aborts a Stop that is in progress.
-func (n *Node) Close() {
+func (n *core) Close() {
 	if first, _ := n.beginStop(); !first {
 		n.cancel()
 		<-n.life.stopped
@@ -219,7 +200,7 @@ const handlerGrace = time.Second
 // shut closes everything and waits for every goroutine, except for handlers, interceptors and hooks
 // that ignore their context. The given channels are closed when further handlers have returned. The
 // PeerStore may take until limit is done, but at least handlerGrace.
-func (n *Node) shut(limit context.Context, handlers ...<-chan struct{}) {
+func (n *core) shut(limit context.Context, handlers ...<-chan struct{}) {
 	n.cancel()
 	n.life.opening.Lock()
 	defer n.life.opening.Unlock()
@@ -255,7 +236,7 @@ func (n *Node) shut(limit context.Context, handlers ...<-chan struct{}) {
 	n.log.Info().Msg("stopped")
 }
 
-func (n *Node) closePort() {
+func (n *core) closePort() {
 	if port := n.port.Load(); port != nil {
 		if err := port.Close(); err != nil {
 			n.log.Warn().Err(err).Msg("closing the port")
@@ -265,7 +246,7 @@ func (n *Node) closePort() {
 
 // awaitTasks waits for this node's own goroutines. Only one of them can take long: the one that
 // calls the PeerStore, which may wait for a disk.
-func (n *Node) awaitTasks(limit, grace context.Context) {
+func (n *core) awaitTasks(limit, grace context.Context) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -290,7 +271,7 @@ const (
 
 // awaitUnrouted waits, for at most agreeTimeout, until this node is out of its own cluster-wide
 // table and the other members have that table too, so that they route no new calls to it.
-func (n *Node) awaitUnrouted(ctx context.Context) {
+func (n *core) awaitUnrouted(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, agreeTimeout)
 	defer cancel()
 	out := func(v *routing.View) bool { return !v.Table.Has(n.cfg.Name) }
@@ -308,7 +289,7 @@ func (n *Node) awaitUnrouted(ctx context.Context) {
 // othersAgree reports whether every other member has this node's table, or false if ctx is
 // done first. It asks on another goroutine, because the application's client interceptors may
 // ignore ctx. shut waits handlerGrace longer for that goroutine.
-func (n *Node) othersAgree(ctx context.Context) bool {
+func (n *core) othersAgree(ctx context.Context) bool {
 	agreed := make(chan bool, 1)
 	n.life.callbacks.Go(func() { agreed <- n.askFingerprints(ctx) })
 	select {
@@ -320,7 +301,7 @@ func (n *Node) othersAgree(ctx context.Context) bool {
 }
 
 // askFingerprints reports whether all reachable, ready members have this node's cluster-wide table.
-func (n *Node) askFingerprints(ctx context.Context) bool {
+func (n *core) askFingerprints(ctx context.Context) bool {
 	results, err := adminrpc.Ping.Gather(ctx, outbound.PlusLatency(n), &adminrpc.PingRequest{}, rpc.Timeout(agreePingTimeout))
 	if err != nil {
 		return false

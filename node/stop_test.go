@@ -149,7 +149,7 @@ func TestStopWithHandlersIgnoringContext(t *testing.T) {
 			stopped := make(chan error, 1)
 			go func() { stopped <- n.Stop(context.Background()) }()
 			testkit.EventuallyNoError(t, waitTimeout, "Stop has begun", func() error {
-				if !n.router.Stopping() {
+				if !coreOf(n).router.Stopping() {
 					return errors.New("it has not")
 				}
 				return nil

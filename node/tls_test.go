@@ -159,7 +159,7 @@ func TestImpostorOwnsNothing(t *testing.T) {
 	for what, disguise := range map[string]func(*Node){
 		"certificate of another node": func(n *Node) {},
 		"plain streams": func(n *Node) { // but for the gossip that it dials
-			n.cfg.Network, n.cfg.TLS = portmux.GossipNetwork(n.cfg.TLS, n.cfg.Network), nil
+			coreOf(n).cfg.Network, coreOf(n).cfg.TLS = portmux.GossipNetwork(coreOf(n).cfg.TLS, coreOf(n).cfg.Network), nil
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
@@ -169,19 +169,19 @@ func TestImpostorOwnsNothing(t *testing.T) {
 				nodes := l.cluster("a", "b")
 				impostor := l.build(l.config("x"))
 				disguise(impostor)
-				endpoint, cfg := impostor.router.Endpoint, &impostor.cfg
-				impostor.router, _ = routing.New(impostor.ctx, routing.Config{ // New would reject this name
-					Name: "c", Boot: impostor.boot, Weight: 1, Table: cfg.Table, Profile: cfg.Profile, TLS: cfg.TLS, Stats: impostor.stats,
-					WhyWaiting: impostor.router.Config().WhyWaiting,
+				endpoint, cfg := coreOf(impostor).router.Endpoint, &coreOf(impostor).cfg
+				coreOf(impostor).router, _ = routing.New(coreOf(impostor).ctx, routing.Config{ // New would reject this name
+					Name: "c", Boot: coreOf(impostor).boot, Weight: 1, Table: cfg.Table, Profile: cfg.Profile, TLS: cfg.TLS, Stats: coreOf(impostor).stats,
+					WhyWaiting: coreOf(impostor).router.Config().WhyWaiting,
 				})
-				impostor.router.Endpoint = endpoint
-				impostor.joiner = join.New(impostor.ctx, impostor.router, announce.New(impostor.router, announce.Config{Name: "c", Weight: 1}), nil, join.Events{BeforeServing: impostor.planner.Fetch})
+				coreOf(impostor).router.Endpoint = endpoint
+				coreOf(impostor).joiner = join.New(coreOf(impostor).ctx, coreOf(impostor).router, announce.New(coreOf(impostor).router, announce.Config{Name: "c", Weight: 1}), nil, join.Events{BeforeServing: coreOf(impostor).planner.Fetch})
 				go func() { _ = impostor.Start(t.Context()) }()
 				for _, n := range nodes {
 					l.log(n.Name()).wait(t, "warn", "identity verification failed", `"member":"c"`)
 					testkit.EventuallyNoError(t, waitTimeout, "the impostor is seen to serve, and doubted", func() error {
 						m, _ := n.Members().Find("c")
-						p := n.router.View().Peers["c"]
+						p := coreOf(n).router.View().Peers["c"]
 						if m.State != membership.StateServing || p == nil || identityAt(t, n, "c") != "refused" {
 							return fmt.Errorf("%+v, %+v", m, p)
 						}
@@ -260,7 +260,7 @@ func TestJoinWaitsForIdentityChecks(t *testing.T) {
 			if ready || !strings.Contains(why, "identity of c") {
 				return fmt.Errorf("ready %v: %s", ready, why)
 			}
-			if p := b.router.View().Peers["a"]; p == nil || identityAt(t, b, "a") != "proven" {
+			if p := coreOf(b).router.View().Peers["a"]; p == nil || identityAt(t, b, "a") != "proven" {
 				return errors.New("a is not proven")
 			}
 			return nil

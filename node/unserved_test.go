@@ -83,7 +83,7 @@ func TestNonOwnerRedirectsUnservedMethod(t *testing.T) {
 			if got, err := some.Call(t.Context(), a, &job{}, rpc.Key(key)); err != nil || got.Node != "c" {
 				t.Fatalf("%+v, %v", got, err)
 			}
-			conn, err := a.router.View().Peers["b"].Conn(t.Context())
+			conn, err := coreOf(a).router.View().Peers["b"].Conn(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -25,7 +25,7 @@ func injectMemberB(n *Node, b func(*member.Info) (stays bool)) {
 			next.Members = append(next.Members, m)
 		}
 	}
-	n.router.Update(next)
+	coreOf(n).router.Update(next)
 }
 
 func removed(*member.Info) bool { return false }
@@ -71,7 +71,7 @@ func TestLeavingMemberFinishesCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		a, release, answered := startBlockedCall(t)
 		injectMemberB(a, func(m *member.Info) bool { m.State = membership.StateDraining; return true })
-		if a.ClusterTable().Has("b") || a.router.View().Peers["b"] == nil {
+		if a.ClusterTable().Has("b") || coreOf(a).router.View().Peers["b"] == nil {
 			t.Error("who drains owns keys still, or cannot be called")
 		}
 		injectMemberB(a, removed)
@@ -93,7 +93,7 @@ func TestRestartedMemberGetsNewConnection(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		a := l.cluster("a", "b")[0]
-		peer := func() *routing.Peer { return a.router.View().Peers["b"] }
+		peer := func() *routing.Peer { return coreOf(a).router.View().Peers["b"] }
 		first := peer().Peer
 		injectMemberB(a, func(m *member.Info) bool { m.Weight = 3; return true })
 		if peer().Peer != first {
@@ -159,14 +159,14 @@ func TestNoServingAfterStop(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		a := l.build(l.config("a"))
-		if err := a.open(t.Context()); err != nil {
+		if err := coreOf(a).open(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		first, _ := a.beginStop()
-		defer a.shut(t.Context())
+		first, _ := coreOf(a).beginStop()
+		defer coreOf(a).shut(t.Context())
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if err := a.joiner.Join(ctx); !first || !errors.Is(err, context.DeadlineExceeded) {
+		if err := coreOf(a).joiner.Join(ctx); !first || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("join gives %v", err)
 		}
 		if ready, _ := a.Ready(); ready || a.ClusterTable().Len() > 0 {

@@ -248,3 +248,11 @@ func TestNotifyErrors(t *testing.T) {
 		t.Errorf("%v is no context.DeadlineExceeded", err)
 	}
 }
+
+func TestGatherAndOpenRefuseANilCaller(t *testing.T) {
+	_, gatherErr := NewMethod[[]byte, []byte]("a.Gather").Gather(t.Context(), nil, nil)
+	_, openErr := NewStream[[]byte, []byte]("a.Open").Open(t.Context(), nil)
+	if CodeOf(gatherErr) != FailedPrecondition || CodeOf(openErr) != FailedPrecondition {
+		t.Errorf("got %v and %v", gatherErr, openErr)
+	}
+}

@@ -84,12 +84,12 @@ func decodeError(b []byte, err error) error {
 	return sanitize(err)
 }
 
-// codecFor returns the codec of *T.
-func codecFor[T any]() Codec {
-	if _, ok := any((*T)(nil)).(*[]byte); ok {
-		return Codec{format: rawFormat{}, raw: true}
+// codecFor returns the codec of a request or a reply.
+func codecFor(t goType) Codec {
+	if t.isBytes() {
+		return Codec{format: rawFormat{}, raw: true, nilPointer: t.nilPointer}
 	}
-	return Codec{format: new(typedFormat[T])}
+	return Codec{format: &typedFormat{goType: t}, nilPointer: t.nilPointer}
 }
 
 // rawFormat sends a []byte unchanged.

@@ -34,44 +34,53 @@ const (
 // after the stream's own timeout, and first waits at least the error's RetryAfter. It yields a nil
 // message and the error, and stops, after any other error, if the handler set NeverRetry, if ctx is
 // done, or if c has stopped.
+//
+//go:noinline
 func (m Stream[In, Out]) Follow(ctx context.Context, c Caller, key string, resume func(last *Out) *In, opts ...CallOption) iter.Seq2[*Out, error] {
 	return func(yield func(*Out, error) bool) {
-		call := Call{Spec: m.spec, Dest: Dest{Kind: ToKey}}
-		if err := call.apply(opFollow, opts); err != nil {
-			yield(nil, err)
-			return
-		}
 		var last *Out
-		var stopped <-chan struct{}
-		if c, ok := c.(interface{ Done() <-chan struct{} }); ok {
-			stopped = c.Done()
+		err := m.spec.follow(ctx, c, key, opts, func() any { return resume(last) }, func(msg any) bool {
+			last = msg.(*Out)
+			return yield(last, nil)
+		})
+		if err != nil {
+			yield(nil, err)
 		}
-		for wait := minFollowWait; ; wait = min(2*wait, maxFollowWait) {
-			more := true
-			start := time.Now()
-			opened, err := m.each(ctx, c, key, resume(last), opts, func(out *Out) bool {
-				last = out
-				wait = minFollowWait / 2
-				more = yield(out, nil)
-				return more
-			})
-			if !more || err == nil {
-				return
-			}
-			e := AsError(err)
-			retryable := e.Code == Unavailable || e.Code == DeadlineExceeded && (!opened || call.timedOut(time.Since(start)))
-			forbidden := e.RetryAfter < 0 && !rpcstate.OfError(e).Unanswered // resume makes it safe to reopen a broken stream
-			if ctx.Err() != nil || !retryable || forbidden {
-				yield(nil, err)
-				return
-			}
-			select {
-			case <-time.After(max(wait, e.RetryAfter)):
-			case <-ctx.Done():
-			case <-stopped:
-				yield(nil, err)
-				return
-			}
+	}
+}
+
+// follow passes the messages to yield. It returns nil once the handler has succeeded, or yield has returned false.
+func (s *Spec) follow(ctx context.Context, c Caller, key string, opts []CallOption, resume func() any, yield func(any) bool) error {
+	call := Call{Spec: s, Dest: Dest{Kind: ToKey}}
+	if err := call.apply(opFollow, opts); err != nil {
+		return err
+	}
+	var stopped <-chan struct{}
+	if c, ok := c.(interface{ Done() <-chan struct{} }); ok {
+		stopped = c.Done()
+	}
+	for wait := minFollowWait; ; wait = min(2*wait, maxFollowWait) {
+		more := true
+		start := time.Now()
+		opened, err := s.each(ctx, c, key, resume(), opts, func(out any) bool {
+			wait = minFollowWait / 2
+			more = yield(out)
+			return more
+		})
+		if !more || err == nil {
+			return nil
+		}
+		e := AsError(err)
+		retryable := e.Code == Unavailable || e.Code == DeadlineExceeded && (!opened || call.timedOut(time.Since(start)))
+		forbidden := e.RetryAfter < 0 && !rpcstate.OfError(e).Unanswered // resume makes it safe to reopen a broken stream
+		if ctx.Err() != nil || !retryable || forbidden {
+			return err
+		}
+		select {
+		case <-time.After(max(wait, e.RetryAfter)):
+		case <-ctx.Done():
+		case <-stopped:
+			return err
 		}
 	}
 }
@@ -85,25 +94,25 @@ func (c *Call) timedOut(elapsed time.Duration) bool {
 }
 
 // each opens the stream once and passes its messages to yield until that returns false.
-func (m Stream[In, Out]) each(ctx context.Context, c Caller, key string, req *In, opts []CallOption, yield func(*Out) bool) (opened bool, err error) {
-	s, err := m.Open(ctx, c, append(opts[:len(opts):len(opts)], Key(key))...)
-	if err != nil {
+func (s *Spec) each(ctx context.Context, c Caller, key string, req any, opts []CallOption, yield func(any) bool) (opened bool, err error) {
+	var stream streamSide
+	if err := stream.open(ctx, c, s, append(opts[:len(opts):len(opts)], Key(key))); err != nil {
 		return false, err
 	}
-	defer s.Close()
-	if err := s.Send(orZero(req)); err != nil && err != io.EOF { // after EOF, Recv returns the cause
+	defer stream.raw.Close()
+	if err := stream.send(req); err != nil && err != io.EOF { // after EOF, recv returns the cause
 		return true, err
 	}
-	if err := s.CloseSend(); err != nil {
+	if err := stream.closeSend(); err != nil {
 		return true, err
 	}
-	for out, err := range s.All() {
-		if err != nil {
-			return true, err
-		}
-		if !yield(out) {
+	for {
+		msg, err := stream.recv()
+		if err == io.EOF {
 			return true, nil
 		}
+		if err != nil || !yield(msg) {
+			return true, err
+		}
 	}
-	return true, nil
 }

@@ -62,19 +62,23 @@ func ReplyTo(method interface{ Name() string }) CallOption {
 // metadata at most 48 KiB, without keys that begin with "mesh-". After Unavailable or DeadlineExceeded the
 // message may have been stored. To retry safely, send it with an IdempotencyKey.
 func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts ...CallOption) (id string, err error) {
-	call := Call{Spec: m.spec}
+	return m.spec.send(ctx, c, req, opts)
+}
+
+func (s *Spec) send(ctx context.Context, c Caller, req any, opts []CallOption) (id string, err error) {
+	call := Call{Spec: s}
 	if err := call.apply(opSend, opts); err != nil {
 		return "", err
 	}
 	if call.Dest.Kind != ToKey {
-		return "", reject(InvalidArgument, "%s: a message goes to the owner of a key; give it rpc.Key", m.spec.name)
+		return "", reject(InvalidArgument, "%s: a message goes to the owner of a key; give it rpc.Key", s.name)
 	}
 	// Sort map keys, because a duplicate is recognized by its body.
-	body, err := m.spec.request.EncodeSorted(nil, orZero(req), messages.MaxSize)
+	body, err := s.request.EncodeSorted(nil, s.request.orZero(req), messages.MaxSize)
 	if err != nil {
 		return "", err
 	}
-	msg := messages.Message{Method: m.spec.name, Key: call.Dest.Key, Body: body, Timeout: call.Timeout, Metadata: call.Metadata}
+	msg := messages.Message{Method: s.name, Key: call.Dest.Key, Body: body, Timeout: call.Timeout, Metadata: call.Metadata}
 	replyTo := ""
 	for i := range opts {
 		switch opts[i].kind {
@@ -90,11 +94,11 @@ func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts .
 	tx, ok := ctx.Value(callid.ParentKey{}).(transaction)
 	ok = ok && !rpcstate.OfCall(&call).Independent
 	if !ok && replyTo != "" {
-		return "", reject(InvalidArgument, "%s: rpc.ReplyTo needs the context of an entity's handler; elsewhere, or with rpc.Independent, use Await", m.spec.name)
+		return "", reject(InvalidArgument, "%s: rpc.ReplyTo needs the context of an entity's handler; elsewhere, or with rpc.Independent, use Await", s.name)
 	} else if !ok {
 		return storeMessage(ctx, c, msg, call.For)
 	}
-	if id, err = tx.SendMessage(msg, call.For, m.spec, replyTo); err != nil {
+	if id, err = tx.SendMessage(msg, call.For, s, replyTo); err != nil {
 		return "", AsError(err)
 	}
 	return id, nil
@@ -128,19 +132,25 @@ const (
 // Await polls at least once a second, and continues while nodes or the store are unavailable. If ctx is
 // done first, the error says why the message is still pending, and the message is not canceled.
 func (m Method[Req, Reply]) Await(ctx context.Context, c Caller, id string) (*Reply, error) {
+	untyped, err := m.spec.await(ctx, c, id)
+	reply, _ := untyped.(*Reply)
+	return reply, err
+}
+
+func (s *Spec) await(ctx context.Context, c Caller, id string) (any, error) {
 	if c == nil {
 		return nil, Errorf(FailedPrecondition,
-			"%s: Await needs a node or a client; a handler cannot await its own messages, because they are sent after it returns", m.spec.name)
+			"%s: Await needs a node or a client; a handler cannot await its own messages, because they are sent after it returns", s.name)
 	}
 	body, err := awaitMessage(ctx, c, id)
 	if err != nil {
 		return nil, err
 	}
-	reply, err := m.spec.reply.Decode(body)
+	reply, err := s.reply.Decode(body)
 	if err != nil {
-		return nil, Errorf(Internal, "%s: the reply: %v", m.spec.name, err)
+		return nil, Errorf(Internal, "%s: the reply: %v", s.name, err)
 	}
-	return reply.(*Reply), nil
+	return reply, nil
 }
 
 func awaitMessage(ctx context.Context, c Caller, id string) (reply []byte, err error) {

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"fmt"
+	"reflect"
 
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -40,17 +41,17 @@ type Method[Req, Reply any] struct{ spec *Spec }
 // funcs, channels, complex numbers, unsafe pointers, two fields with the same name, or maps with
 // pointer keys; the panic names the field. See docs/reference/types.md.
 func NewMethod[Req, Reply any](name string, opts ...MethodOption) Method[Req, Reply] {
-	return Method[Req, Reply]{typedSpec[Req, Reply](name, false, opts)}
+	return Method[Req, Reply]{typedSpec(name, typeOf[Req](), typeOf[Reply](), false, opts)}
 }
 
 // typedSpec returns the Spec of a Method or Stream. It panics on an invalid name, type or option.
-func typedSpec[Req, Reply any](name string, stream bool, opts []MethodOption) *Spec {
+func typedSpec(name string, request, reply goType, stream bool, opts []MethodOption) *Spec {
 	if !wire.ValidName(name) {
 		panic(fmt.Sprintf("rpc: "+wire.BadMethodName, name))
 	}
-	mustBeEncodable[Req](name, "request")
-	mustBeEncodable[Reply](name, "reply")
-	s := newSpec(name, codecFor[Req](), codecFor[Reply](), opts)
+	mustBeEncodable(request, name, "request")
+	mustBeEncodable(reply, name, "reply")
+	s := newSpec(name, codecFor(request), codecFor(reply), opts)
 	s.stream = stream
 	if problem := s.checkOptions(); problem != "" {
 		panic(fmt.Sprintf("rpc: %s: %s", name, problem))
@@ -106,11 +107,10 @@ func (m Method[Req, Reply]) Spec() *Spec { return m.spec }
 // caller gets Internal.
 //
 // Handle panics if r already serves the name, or if fn is nil.
+//
+//go:noinline
 func (m Method[Req, Reply]) Handle(r Registrar, fn func(ctx context.Context, req *Req) (*Reply, error)) {
-	if fn == nil {
-		panic(fmt.Sprintf("rpc: the handler of %s is nil", m.spec.name))
-	}
-	err := r.Register(&Handler{Spec: m.spec, Serve: func(ctx context.Context, req any) (any, error) {
+	m.spec.handle(r, fn == nil, func(ctx context.Context, req any) (any, error) {
 		reply, err := fn(ctx, req.(*Req))
 		if err != nil {
 			return nil, err
@@ -119,8 +119,17 @@ func (m Method[Req, Reply]) Handle(r Registrar, fn func(ctx context.Context, req
 			reply = new(Reply)
 		}
 		return reply, nil
-	}})
-	if err != nil {
+	})
+}
+
+// handle registers serve, which calls the application's handler.
+//
+//go:noinline
+func (s *Spec) handle(r Registrar, handlerIsNil bool, serve func(context.Context, any) (any, error)) {
+	if handlerIsNil {
+		panic(fmt.Sprintf("rpc: the handler of %s is nil", s.name))
+	}
+	if err := r.Register(&Handler{Spec: s, Serve: serve}); err != nil {
 		panic(err)
 	}
 }
@@ -129,16 +138,22 @@ func (m Method[Req, Reply]) Handle(r Registrar, fn func(ctx context.Context, req
 // default). A nil req means the zero Req. The caller may modify req once Call has returned, even
 // after a timeout or cancellation. Errors are *Error.
 func (m Method[Req, Reply]) Call(ctx context.Context, c Caller, req *Req, opts ...CallOption) (*Reply, error) {
+	untyped, err := m.spec.call(ctx, c, req, opts)
+	reply, _ := untyped.(*Reply)
+	return reply, err
+}
+
+func (s *Spec) call(ctx context.Context, c Caller, req any, opts []CallOption) (any, error) {
 	call := calls.Get().(*Call)
 	defer call.release()
-	call.Spec, call.Req = m.spec, orZero(req)
+	call.Spec, call.Req = s, s.request.orZero(req)
 	if err := call.apply(opCall, opts); err != nil {
 		return nil, err
 	} else if c == nil {
 		return nil, call.errNoCaller(ctx)
 	}
 	var err error
-	if call.Dest.Kind == ToAny && m.spec.service == messages.Service {
+	if call.Dest.Kind == ToAny && s.service == messages.Service {
 		err = invokeQueue(ctx, c, call)
 	} else {
 		err = c.Invoke(ctx, call)
@@ -146,45 +161,35 @@ func (m Method[Req, Reply]) Call(ctx context.Context, c Caller, req *Req, opts .
 	if err != nil {
 		return nil, AsError(err)
 	}
-	reply, err := replyOf[Reply](call)
+	reply, err := s.replyOf(call)
 	if err != nil || call.Into == nil {
 		return reply, err
 	}
-	return copyInto(reply, call.Into), nil
-}
-
-// copyInto copies a []byte reply into the caller's buffer, unless it was already read into it.
-func copyInto[Reply any](reply *Reply, into *[]byte) *Reply {
-	b := any(reply).(*[]byte)
-	if b == into {
-		return reply
+	if b := reply.(*[]byte); b != call.Into { // otherwise it was read into the caller's buffer
+		*call.Into = append((*call.Into)[:0], *b...)
 	}
-	*into = append((*into)[:0], *b...)
-	return any(into).(*Reply)
-}
-
-func orZero[T any](p *T) *T {
-	if p == nil {
-		return new(T)
-	}
-	return p
+	return call.Into, nil
 }
 
 // replyOf returns the reply of a successful call, or the zero Reply if there is none. It checks the
 // type, because an interceptor may have stored any value.
-func replyOf[Reply any](call *Call) (*Reply, error) {
-	reply, ok := call.Reply.(*Reply)
-	if !ok && call.Reply != nil {
-		return nil, Errorf(Internal, "%s: a reply of %T, not %T", call.Spec.name, call.Reply, reply)
+func (s *Spec) replyOf(call *Call) (any, error) {
+	reply := s.reply.orZero(call.Reply)
+	if reflect.TypeOf(reply) != reflect.TypeOf(s.reply.nilPointer) {
+		return nil, Errorf(Internal, "%s: a reply of %T, not %T", s.name, reply, s.reply.nilPointer)
 	}
-	return orZero(reply), nil
+	return reply, nil
 }
 
 // Notify makes a one-way call. It returns once the request is sent or queued for sending, and does
 // not report whether it was executed. An error means that it was not sent. A node that drops a
 // one-way call counts and logs it.
 func (m Method[Req, Reply]) Notify(ctx context.Context, c Caller, req *Req, opts ...CallOption) error {
-	call := Call{Spec: m.spec, Req: orZero(req), OneWay: true}
+	return m.spec.notify(ctx, c, req, opts)
+}
+
+func (s *Spec) notify(ctx context.Context, c Caller, req any, opts []CallOption) error {
+	call := Call{Spec: s, Req: s.request.orZero(req), OneWay: true}
 	if err := call.apply(opNotify, opts); err != nil {
 		return err
 	} else if c == nil {
@@ -210,23 +215,45 @@ type Result[Reply any] struct {
 //
 // Gather starts 64 calls at once, and each further one when another completes or after 2 ms.
 func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts ...CallOption) ([]Result[Reply], error) {
-	call := Call{Spec: m.spec, Req: orZero(req), Dest: Dest{Kind: ToAll}}
-	if err := call.apply(opGather, opts); err != nil {
+	answers, err := m.spec.gather(ctx, c, req, opts)
+	if err != nil {
 		return nil, err
 	}
-	call.Dest.Service = m.spec.service
+	results := make([]Result[Reply], len(answers))
+	for i := range answers {
+		reply, _ := answers[i].reply.(*Reply)
+		results[i] = Result[Reply]{answers[i].peer, reply, answers[i].err}
+	}
+	return results, nil
+}
+
+// untypedResult is a Result without its type parameter.
+type untypedResult struct {
+	peer  string
+	reply any
+	err   error
+}
+
+func (s *Spec) gather(ctx context.Context, c Caller, req any, opts []CallOption) ([]untypedResult, error) {
+	call := Call{Spec: s, Req: s.request.orZero(req), Dest: Dest{Kind: ToAll}}
+	if err := call.apply(opGather, opts); err != nil {
+		return nil, err
+	} else if c == nil {
+		return nil, call.errNoCaller(ctx)
+	}
+	call.Dest.Service = s.service
 	peers, err := c.Targets(ctx, call.Dest)
 	if err != nil { // only the lookup failed; no call was sent
 		return nil, AsError(err).withNotExecuted(true)
 	}
-	results := make([]Result[Reply], len(peers))
+	results := make([]untypedResult, len(peers))
 	scatter(ctx, c, &call, peers, func(i int, one *Call, err error) {
-		results[i].Peer = peers[i]
+		results[i].peer = peers[i]
 		if err == nil {
-			results[i].Reply, err = replyOf[Reply](one)
+			results[i].reply, err = s.replyOf(one)
 		}
 		if err != nil {
-			results[i].Err = AsError(err)
+			results[i].err = AsError(err)
 		}
 	})
 	return results, nil

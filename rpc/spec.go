@@ -83,14 +83,12 @@ func (s *Spec) Reply() *Codec { return &s.reply }
 // Unstable: it serves implementations of Caller and Registrar, and any minor version may change it.
 type Codec struct {
 	format
-	annotate func(error) error // adds the method's name to an error of append; may be nil
-	raw      bool
+	annotate   func(error) error // adds the method's name to an error of append; may be nil
+	raw        bool
+	nilPointer any // to the type
 }
 
 // format is the encoding of one Go type.
-//
-// It must not become a set of closures. Go 1.26 numbers the closures that it inlines into a generic function
-// differently in different packages, and its linker then takes one closure for another.
 type format interface {
 	append(dst []byte, v any, b pack.Bounds) ([]byte, error)
 	decode(b []byte) (any, error)
@@ -104,8 +102,12 @@ type format interface {
 //
 // Unstable: it serves package entity.
 func NewCodec[T any](owner, role string) *Codec {
-	mustBeEncodable[T](owner, role)
-	return &Codec{format: new(typedFormat[T])}
+	return newCodec(typeOf[T](), owner, role)
+}
+
+func newCodec(t goType, owner, role string) *Codec {
+	mustBeEncodable(t, owner, role)
+	return &Codec{format: &typedFormat{goType: t}, nilPointer: t.nilPointer}
 }
 
 // Encode appends the encoding of v to dst. limit is its maximum length in bytes; 0 means 1 GiB.
@@ -136,6 +138,14 @@ func (c *Codec) encode(dst []byte, v any, bounds pack.Bounds) ([]byte, error) {
 // Decode returns a pointer to a new value, which is zero if b is empty. It is safe for untrusted
 // input.
 func (c *Codec) Decode(b []byte) (any, error) { return c.decode(b) }
+
+// orZero returns pointer, or if that is nil, a pointer to a new value of the codec's type.
+func (c *Codec) orZero(pointer any) any {
+	if pointer == nil || pointer == c.nilPointer {
+		return pack.OrZero(c.nilPointer)
+	}
+	return pointer
+}
 
 // Raw reports whether the type is a request or reply of []byte, which is sent unchanged.
 func (c *Codec) Raw() bool { return c.raw }

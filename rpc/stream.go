@@ -35,7 +35,7 @@ type Stream[In, Out any] struct{ spec *Spec }
 // NewStream declares a stream. The rules for names are those of NewMethod, and a stream and a
 // method cannot share a name. NewStream panics in the same cases as NewMethod.
 func NewStream[In, Out any](name string, opts ...MethodOption) Stream[In, Out] {
-	return Stream[In, Out]{typedSpec[In, Out](name, true, opts)}
+	return Stream[In, Out]{typedSpec(name, typeOf[In](), typeOf[Out](), true, opts)}
 }
 
 // Spec returns the stream's Spec.
@@ -44,15 +44,15 @@ func (m Stream[In, Out]) Spec() *Spec { return m.spec }
 // Handle registers fn with r as the stream's handler. Streams run concurrently. The stream is
 // closed when fn returns, and the client's Recv returns fn's error after the last message. fn's ctx
 // is canceled when the client cancels or the deadline expires. Handle panics if r already serves
-// the name.
+// the name, or if fn is nil.
+//
+//go:noinline
 func (m Stream[In, Out]) Handle(r Registrar, fn func(ctx context.Context, s *ServerStream[In, Out]) error) {
-	err := r.Register(&Handler{Spec: m.spec, Serve: func(ctx context.Context, req any) (any, error) {
-		raw := req.(RawStream)
-		return nil, fn(ctx, &ServerStream[In, Out]{StreamSide[Out, In]{raw: raw, out: &m.spec.reply, in: &m.spec.request, name: m.spec.name}})
-	}})
-	if err != nil {
-		panic(err)
-	}
+	m.spec.handle(r, fn == nil, func(ctx context.Context, req any) (any, error) {
+		s := new(ServerStream[In, Out])
+		s.side = streamSide{raw: req.(RawStream), out: &m.spec.reply, in: &m.spec.request, name: m.spec.name}
+		return nil, fn(ctx, s)
+	})
 }
 
 // Open opens a stream and returns once the serving node has accepted it. An option sets the
@@ -60,21 +60,34 @@ func (m Stream[In, Out]) Handle(r Registrar, fn func(ctx context.Context, s *Ser
 // the stream. Errors are *Error. A failure to open is retried like a call. An open stream does not
 // follow its key to a new owner; see Follow.
 func (m Stream[In, Out]) Open(ctx context.Context, c Caller, opts ...CallOption) (*ClientStream[In, Out], error) {
-	call := Call{Spec: m.spec}
-	if err := call.apply(opOpen, opts); err != nil {
+	s := new(ClientStream[In, Out])
+	if err := s.side.open(ctx, c, m.spec, opts); err != nil {
 		return nil, err
 	}
-	if err := c.Invoke(ctx, &call); err != nil {
-		return nil, AsError(err)
+	return s, nil
+}
+
+// open makes m the caller's side of a new stream.
+func (m *streamSide) open(ctx context.Context, c Caller, spec *Spec, opts []CallOption) error {
+	call := Call{Spec: spec}
+	if err := call.apply(opOpen, opts); err != nil {
+		return err
+	} else if c == nil {
+		return call.errNoCaller(ctx)
 	}
-	return &ClientStream[In, Out]{
-		StreamSide[In, Out]{raw: call.Stream, out: &m.spec.request, in: &m.spec.reply, name: m.spec.name},
-	}, nil
+	if err := c.Invoke(ctx, &call); err != nil {
+		return AsError(err)
+	}
+	*m = streamSide{raw: call.Stream, out: &spec.request, in: &spec.reply, name: spec.name}
+	return nil
 }
 
 // StreamSide has the methods that both sides of a stream share. One goroutine may send while
 // another receives.
-type StreamSide[Send, Recv any] struct {
+type StreamSide[Send, Recv any] struct{ side streamSide }
+
+// streamSide is a StreamSide without its type parameters.
+type streamSide struct {
 	raw     RawStream
 	out, in *Codec
 	name    string
@@ -86,12 +99,17 @@ type StreamSide[Send, Recv any] struct {
 // io.EOF means that the other side has closed the stream; a client's Recv then returns the cause.
 // Other errors are *Error.
 func (m *StreamSide[Send, Recv]) Send(msg *Send) error {
+	return m.side.send(msg)
+}
+
+func (m *streamSide) send(msg any) error {
+	msg = m.out.orZero(msg)
 	var b []byte
-	if raw, ok := any(msg).(*[]byte); ok {
-		b = *orZero(raw)
+	if raw, ok := msg.(*[]byte); ok {
+		b = *raw
 	} else {
 		var err error
-		if b, err = m.out.append(m.buf[:0], orZero(msg), boundsOf(messageLimit(m.raw))); err != nil {
+		if b, err = m.out.append(m.buf[:0], msg, boundsOf(messageLimit(m.raw))); err != nil {
 			e := AsError(err)
 			if e.Code == ResourceExhausted {
 				return Errorf(e.Code, "a message exceeds what one of the nodes accepts")
@@ -120,22 +138,30 @@ const maxReusedBuffer = 64 << 10
 // Recv returns the next message, or io.EOF after the last one. For a client, io.EOF also means that the
 // stream has succeeded. Other errors are *Error.
 func (m *StreamSide[Send, Recv]) Recv() (*Recv, error) {
+	untyped, err := m.side.recv()
+	msg, _ := untyped.(*Recv)
+	return msg, err
+}
+
+func (m *streamSide) recv() (any, error) {
 	b, err := m.raw.Recv()
 	if err != nil {
 		return nil, streamError(err)
 	}
 	if m.in.raw {
-		return any(m.slab.copy(b)).(*Recv), nil
+		return m.slab.copy(b), nil
 	}
 	v, err := m.in.Decode(b)
 	if err != nil {
 		return nil, Errorf(InvalidArgument, "message of %s: %v", m.name, err)
 	}
-	return v.(*Recv), nil
+	return v, nil
 }
 
 // All returns an iterator over the other side's messages. If the stream fails, the last pair is a nil
 // message and the error.
+//
+//go:noinline
 func (m *StreamSide[Send, Recv]) All() iter.Seq2[*Recv, error] {
 	return func(yield func(*Recv, error) bool) {
 		for {
@@ -165,11 +191,13 @@ type ServerStream[In, Out any] struct{ StreamSide[Out, In] }
 type ClientStream[In, Out any] struct{ StreamSide[In, Out] }
 
 // CloseSend signals that the client will send no more messages. Recv still works.
-func (s *ClientStream[In, Out]) CloseSend() error { return streamError(s.raw.CloseSend()) }
+func (s *ClientStream[In, Out]) CloseSend() error { return s.side.closeSend() }
+
+func (m *streamSide) closeSend() error { return streamError(m.raw.CloseSend()) }
 
 // Close releases the stream, and cancels it if it is still open. Call it once. It unblocks
 // concurrent calls of Send and Recv.
-func (s *ClientStream[In, Out]) Close() { s.raw.Close() }
+func (s *ClientStream[In, Out]) Close() { s.side.raw.Close() }
 
 const (
 	slabBytes   = 4 << 10

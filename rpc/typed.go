@@ -16,47 +16,65 @@ var types = sync.OnceValue(func() *pack.Types {
 	return pack.New(pack.Config{Tag: "msgpack", Fallback: fallbackTag, MaxDepth: wire.MaxBodyDepth, Library: library{}})
 })
 
-// typedFormat encodes T as MessagePack.
-type typedFormat[T any] struct{ cached atomic.Pointer[pack.Codec[T]] }
+// goType stands for a type parameter T in code that is not generic.
+type goType struct {
+	nilPointer any // (*T)(nil)
+	allocator  pack.Allocator
+}
+
+func typeOf[T any]() goType { return goType{(*T)(nil), new(pack.AllocatorOf[T])} }
+
+// isBytes reports whether T is []byte.
+func (t goType) isBytes() bool {
+	_, ok := t.nilPointer.(*[]byte)
+	return ok
+}
+
+// typedFormat encodes one type as MessagePack.
+type typedFormat struct {
+	goType
+	cached atomic.Pointer[pack.Codec]
+}
 
 // codec returns the compiled codec. Compilation is deferred until after the method's declaration,
 // because the application may call RegisterType in an init function.
-func (t *typedFormat[T]) codec() (*pack.Codec[T], error) {
+func (t *typedFormat) codec() (*pack.Codec, error) {
 	if c := t.cached.Load(); c != nil {
 		return c, nil
 	}
-	c, err := pack.For[T](types())
+	c, err := types().Codec(t.allocator)
 	t.cached.Store(c)
 	return c, err
 }
 
-func (t *typedFormat[T]) custom() bool {
+func (t *typedFormat) custom() bool {
 	c, err := t.codec()
 	return err != nil || !c.Plain()
 }
 
-func (*typedFormat[T]) schema() (map[string]any, error) { return types().Schema(reflect.TypeFor[T]()) }
+func (t *typedFormat) schema() (map[string]any, error) {
+	return types().Schema(reflect.TypeOf(t.nilPointer).Elem())
+}
 
-func (t *typedFormat[T]) append(dst []byte, v any, b pack.Bounds) ([]byte, error) {
+func (t *typedFormat) append(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 	c, err := t.codec()
-	p, _ := v.(*T) // an interceptor may have stored a value of another type
-	if p == nil || err != nil {
+	if err != nil {
 		return encode(dst, v, b)
 	}
-	out, err := c.Append(dst, p, b)
+	out, err := c.Append(dst, v, b)
 	if err != nil {
-		return dst, encodeError(p, b, err)
+		return dst, encodeError(v, b, err)
 	}
 	return out, nil
 }
 
-func (t *typedFormat[T]) decode(b []byte) (any, error) {
+func (t *typedFormat) decode(b []byte) (any, error) {
 	if len(b) == 0 { // absent
-		return new(T), nil
+		return pack.OrZero(t.nilPointer), nil
 	}
 	c, err := t.codec()
 	if err != nil {
-		return nil, fmt.Errorf("%v: %w", reflect.TypeFor[T](), err)
+		return nil, fmt.Errorf("%v: %w", reflect.TypeOf(t.nilPointer).Elem(), err)
 	}
 	v, err := c.Decode(b)
 	if err != nil {
@@ -65,12 +83,12 @@ func (t *typedFormat[T]) decode(b []byte) (any, error) {
 	return v, nil
 }
 
-// mustBeEncodable panics if T cannot be encoded. direction is "request" or "reply".
-func mustBeEncodable[T any](method, direction string) {
-	t := reflect.TypeFor[T]()
-	if t == reflect.TypeFor[[]byte]() { // gateways declare such a method for each call
+// mustBeEncodable panics if typ cannot be encoded. owner is a method or a kind, and role is such as "request" or "state".
+func mustBeEncodable(typ goType, owner, role string) {
+	if typ.isBytes() { // gateways declare such a method for each call
 		return
 	}
+	t := reflect.TypeOf(typ.nilPointer).Elem()
 	err := types().Check(t)
 	if err == nil {
 		return
@@ -83,5 +101,5 @@ func mustBeEncodable[T any](method, direction string) {
 	if _, ok := err.(*pack.PathError); ok {
 		field = "field "
 	}
-	panic(fmt.Sprintf("rpc: %s: %s type %s: %s%v", method, direction, name, field, err))
+	panic(fmt.Sprintf("rpc: %s: %s type %s: %s%v", owner, role, name, field, err))
 }

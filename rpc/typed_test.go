@@ -34,7 +34,7 @@ func both[T any](t *testing.T, b []byte) {
 	if len(b) > 0 { // an absent body is the zero value
 		wantErr = Decode(b, want)
 	}
-	got, err := codecFor[T]().decode(bytes.Clone(b))
+	got, err := codecFor(typeOf[T]()).decode(bytes.Clone(b))
 	switch {
 	case (err == nil) != (wantErr == nil), err != nil && err.Error() != wantErr.Error():
 		t.Fatalf("%T: %x: %v, by Decode %v", want, b, err, wantErr)
@@ -85,7 +85,7 @@ func TestTyped(t *testing.T) {
 	for _, b := range hostile() {
 		all(t, b)
 	}
-	c := codecFor[plain]()
+	c := codecFor(typeOf[plain]())
 	for _, v := range []*plain{samplePlain(), {}, nil} {
 		got, err := c.append([]byte("head"), v, boundsOf(0))
 		want, wantErr := Encode([]byte("head"), v)
@@ -111,7 +111,7 @@ type (
 func TestRegistered(t *testing.T) {
 	t.Parallel()
 	type holder struct{ List []registered }
-	c := codecFor[holder]()
+	c := codecFor(typeOf[holder]())
 	RegisterType[registered]()
 	msgpack.Register(registered{}, func(e *msgpack.Encoder, v reflect.Value) error {
 		return e.EncodeString(strings.Repeat("*", int(v.Field(0).Int())))

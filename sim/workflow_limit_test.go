@@ -113,7 +113,7 @@ func (w *limitWorld) client(t *testing.T, c *sim.Cluster, id string, r *rand.Ran
 		switch fate {
 		case 0:
 			w.leave(tenant, id)
-			_, err = entityrpc.Of("limited").Delete.Call(ctx, n, nil, rpc.Key(id))
+			_, err = entityrpc.Delete("limited").Call(ctx, n, nil, rpc.Key(id))
 		case 1:
 			w.leave(tenant, id)
 			_, err = workflowrpc.Of("limited").Cancel.Call(ctx, n, &workflowrpc.Cancel{Force: true}, rpc.Key(id))
@@ -127,7 +127,7 @@ func (w *limitWorld) client(t *testing.T, c *sim.Cluster, id string, r *rand.Ran
 // checkAllSlotsAreFree runs bursts, because a semaphore without waiters is in no hurry to find deleted holders.
 func checkAllSlotsAreFree(t *testing.T, c *sim.Cluster, tenant string) {
 	insist(t, c, "a slot has leaked", func(ctx context.Context, n *node.Node) error {
-		if _, err := entityrpc.Of("limited").Inspect.Call(ctx, n, nil, rpc.Key(limiter.KeyPrefix+tenant)); errors.Is(err, rpc.NotFound) {
+		if _, err := entityrpc.Inspect("limited").Call(ctx, n, nil, rpc.Key(limiter.KeyPrefix+tenant)); errors.Is(err, rpc.NotFound) {
 			return nil
 		}
 		for range slotsPerTenant {

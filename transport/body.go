@@ -157,7 +157,7 @@ func (c *Conn) addPart(id uint64, b *bodyAssembler, part []byte) error {
 	}
 	if request && b.received == b.total {
 		if in := c.inCalls.start(id); in != nil {
-			c.ep.workers.Submit(in)
+			c.ep.workers.Submit((*serveTask)(in))
 		}
 		return nil
 	}

@@ -100,7 +100,7 @@ type Endpoint struct {
 
 	handshaking *connlimit.Limiter // inbound connections that have not sent a valid hello yet
 	inbound     *connlimit.Limiter // inbound connections
-	workers     *workerpool.Pool[*Incoming]
+	workers     *workerpool.Pool
 	pools
 	remotes remotes
 
@@ -171,7 +171,7 @@ func NewEndpoint(cfg Config) (*Endpoint, error) {
 	}
 	ep.inliner, _ = cfg.Handler.(Inliner)
 	ep.tick.Store(1)
-	ep.workers = workerpool.New(func(in *Incoming) { in.conn.serve(in) })
+	ep.workers = new(workerpool.Pool)
 	cfg.Budget.Add(ep.handshaking, ep.inbound)
 	return ep, nil
 }

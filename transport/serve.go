@@ -68,7 +68,7 @@ func (c *Conn) handleCall(frame []byte) error {
 		c.serve(in)
 		c.reader.next = in
 	case in.parts == nil:
-		c.ep.workers.Submit(in)
+		c.ep.workers.Submit((*serveTask)(in))
 	}
 	return nil
 }
@@ -278,3 +278,8 @@ func (c *Conn) finishCall(in *Incoming) {
 	}
 	c.ep.putIncoming(in)
 }
+
+// serveTask serves a call on the worker pool.
+type serveTask Incoming
+
+func (t *serveTask) Run() { t.conn.serve((*Incoming)(t)) }

@@ -75,7 +75,7 @@ func TestRequestsThatWouldStrandARunAreRejected(t *testing.T) {
 			return "", run.ContinueAsNew(1)
 		}, "x")
 		h.awaitStatus("child", "paused", "would spin")
-		_, deleted := entityrpc.Of("job").Delete.Call(h.t.Context(), h.n, nil, rpc.Key("child"))
+		_, deleted := entityrpc.Delete("job").Call(h.t.Context(), h.n, nil, rpc.Key("child"))
 		badTime := workflowrpc.Value("\xd7\xff\xff\xff\xff\xff\xff\xff\xff\xff")
 		_, signaled := h.methods.Signal.Call(h.t.Context(), h.n, &workflowrpc.Signal{Name: "s", Value: badTime}, rpc.Key("x"))
 		if !errors.Is(deleted, rpc.FailedPrecondition) || !errors.Is(signaled, rpc.InvalidArgument) {

@@ -259,7 +259,7 @@ func TestDeletingARunCancelsItsStep(t *testing.T) {
 			})
 		}, "x")
 		old := <-attempts
-		_, err := entityrpc.Of("job").Delete.Call(h.t.Context(), h.n, nil, rpc.Key("x"))
+		_, err := entityrpc.Delete("job").Call(h.t.Context(), h.n, nil, rpc.Key("x"))
 		h.must(err)
 		h.must(h.job.Start(h.t.Context(), h.n, "x", 0))
 		if <-old.Done(); old.Err() != context.Canceled || (<-attempts).ID == old.ID {

@@ -50,7 +50,7 @@ func (h *harness) force(id string) {
 }
 
 func (h *harness) deleteRun(id string) {
-	h.succeed(entityrpc.Of("job").Delete.Call(h.t.Context(), h.n, nil, rpc.Key(id)))
+	h.succeed(entityrpc.Delete("job").Call(h.t.Context(), h.n, nil, rpc.Key(id)))
 }
 
 func (h *harness) pauseKind(req admin.PauseRequest) {
@@ -140,7 +140,7 @@ func TestLimitLeaksNoSlot(t *testing.T) {
 				h.order("next", "done")
 				h.wantResult("last", "done")
 				<-time.After(5 * time.Second) // less than the timer would need
-				if _, err := entityrpc.Of("job").Inspect.Call(h.t.Context(), h.n, nil, rpc.Key("mesh-limit:0")); !errors.Is(err, rpc.NotFound) {
+				if _, err := entityrpc.Inspect("job").Call(h.t.Context(), h.n, nil, rpc.Key("mesh-limit:0")); !errors.Is(err, rpc.NotFound) {
 					h.t.Errorf("the semaphore remains: %v", err)
 				}
 			}, oneAtATime)

@@ -46,15 +46,15 @@ import (
 // send a message that commits with its call, and c may be nil. Later calls of the other methods wait for such a Start,
 // and fail with Unavailable if it is not delivered within a few seconds.
 type Workflow[In, Out any] struct {
-	name    string
-	methods wf.Methods
+	name  string
+	types *rpc.Spec // has In as its request, and Out as its reply
+	runs  runClient
 }
 
 // New declares a workflow. It panics if the name is not valid for a kind, or In or Out cannot be encoded.
 func New[In, Out any](name string) Workflow[In, Out] {
-	entity.New[struct{}](name)              // checks the name
-	rpc.NewMethod[In, Out](name + ".Start") // checks the types
-	return Workflow[In, Out]{name, wf.Of(name)}
+	runs := newRunClient(name)
+	return Workflow[In, Out]{name, rpc.NewMethod[In, Out](name + ".Start").Spec(), runs}
 }
 
 // Option configures how a host serves a workflow. Give all hosts the same.
@@ -100,11 +100,11 @@ func Replay() Option { return func(c *engine.Config) error { c.Replay = true; re
 //
 // Handle panics if h has no store or already serves the name, or if an option is invalid.
 func (w Workflow[In, Out]) Handle(h *entity.Host, fn func(run *Run, input In) (Out, error), opts ...Option) {
-	host := runtime.HostOf(h)
-	log := ratelog.Limit(host.Node().Logger(), 5)
-	cfg := engine.Config{Open: opener(log, fn)}
-	types := rpc.NewMethod[In, Out](w.methods.Start.Name()).Spec()
-	cfg.Input = reflect.TypeFor[In]()
+	open := opener(ratelog.Limit(runtime.HostOf(h).Node().Logger(), 5), fn)
+	serve(h, w.name, engine.Config{Open: open, Input: reflect.TypeFor[In]()}, w.types, opts)
+}
+
+func serve(h *entity.Host, name string, cfg engine.Config, types *rpc.Spec, opts []Option) {
 	cfg.InputSchema = entityrpc.SchemaOf(types.Request())
 	cfg.ResultSchema = entityrpc.SchemaOf(types.Reply())
 	var err error
@@ -112,20 +112,16 @@ func (w Workflow[In, Out]) Handle(h *entity.Host, fn func(run *Run, input In) (O
 		err = cmp.Or(err, o(&cfg))
 	}
 	if err == nil {
-		_, err = engine.Serve(host, w.name, cfg)
+		_, err = engine.Serve(runtime.HostOf(h), name, cfg)
 	}
 	if err != nil {
-		panic(fmt.Sprintf("workflow: %s: %v", w.name, err))
+		panic(fmt.Sprintf("workflow: %s: %v", name, err))
 	}
 }
 
 // Start starts a run, unless there is one with this id, which has 1 to 1,024 bytes. It returns once that is stored.
 func (w Workflow[In, Out]) Start(ctx context.Context, c rpc.Caller, id string, input In) error {
-	body, err := rpc.Encode(nil, &input)
-	if err == nil {
-		err = callOrSend(ctx, c, w.methods.Start, id, &body)
-	}
-	return err
+	return w.runs.start(ctx, c, id, &input)
 }
 
 // Run starts a run, unless there is one with this id, and then is like Result. An entity's handler cannot use it, because
@@ -140,47 +136,26 @@ func (w Workflow[In, Out]) Run(ctx context.Context, c rpc.Caller, id string, inp
 	return w.Result(ctx, c, id)
 }
 
-// callOrSend sends a message from an entity's handler, and otherwise makes a call.
-func callOrSend[Req any](ctx context.Context, c rpc.Caller, m rpc.Method[Req, wf.Status], id string, req *Req) (err error) {
-	if ctx.Value(callid.ParentKey{}) != nil {
-		_, err = m.Send(ctx, c, req, rpc.Key(id))
-	} else {
-		_, err = m.Call(ctx, c, req, rpc.Key(id))
-	}
-	return err
-}
-
 // Signal passes a value to the run's next wait for that name. A run keeps up to 1,024 signals or 8 MiB; then the error is
 // ResourceExhausted. It is FailedPrecondition if the run is completed or canceled, or has closed its inbox.
 func (w Workflow[In, Out]) Signal(ctx context.Context, c rpc.Caller, id, name string, value any) error {
-	body, err := rpc.Encode(nil, &value)
-	if err == nil {
-		err = callOrSend(ctx, c, w.methods.Signal, id, &wf.Signal{Name: name, Value: body})
-	}
-	return err
+	return w.runs.signal(ctx, c, id, name, value, nil)
 }
 
 // SignalWithStart is Signal, but first starts the run if there is none, in the same commit.
 func (w Workflow[In, Out]) SignalWithStart(ctx context.Context, c rpc.Caller, id, name string, value any, input In) (err error) {
-	signal := &wf.Signal{Name: name, Start: new(wf.SignalStart)}
-	if signal.Value, err = rpc.Encode(nil, &value); err != nil {
-		return err
-	}
-	if signal.Start.Input, err = rpc.Encode(nil, &input); err != nil {
-		return err
-	}
-	return callOrSend(ctx, c, w.methods.Signal, id, signal)
+	return w.runs.signal(ctx, c, id, name, value, &input)
 }
 
 // Cancel asks a run to stop, unless it has ended. See ErrCanceled.
 func (w Workflow[In, Out]) Cancel(ctx context.Context, c rpc.Caller, id string) error {
-	return callOrSend(ctx, c, w.methods.Cancel, id, nil)
+	return w.runs.cancel(ctx, c, id)
 }
 
 // Status returns "queued", "running", "waiting", "paused", "completed", "failed" or "canceled". detail says what the run waits for,
 // or why it has paused or failed.
 func (w Workflow[In, Out]) Status(ctx context.Context, c rpc.Caller, id string) (status, detail string, err error) {
-	s, err := w.methods.Status.Call(ctx, c, nil, rpc.Key(id))
+	s, err := w.runs.status(ctx, c, id)
 	if err != nil {
 		return "", "", err
 	}
@@ -189,7 +164,7 @@ func (w Workflow[In, Out]) Status(ctx context.Context, c rpc.Caller, id string) 
 
 // Progress stores the latest value of Run.SetProgress in the variable that v points to. Without one, that stays as it is.
 func (w Workflow[In, Out]) Progress(ctx context.Context, c rpc.Caller, id string, v any) error {
-	s, err := w.methods.Status.Call(ctx, c, nil, rpc.Key(id))
+	s, err := w.runs.status(ctx, c, id)
 	if err != nil || len(s.Progress) == 0 {
 		return err
 	}
@@ -199,10 +174,8 @@ func (w Workflow[In, Out]) Progress(ctx context.Context, c rpc.Caller, id string
 // Result waits for the run's end, or until ctx is done. The error of a failed run has the text of the function's. It is
 // ErrCanceled for a canceled run, and FailedPrecondition for one that is still paused after a wait of up to 30 s.
 func (w Workflow[In, Out]) Result(ctx context.Context, c rpc.Caller, id string) (out Out, _ error) {
-	result, err := w.methods.AwaitResult(ctx, c, id)
-	if err != nil && wf.FailureOf(err).Status == wf.StatusCanceled {
-		return out, ErrCanceled
-	} else if err != nil {
+	result, err := w.runs.result(ctx, c, id)
+	if err != nil {
 		return out, err
 	}
 	return decode[Out](result)

@@ -57,16 +57,8 @@ type Config struct {
 	Interceptors []rpc.ClientInterceptor
 }
 
-// Client calls methods on a mesh without joining it. Create one with [Dial]. It is safe for
-// concurrent use.
-//
-// A client stays connected to one node, its contact node, which sends it membership updates and
-// serves its calls to rpc.Any. If the contact node fails or leaves, the client switches to another.
-//
-// Calls to a key or a peer go directly to the destination node, with the same retries, hedging and
-// failover as a node's calls. The contact node forwards them, except streams, while the client does
-// not know the members yet, and for 10 s after it has failed to reach any destination.
-type Client struct {
+// core implements Client, whose methods have the documentation.
+type core struct {
 	extensible
 	router  *routing.Router
 	caller  *caller.Caller // sends calls directly to their destination
@@ -114,7 +106,7 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	if cfg.ProbeTimeout <= 0 {
 		cfg.ProbeTimeout = routing.DefaultProbeTimeout(membership.LAN)
 	}
-	c := &Client{contactOnly: cfg.ContactOnly, timeout: cfg.Timeout, network: cfg.Network, connecting: make(chan struct{}, 1)}
+	c := &core{contactOnly: cfg.ContactOnly, timeout: cfg.Timeout, network: cfg.Network, connecting: make(chan struct{}, 1)}
 	c.watchCtx, c.watchRefused = context.WithCancelCause(context.Background())
 	c.candidates.target = addr
 	if err := c.candidates.resolve(ctx, cfg.Network); err != nil {
@@ -130,15 +122,12 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 		c.Close()
 		return nil, fmt.Errorf("cannot reach a node at %s: %w", addr, rpcwire.Cause(err))
 	}
-	return c, nil
+	return &Client{c.extensible, c}, nil
 }
 
-// Done returns a channel that is closed when Close is called.
-func (c *Client) Done() <-chan struct{} { return c.ctx.Done() }
+func (c *core) Done() <-chan struct{} { return c.ctx.Done() }
 
-// Close closes all connections and waits for the client's goroutines to exit. In-flight and later
-// calls fail.
-func (c *Client) Close() {
+func (c *core) Close() {
 	c.closeMu.Lock()
 	c.cancel()
 	c.closeMu.Unlock()
@@ -148,13 +137,12 @@ func (c *Client) Close() {
 	c.router.Wait()
 }
 
-// Invoke implements [rpc.Caller]. Most code uses a method's Call instead.
-func (c *Client) Invoke(ctx context.Context, call *rpc.Call) error {
+func (c *core) Invoke(ctx context.Context, call *rpc.Call) error {
 	return c.caller.Invoke(ctx, call)
 }
 
 // dispatch makes a call or opens a stream after the interceptors have run.
-func (c *Client) dispatch(ctx context.Context, call *rpc.Call) error {
+func (c *core) dispatch(ctx context.Context, call *rpc.Call) error {
 	if call.Spec.IsStream() {
 		return clientError(call, c.open(ctx, call))
 	}
@@ -173,7 +161,7 @@ func clientError(call *rpc.Call, err error) error {
 	return dispatch.MarkNotExecuted(e, !rpcstate.OfCall(call).Reached())
 }
 
-func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
+func (c *core) invoke(ctx context.Context, call *rpc.Call) error {
 	if err := ctx.Err(); err != nil {
 		return contextError(ctx, call)
 	}
@@ -205,7 +193,7 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 }
 
 // callAny makes the attempts of a call to rpc.Any. If an entity's handler makes the call, it is one of its operations.
-func (c *Client) callAny(ctx context.Context, call *rpc.Call) error {
+func (c *core) callAny(ctx context.Context, call *rpc.Call) error {
 	marked, parent, err := dispatch.MarkFromHandler(ctx, call)
 	if err != nil {
 		return err
@@ -222,7 +210,7 @@ func (c *Client) callAny(ctx context.Context, call *rpc.Call) error {
 }
 
 // callContact sends a call to rpc.Any to the contact node, which serves it itself.
-func (c *Client) callContact(ctx context.Context, call *rpc.Call, deadline time.Time) error {
+func (c *core) callContact(ctx context.Context, call *rpc.Call, deadline time.Time) error {
 	body, err := dedup.Encode(nil, call, c.codec.EncodeLimit())
 	if err != nil {
 		return err
@@ -264,7 +252,7 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call, deadline time.
 
 // exchange sends a request to the contact node and waits for the reply, which is nil for a one-way
 // call.
-func (c *Client) exchange(ctx context.Context, call *rpc.Call, req *transport.Request) (*transport.Conn, *transport.Reply, error) {
+func (c *core) exchange(ctx context.Context, call *rpc.Call, req *transport.Request) (*transport.Conn, *transport.Reply, error) {
 	conn, err := c.connect(ctx, req.Deadline)
 	if err != nil {
 		return nil, nil, err
@@ -276,14 +264,14 @@ func (c *Client) exchange(ctx context.Context, call *rpc.Call, req *transport.Re
 	return conn, reply, err
 }
 
-func (c *Client) deadline(ctx context.Context, call *rpc.Call) time.Time {
+func (c *core) deadline(ctx context.Context, call *rpc.Call) time.Time {
 	deadline, _, _ := rpcwire.DeadlineOf(ctx, call, c.timeout, c.router.Started)
 	return deadline
 }
 
 // contactError is transportError for a unary call to the contact node. It also says whether another
 // contact node may succeed, and whether this one may have crashed. conn may be nil.
-func (c *Client) contactError(ctx context.Context, call *rpc.Call, conn *transport.Conn, err error) error {
+func (c *core) contactError(ctx context.Context, call *rpc.Call, conn *transport.Conn, err error) error {
 	if err == nil {
 		return nil
 	}

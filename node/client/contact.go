@@ -86,7 +86,7 @@ func (h *candidates) untried(contact string, members []member.Info) (list []stri
 
 // connectContact returns a connection to the contact node. If that node is unreachable, or leaving
 // is true, it switches to one of the addresses passed to Dial, or to a member.
-func (c *Client) connectContact(ctx context.Context, leaving bool) (conn *transport.Conn, err error) {
+func (c *core) connectContact(ctx context.Context, leaving bool) (conn *transport.Conn, err error) {
 	select {
 	case c.connecting <- struct{}{}:
 		defer func() { <-c.connecting }()
@@ -147,7 +147,7 @@ var errContactLeaving = &transport.CallError{Unsent: true, Err: errors.New("the 
 
 // switchContact connects to addr and makes it the contact node. others says that there are more
 // candidates, in which case the dial is limited to contactTimeout.
-func (c *Client) switchContact(ctx context.Context, addr string, others bool) (*transport.Conn, error) {
+func (c *core) switchContact(ctx context.Context, addr string, others bool) (*transport.Conn, error) {
 	if others {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, contactTimeout)
@@ -173,7 +173,7 @@ func (c *Client) switchContact(ctx context.Context, addr string, others bool) (*
 }
 
 // background runs f in a goroutine that Close waits for. It does nothing after Close.
-func (c *Client) background(f func()) {
+func (c *core) background(f func()) {
 	c.closeMu.Lock()
 	defer c.closeMu.Unlock()
 	if c.ctx.Err() == nil {
@@ -181,13 +181,13 @@ func (c *Client) background(f func()) {
 	}
 }
 
-func (c *Client) startWatch() {
+func (c *core) startWatch() {
 	c.watchOnce.Do(func() { c.background(c.watchLoop) })
 }
 
 // canRouteDirectly reports whether calls may skip the contact node. They may not with ContactOnly,
 // before the members are known, or during forwardPeriod. It also starts the membership watch.
-func (c *Client) canRouteDirectly() bool {
+func (c *core) canRouteDirectly() bool {
 	c.startWatch()
 	until := c.forwardUntil.Load()
 	return !c.contactOnly && c.router.View().Ready && (until == 0 || int64(c.router.Now()) >= until)
@@ -195,7 +195,7 @@ func (c *Client) canRouteDirectly() bool {
 
 // awaitMembers waits until the client knows the members. It fails if the timeout elapses, ctx is
 // done, the watch is refused or the client is closed.
-func (c *Client) awaitMembers(ctx context.Context, timeout time.Duration) error {
+func (c *core) awaitMembers(ctx context.Context, timeout time.Duration) error {
 	if c.startWatch(); c.router.View().Ready {
 		return nil
 	}
@@ -207,7 +207,7 @@ func (c *Client) awaitMembers(ctx context.Context, timeout time.Duration) error 
 }
 
 // watchLoop keeps the member list up to date until the client is closed or the watch is refused.
-func (c *Client) watchLoop() {
+func (c *core) watchLoop() {
 	ctx := c.ctx
 	for wait := minWatchRetry; ctx.Err() == nil; wait = min(2*wait, maxWatchRetry) {
 		before := c.router.View()
@@ -232,7 +232,7 @@ func (c *Client) watchLoop() {
 }
 
 // connect returns a connection to the contact node, dialing if none is open.
-func (c *Client) connect(ctx context.Context, deadline time.Time) (*transport.Conn, error) {
+func (c *core) connect(ctx context.Context, deadline time.Time) (*transport.Conn, error) {
 	if conn := c.contact.Load().Current(); conn != nil {
 		return conn, nil
 	}
@@ -244,6 +244,6 @@ func (c *Client) connect(ctx context.Context, deadline time.Time) (*transport.Co
 // shouldResend reports whether the request was not sent and conn is no longer the contact node's
 // connection, so that a new connection may succeed. This happens, for example, when a node retires
 // a connection that is idle or whose client certificate has expired.
-func (c *Client) shouldResend(ctx context.Context, conn *transport.Conn, err error) bool {
+func (c *core) shouldResend(ctx context.Context, conn *transport.Conn, err error) bool {
 	return conn != nil && transport.IsUnsent(err) && ctx.Err() == nil && c.contact.Load().Current() != conn
 }

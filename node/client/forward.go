@@ -13,7 +13,7 @@ import (
 )
 
 // forward asks the contact node to send the call to its destination.
-func (c *Client) forward(ctx context.Context, call *rpc.Call, deadline time.Time) error {
+func (c *core) forward(ctx context.Context, call *rpc.Call, deadline time.Time) error {
 	served, _ := rpc.InfoFrom(ctx)
 	sender := forward.Sender{Caller: c, IDs: c.caller.IDs(), Limit: c.codec.EncodeLimit()}
 	a, err := sender.Send(ctx, call, rpcwire.PriorityOf(call, served), deadline)
@@ -26,8 +26,7 @@ func (c *Client) forward(ctx context.Context, call *rpc.Call, deadline time.Time
 	return nil
 }
 
-// Targets implements [rpc.Caller]. It asks the contact node for the names of the nodes that Gather calls.
-func (c *Client) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
+func (c *core) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 	switch dest.Kind {
 	case rpc.ToAll:
 		return c.liveMembers(ctx)
@@ -47,7 +46,7 @@ func (c *Client) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 	return nil, rpc.Errorf(rpc.InvalidArgument, "not a multi-node destination")
 }
 
-func (c *Client) liveMembers(ctx context.Context) ([]string, error) {
+func (c *core) liveMembers(ctx context.Context) ([]string, error) {
 	reply, err := admin.Members.Call(ctx, c, &admin.MembersRequest{})
 	if err != nil {
 		return nil, err

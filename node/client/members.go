@@ -25,7 +25,7 @@ const clientName = "a client"
 
 // watch applies the contact node's membership events to the router until the stream closes or an
 // event is invalid. It returns nil if the contact node closed the stream because it is leaving.
-func (c *Client) watch(ctx context.Context) error {
+func (c *core) watch(ctx context.Context) error {
 	s, err := adminrpc.Watch.Open(ctx, dispatch.IsolatedCaller{Caller: c})
 	if err != nil {
 		return err
@@ -46,7 +46,7 @@ func (c *Client) watch(ctx context.Context) error {
 }
 
 // init creates the router, the caller and the endpoint. A client has no port and no gossip.
-func (c *Client) init(cfg Config) (err error) {
+func (c *core) init(cfg Config) (err error) {
 	counters := stats.New()
 	seed := uint64(time.Now().UnixNano())
 	log := cfg.Logger.With().Str("node", clientName).Logger()

@@ -14,7 +14,7 @@ import (
 )
 
 // openAtContact opens a stream to the contact node, dialing if necessary.
-func (c *Client) openAtContact(ctx context.Context, req *transport.Request) (*transport.Conn, *transport.Stream, *transport.Reply, error) {
+func (c *core) openAtContact(ctx context.Context, req *transport.Request) (*transport.Conn, *transport.Stream, *transport.Reply, error) {
 	conn, err := c.connect(ctx, deadline.Earlier(time.Now().Add(req.AcceptTimeout), req.Deadline))
 	if err != nil {
 		return nil, nil, nil, err
@@ -23,7 +23,7 @@ func (c *Client) openAtContact(ctx context.Context, req *transport.Request) (*tr
 	return conn, s, refused, err
 }
 
-func (c *Client) open(ctx context.Context, call *rpc.Call) error {
+func (c *core) open(ctx context.Context, call *rpc.Call) error {
 	if err := checkCall(call); err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 
 // openDirect opens a stream to a key or a peer. The contact node does not forward streams, so the
 // client first waits until it knows the members.
-func (c *Client) openDirect(ctx context.Context, call *rpc.Call) error {
+func (c *core) openDirect(ctx context.Context, call *rpc.Call) error {
 	if c.contactOnly {
 		return rpc.Errorf(rpc.InvalidArgument, "%s: a client with ContactOnly can open streams only to its contact node, not to a key or a peer",
 			call.Spec.Name())

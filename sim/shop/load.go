@@ -194,7 +194,7 @@ func (s *Shop) checkLimit(ctx context.Context, tenant string) error {
 // findRuns returns the first page of the orders that have a status.
 func findRuns(ctx context.Context, c rpc.Caller, prefix, status string) (ids []string, err error) {
 	req := &entityrpc.FindRequest{Index: "status", Equals: &status, KeyPrefix: prefix}
-	page, err := entityrpc.Of("order").Find.Call(ctx, c, req, rpc.Key(prefix))
+	page, err := entityrpc.Find("order").Call(ctx, c, req, rpc.Key(prefix))
 	if err != nil {
 		return nil, err
 	}

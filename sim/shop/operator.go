@@ -141,13 +141,12 @@ func (s *Shop) changeSchema(ctx context.Context, rnd *rand.Rand, d time.Duration
 
 // migrate converts all wallets.
 func (s *Shop) migrate(ctx context.Context) {
-	methods := entityrpc.Of(s.api.wallets.Name())
 	s.command(ctx, "migrate the wallets", func(c rpc.Caller) error {
-		counts, err := methods.Count.Call(ctx, c, nil, rpc.Key(""))
+		counts, err := entityrpc.Count(s.api.wallets.Name()).Call(ctx, c, nil, rpc.Key(""))
 		if err != nil || counts.Outstanding == (entityrpc.Outstanding{}) {
 			return err
 		}
-		job, err := methods.Migrate.Call(ctx, c, &entityrpc.MigrateRequest{Action: entityrpc.MigrateStart}, rpc.Key(""))
+		job, err := entityrpc.Migrate(s.api.wallets.Name()).Call(ctx, c, &entityrpc.MigrateRequest{Action: entityrpc.MigrateStart}, rpc.Key(""))
 		if err != nil {
 			return err
 		}

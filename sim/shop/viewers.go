@@ -81,7 +81,7 @@ func (s *Shop) inventoryViewer(me string) *viewer {
 func (s *Shop) rankingViewer(me string) *viewer {
 	tenant := tenantOf(me)
 	richest := entityrpc.FindRequest{Index: "balance", KeyPrefix: tenant + "/u", Reverse: true, Query: "Balance"}
-	return newViewer(me, entityrpc.Of("wallet").Find, richest.KeyPrefix, richest, func(page *entityrpc.Matches, _ bool) {
+	return newViewer(me, entityrpc.Find("wallet"), richest.KeyPrefix, richest, func(page *entityrpc.Matches, _ bool) {
 		shown := map[string]bool{}
 		for _, match := range page.Entities {
 			s.cfg.Check(invIndex, !shown[match.Key], "a page of %s has %s twice", me, match.Key)

@@ -141,9 +141,9 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 		s.format = cmp.Or(inside.Hooks.StoreFormat, s.format)
 	}
 	s.ctx, s.cancel = context.WithCancel(inside.Lifetime)
-	workers := workerpool.New(func(task func()) { task() })
+	workers := new(workerpool.Pool)
 	context.AfterFunc(s.ctx, workers.Close)
-	s.mesh.caller.Go = workers.Submit
+	s.mesh.caller.Go = workers.Go
 	s.locator = newLocator(s.search, cfg.ElectionTimeout)
 	if cfg.Dir != "" {
 		if err := s.openDirectory(inside.Hooks, inside.Memory.Account(membudget.Store)); err != nil {

@@ -38,8 +38,11 @@ const (
 // New returns the codec of S, or an error if its type shows that values would lose data. It panics if S
 // cannot be encoded at all.
 func New[S any](kind string) (*Codec, error) {
-	c := &Codec{Type: reflect.TypeFor[S](), Schema: 1, kind: kind}
-	c.codec = rpc.NewCodec[S](kind, "state")
+	return newCodec(kind, reflect.TypeFor[S](), rpc.NewCodec[S](kind, "state"))
+}
+
+func newCodec(kind string, t reflect.Type, codec *rpc.Codec) (*Codec, error) {
+	c := &Codec{Type: t, Schema: 1, kind: kind, codec: codec}
 	c.exact = isExact(c.Type, nil)
 	return c, stateCheck{}.check(c.Type, kind)
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// MethodsOf checks a kind and a key, and returns the kind's built-in methods.
-func (v *Invoker) MethodsOf(ctx context.Context, who *auth.Principal, kind, key string) (entityrpc.Methods, error) {
+// CheckEntity checks that a key is valid, and that its kind exists.
+func (v *Invoker) CheckEntity(ctx context.Context, who *auth.Principal, kind, key string) error {
 	if err := checkEntity(kind, key); err != nil {
-		return entityrpc.Methods{}, err
+		return err
 	}
-	return entityrpc.Of(kind), v.requireKind(ctx, who, kind)
+	return v.requireKind(ctx, who, kind)
 }
 
 func checkEntity(kind, key string) error {
@@ -47,14 +47,14 @@ func (v *Invoker) requireKind(ctx context.Context, who *auth.Principal, kind str
 
 // List admits and returns a page of a kind's entities. The policy checks the prefix as the key.
 func (v *Invoker) List(ctx context.Context, who *auth.Principal, kind string, req *entityrpc.ListRequest) (*entityrpc.Page, error) {
-	methods, err := v.MethodsOf(ctx, who, kind, "")
+	err := v.CheckEntity(ctx, who, kind, "")
 	if err != nil {
 		return nil, err
 	}
-	if err := v.admit(who, methods.List.Spec().Name(), req.Prefix); err != nil {
+	if err := v.admit(who, entityrpc.List(kind).Spec().Name(), req.Prefix); err != nil {
 		return nil, err
 	}
-	page, err := methods.List.Call(ctx, v.CallerFor(who), req, rpc.Key(req.Prefix))
+	page, err := entityrpc.List(kind).Call(ctx, v.CallerFor(who), req, rpc.Key(req.Prefix))
 	return page, problem.FromCall(err)
 }
 
@@ -62,15 +62,15 @@ func (v *Invoker) List(ctx context.Context, who *auth.Principal, kind string, re
 func (v *Invoker) Find(
 	ctx context.Context, who *auth.Principal, kind, transaction string, req *entityrpc.FindRequest,
 ) (*entityrpc.Matches, error) {
-	methods, err := v.MethodsOf(ctx, who, kind, "")
+	err := v.CheckEntity(ctx, who, kind, "")
 	if err != nil {
 		return nil, err
 	}
-	if err := v.admit(who, methods.Find.Spec().Name(), req.KeyPrefix); err != nil {
+	if err := v.admit(who, entityrpc.Find(kind).Spec().Name(), req.KeyPrefix); err != nil {
 		return nil, err
 	}
 	if dispatch.IsApp(who.Identity) { // During a deploy, the serving node may declare another version.
-		req.Expect(v.Catalog.KindOf(ctx, methods.Find.Name()))
+		req.Expect(v.Catalog.KindOf(ctx, entityrpc.Find(kind).Name()))
 	}
 	if _, err := parseTransaction(transaction); err != nil {
 		return nil, problem.BadRequest("the header Mesh-Transaction: " + err.Error())
@@ -79,7 +79,7 @@ func (v *Invoker) Find(
 	if transaction != "" {
 		opts = append(opts, rpc.WithMetadata(callid.TransactionKey, transaction))
 	}
-	matches, err := methods.Find.Call(ctx, v.CallerFor(who), req, opts...)
+	matches, err := entityrpc.Find(kind).Call(ctx, v.CallerFor(who), req, opts...)
 	if err != nil {
 		return nil, problem.FromCall(err)
 	}

@@ -28,7 +28,7 @@ func (v *Invoker) AdmitSubscription(who *auth.Principal, kind, key string) (*Sub
 	if err := checkEntity(kind, key); err != nil {
 		return nil, err
 	}
-	// Not entityrpc.Of(kind), which would declare methods for a request that may be refused.
+	// Not entityrpc.Watch(kind), which would declare the stream for a request that may be refused.
 	if err := v.admit(who, kind+".WatchEvents", key); err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (v *Invoker) Subscribe(ctx context.Context, who *auth.Principal, sub *Subsc
 	if err := v.requireKind(ctx, who, sub.kind); err != nil {
 		return err
 	}
-	watch := entityrpc.Of(sub.kind).Watch
+	watch := entityrpc.Watch(sub.kind)
 	for e, err := range entityrpc.Subscribe(ctx, v.Node, watch, sub.key, sub.After, sub.Presence, rpc.OnBehalf(who.Identity)) {
 		if err != nil || ctx.Err() != nil {
 			return problem.FromCall(err)

@@ -48,9 +48,10 @@ func (a *api) entityRoutes() []route.Route {
 	}
 }
 
-// methodsOf checks the kind and the key in a request's path, and returns the kind's built-in methods.
-func (a *api) methodsOf(r *route.Request) (entityrpc.Methods, error) {
-	return a.Invoker.MethodsOf(r.Context(), &r.Who, r.PathValue("kind"), r.PathValue("key"))
+// kindOf checks the kind and the key in a request's path, and returns the kind.
+func (a *api) kindOf(r *route.Request) (string, error) {
+	kind := r.PathValue("kind")
+	return kind, a.Invoker.CheckEntity(r.Context(), &r.Who, kind, r.PathValue("key"))
 }
 
 func (a *api) listKinds(w http.ResponseWriter, r *route.Request) error {
@@ -59,16 +60,16 @@ func (a *api) listKinds(w http.ResponseWriter, r *route.Request) error {
 }
 
 func (a *api) getOrDeleteEntity(w http.ResponseWriter, r *route.Request) error {
-	methods, err := a.methodsOf(r)
+	kind, err := a.kindOf(r)
 	if err != nil {
 		return err
 	}
 	key := rpc.Key(r.PathValue("key"))
 	if r.Method == http.MethodDelete {
-		_, err := methods.Delete.Call(r.Context(), a.callerFor(r), nil, key)
+		_, err := entityrpc.Delete(kind).Call(r.Context(), a.callerFor(r), nil, key)
 		return writeResult(w, nil, err)
 	}
-	details, err := methods.Inspect.Call(r.Context(), a.callerFor(r), nil, key)
+	details, err := entityrpc.Inspect(kind).Call(r.Context(), a.callerFor(r), nil, key)
 	if err != nil {
 		return problem.FromCall(err)
 	}
@@ -84,11 +85,11 @@ func (a *api) listRows(w http.ResponseWriter, r *route.Request) error {
 	if req.Collection == "" {
 		return problem.BadRequest("no collection; add ?collection=NAME")
 	}
-	methods, err := a.methodsOf(r)
+	kind, err := a.kindOf(r)
 	if err != nil {
 		return err
 	}
-	page, err := methods.InspectRows.Call(r.Context(), a.callerFor(r), &req, rpc.Key(r.PathValue("key")))
+	page, err := entityrpc.InspectRows(kind).Call(r.Context(), a.callerFor(r), &req, rpc.Key(r.PathValue("key")))
 	if err != nil {
 		return problem.FromCall(err)
 	}
@@ -96,11 +97,11 @@ func (a *api) listRows(w http.ResponseWriter, r *route.Request) error {
 }
 
 func (a *api) deleteTimer(w http.ResponseWriter, r *route.Request) error {
-	methods, err := a.methodsOf(r)
+	kind, err := a.kindOf(r)
 	if err != nil {
 		return err
 	}
 	req := entityrpc.TimerRequest{Name: r.PathValue("name")}
-	_, err = methods.DeleteTimer.Call(r.Context(), a.callerFor(r), &req, rpc.Key(r.PathValue("key")))
+	_, err = entityrpc.DeleteTimer(kind).Call(r.Context(), a.callerFor(r), &req, rpc.Key(r.PathValue("key")))
 	return writeResult(w, nil, err)
 }

@@ -48,20 +48,20 @@ func (a *api) migrationRoutes() []route.Route {
 
 func (a *api) migrate(action entityrpc.MigrateAction) route.Handler {
 	return func(w http.ResponseWriter, r *route.Request) error {
-		methods, err := a.methodsOf(r)
+		kind, err := a.kindOf(r)
 		if err != nil {
 			return err
 		}
-		job, err := methods.Migrate.Call(r.Context(), a.callerFor(r), &entityrpc.MigrateRequest{Action: action}, rpc.Key(""))
+		job, err := entityrpc.Migrate(kind).Call(r.Context(), a.callerFor(r), &entityrpc.MigrateRequest{Action: action}, rpc.Key(""))
 		return writeResult(w, job, err)
 	}
 }
 
 func (a *api) countEntities(w http.ResponseWriter, r *route.Request) error {
-	methods, err := a.methodsOf(r)
+	kind, err := a.kindOf(r)
 	if err != nil {
 		return err
 	}
-	counts, err := methods.Count.Call(r.Context(), a.callerFor(r), nil, rpc.Key(""))
+	counts, err := entityrpc.Count(kind).Call(r.Context(), a.callerFor(r), nil, rpc.Key(""))
 	return writeResult(w, counts, err)
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/quota"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/route"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/schemacount"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/overview"
@@ -37,7 +36,7 @@ type Node interface {
 // Invoker makes calls on behalf of clients; see invoke.Invoker.
 type Invoker interface {
 	CallerFor(who *auth.Principal) rpc.Caller
-	MethodsOf(ctx context.Context, who *auth.Principal, kind, key string) (entityrpc.Methods, error)
+	CheckEntity(ctx context.Context, who *auth.Principal, kind, key string) error
 }
 
 // Streams limits the open event streams; see quota.Set.

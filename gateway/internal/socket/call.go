@@ -44,7 +44,7 @@ func (s *socket) startCall(op *operation, line *callLine, size int) error {
 	if req.Dest.Kind == rpc.ToKey && !s.unordered {
 		s.joinLane(op, lane{wire.ServiceOf(req.Method), req.Dest.Key})
 	}
-	s.workers.Submit(func() {
+	s.workers.Go(func() {
 		s.run(op, func() ([]byte, error) { return s.call(op, line, req, admitted) })
 	})
 	return nil

@@ -54,7 +54,7 @@ type Server struct {
 
 	mu      sync.Mutex
 	open    map[*socket]bool
-	workers *workerpool.Pool[func()] // for calls and writes
+	workers *workerpool.Pool // for calls and writes
 }
 
 func NewServer(cfg Config) *Server { return &Server{cfg: cfg} }
@@ -126,12 +126,12 @@ func (srv *Server) accept(w http.ResponseWriter, r *http.Request) *socket {
 	return s
 }
 
-func (srv *Server) add(s *socket) *workerpool.Pool[func()] {
+func (srv *Server) add(s *socket) *workerpool.Pool {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	if len(srv.open) == 0 {
 		srv.open = map[*socket]bool{}
-		srv.workers = workerpool.New(func(task func()) { task() })
+		srv.workers = new(workerpool.Pool)
 	}
 	srv.open[s] = true
 	return srv.workers

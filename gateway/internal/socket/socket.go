@@ -39,7 +39,7 @@ type socket struct {
 	conn        *websocket.Conn
 	raw         net.Conn
 	credentials auth.Credentials // of the handshake
-	workers     *workerpool.Pool[func()]
+	workers     *workerpool.Pool
 	opShares    *quota.Shares // of the allowance for calls
 	ctx         context.Context
 	cancel      context.CancelFunc

@@ -85,7 +85,7 @@ func (s *socket) sendPacedLocked(op *operation, line []byte) {
 func (s *socket) flushLocked() {
 	if !s.flushing {
 		s.flushing = true
-		s.workers.Submit(s.flush)
+		s.workers.Go(s.flush)
 	}
 }
 

@@ -15,34 +15,40 @@ const (
 	maxRetained = 4096
 )
 
-// Pool calls one function for each submitted task. It is safe for concurrent use.
+// Pool runs the submitted tasks. The zero value is ready, and safe for concurrent use.
 //
 // Invariant: while tasks are queued, waking is set: one worker is runnable and has no task yet. So
 // the queue advances even if every running task blocks. Once closed is set, idle stays empty.
-type Pool[T any] struct {
-	run     func(T)
+type Pool struct {
 	workers sync.WaitGroup
 
 	mu     sync.Mutex
-	queue  []T // queue[head:] are waiting
+	queue  []Task // queue[head:] are waiting
 	head   int
 	waking bool
 	idle   []chan bool // a stack, because the latest worker's memory is most likely cached
 	closed bool
 }
 
-// New returns a pool that calls run for each task. run may block or call runtime.Goexit.
-func New[T any](run func(T)) *Pool[T] { return &Pool[T]{run: run} }
+// Task is a unit of work. Run may block or call runtime.Goexit.
+type Task interface{ Run() }
+
+type funcTask func()
+
+func (f funcTask) Run() { f() }
+
+// Go submits a function.
+func (p *Pool) Go(f func()) { p.Submit(funcTask(f)) }
 
 // Submit runs task on another goroutine. It never blocks, and still works after Close.
-func (p *Pool[T]) Submit(task T) {
+func (p *Pool) Submit(task Task) {
 	p.mu.Lock()
 	p.queue = append(p.queue, task)
 	p.wakeAndUnlock()
 }
 
 // wakeAndUnlock wakes or starts a worker if tasks are queued and none is waking. It releases mu.
-func (p *Pool[T]) wakeAndUnlock() {
+func (p *Pool) wakeAndUnlock() {
 	if p.waking || p.head == len(p.queue) {
 		p.mu.Unlock()
 		return
@@ -61,7 +67,7 @@ func (p *Pool[T]) wakeAndUnlock() {
 	wake <- true
 }
 
-func (p *Pool[T]) work() {
+func (p *Pool) work() {
 	defer p.workers.Done()
 	wake := make(chan bool, 1)
 	for woken := true; woken; woken = <-wake {
@@ -69,8 +75,8 @@ func (p *Pool[T]) work() {
 		p.waking = false
 		for p.head < len(p.queue) {
 			task := p.popLocked()
-			p.wakeAndUnlock() // run may block, so another worker must take the remaining tasks
-			p.run(task)
+			p.wakeAndUnlock() // the task may block, so another worker must take the remaining tasks
+			task.Run()
 			p.mu.Lock()
 		}
 		if p.closed || len(p.idle) == maxIdle {
@@ -83,7 +89,7 @@ func (p *Pool[T]) work() {
 }
 
 // popLocked removes the oldest task. It compacts the queue once half of it is consumed.
-func (p *Pool[T]) popLocked() T {
+func (p *Pool) popLocked() Task {
 	task := p.queue[p.head]
 	if p.head++; 2*p.head >= len(p.queue) {
 		p.queue = slices.Delete(p.queue, 0, p.head)
@@ -96,7 +102,7 @@ func (p *Pool[T]) popLocked() T {
 }
 
 // Close makes goroutines exit once the queue is empty. It does not wait for them, and is idempotent.
-func (p *Pool[T]) Close() {
+func (p *Pool) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
@@ -107,4 +113,4 @@ func (p *Pool[T]) Close() {
 }
 
 // Wait blocks until all goroutines have exited. Call it after Close and the last Submit.
-func (p *Pool[T]) Wait() { p.workers.Wait() }
+func (p *Pool) Wait() { p.workers.Wait() }

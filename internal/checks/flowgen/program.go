@@ -2,7 +2,7 @@
 // cancellations and faults. A [World] runs them on a cluster, records their effects, and checks those.
 //
 // Each language has an interpreter, which serves the workflow [Workflow]: interpreter_test.go for the simulator, and
-// proctest/testdata/programs for the SDKs. An interpreter checks nothing itself.
+// tests/testdata/programs for the SDKs. An interpreter checks nothing itself.
 //
 // A seed fixes the programs and the schedule, but not the order of concurrent events.
 package flowgen

@@ -28,10 +28,9 @@ const (
 
 // These mirror testdata/users.py.
 var (
-	userKind    = entity.New[struct{}]("user")
-	createUser  = entity.NewMethod[struct{}, struct{}](userKind, "Create")
-	visitUser   = entity.NewMethod[struct{}, int](userKind, "Visit")
-	userMethods = entityrpc.Of("user")
+	userKind   = entity.New[struct{}]("user")
+	createUser = entity.NewMethod[struct{}, struct{}](userKind, "Create")
+	visitUser  = entity.NewMethod[struct{}, int](userKind, "Visit")
 )
 
 // userLoad calls users and looks them up, at a steady rate. It retries neither.
@@ -130,7 +129,7 @@ func (l *userLoad) visit(key string) {
 
 func (l *userLoad) lookUp(key string) (complete bool) {
 	req := &entityrpc.FindRequest{Index: "email", Equals: new(key + "@example.com")}
-	page, err := userMethods.Find.Call(l.t.Context(), l.client, req, rpc.Key(""), userCallTimeout())
+	page, err := entityrpc.Find("user").Call(l.t.Context(), l.client, req, rpc.Key(""), userCallTimeout())
 	if err != nil || len(page.Entities) != 1 || page.Entities[0].Key != key {
 		l.t.Errorf("the lookup of %s: %+v, %v", key, page, err)
 		return false
@@ -182,7 +181,7 @@ func (l *userLoad) reportLatency(deployed, began, killed, ended time.Time) {
 
 // checkMigrated checks the schemas and the index, and that no call was lost or repeated. The load must have stopped.
 func (l *userLoad) checkMigrated() {
-	counts, err := userMethods.Count.Call(l.t.Context(), l.client, nil, rpc.Key(""))
+	counts, err := entityrpc.Count("user").Call(l.t.Context(), l.client, nil, rpc.Key(""))
 	must(l.t, err)
 	if want := []entityrpc.SchemaCount{{Schema: 2, Entities: int64(l.users)}}; !slices.Equal(counts.Schemas, want) {
 		l.t.Errorf("the counts are %+v; want %+v", counts, want)

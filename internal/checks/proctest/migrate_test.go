@@ -138,7 +138,7 @@ func (c *userCluster) member(name string) *process {
 func (c *userCluster) migration(opts ...rpc.CallOption) (job *entityrpc.Migration) {
 	req := &entityrpc.MigrateRequest{Action: entityrpc.MigrateStatus}
 	testkit.EventuallyNoError(c.t, testkit.Timeout, "the migration's status", func() (err error) {
-		job, err = userMethods.Migrate.Call(c.t.Context(), c.caller, req, append(opts, rpc.Key(""))...)
+		job, err = entityrpc.Migrate("user").Call(c.t.Context(), c.caller, req, append(opts, rpc.Key(""))...)
 		return err
 	})
 	return job

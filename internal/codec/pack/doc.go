@@ -3,7 +3,7 @@
 // value.
 //
 //	types := pack.New(pack.Config{Tag: "msgpack", MaxDepth: 64})
-//	codec, err := pack.For[Request](types)
+//	codec, err := types.Codec(new(pack.AllocatorOf[Request]))
 //	if err != nil {
 //		// Request cannot be encoded: err has the path of the field.
 //	}

@@ -210,7 +210,7 @@ func newTypes() *Types { return New(Config{Tag: "msgpack", Fallback: "json", Max
 func room() Bounds { return Bounds{Size: 1 << 28} }
 
 // encoded returns the encoding of a value that can be encoded.
-func encoded[T any](t fataler, c *Codec[T], dst []byte, v *T) []byte {
+func encoded[T any](t fataler, c *typedCodec[T], dst []byte, v *T) []byte {
 	b, err := c.Append(dst, v, room())
 	if err != nil {
 		t.Fatalf("%+v: %v", v, err)
@@ -218,9 +218,9 @@ func encoded[T any](t fataler, c *Codec[T], dst []byte, v *T) []byte {
 	return b
 }
 
-func codecOf[T any](t testing.TB) *Codec[T] {
+func codecOf[T any](t testing.TB) *typedCodec[T] {
 	t.Helper()
-	c, err := For[T](newTypes())
+	c, err := codecFor[T](newTypes())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -257,7 +257,7 @@ type fataler interface{ Fatalf(string, ...any) }
 
 // checkValue encodes and decodes v in all ways. If the library can encode the value too, the bytes
 // must be the same, unless the library omits other fields.
-func checkValue[T any](t fataler, c *Codec[T], v *T) {
+func checkValue[T any](t fataler, c *typedCodec[T], v *T) {
 	got := encoded(t, c, []byte("head"), v)[4:]
 	slow, err := c.types.Append(nil, v, Bounds{Size: 1 << 28, Sorted: true})
 	if err != nil || !sameBytes(slow, got) {

@@ -157,3 +157,17 @@ func TestErrors(t *testing.T) {
 		t.Errorf("more behind it: %v", err)
 	}
 }
+
+// typedCodec is a Codec whose results need no type assertion.
+type typedCodec[T any] struct{ *Codec }
+
+func codecFor[T any](ts *Types) (*typedCodec[T], error) {
+	c, err := ts.Codec(new(AllocatorOf[T]))
+	return &typedCodec[T]{c}, err
+}
+
+func (c *typedCodec[T]) Decode(b []byte) (*T, error) {
+	decoded, err := c.Codec.Decode(b)
+	v, _ := decoded.(*T)
+	return v, err
+}

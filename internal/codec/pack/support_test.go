@@ -22,7 +22,7 @@ func wantUnsupported[T any](t *testing.T, want string) {
 	if err := ts.Check(reflect.TypeFor[T]()); err == nil || err.Error() != want {
 		t.Errorf("%v: %v, want %q", reflect.TypeFor[T](), err, want)
 	}
-	if _, err := For[T](ts); err == nil || err.Error() != want {
+	if _, err := codecFor[T](ts); err == nil || err.Error() != want {
 		t.Errorf("%v: used, %v, want %q", reflect.TypeFor[T](), err, want)
 	}
 	var v T

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"reflect"
 	"sync"
-	"unsafe"
 
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -109,38 +108,75 @@ func (ts *Types) Decode(b []byte, v any) error {
 	return r.end()
 }
 
-// Codec encodes and decodes values of one type.
-type Codec[T any] struct {
-	root  *node
-	types *Types
+// Allocator stands for one Go type. It is all that a Codec needs to have compiled for each type.
+type Allocator interface {
+	// allocate returns a pointer to a new value. With an arena, the same allocation has room for small strings.
+	allocate(withArena bool) (value any, arena []byte)
 }
 
-// For returns the codec of T, or an error that says why T cannot be encoded.
-func For[T any](ts *Types) (*Codec[T], error) {
-	root, err := ts.node(reflect.TypeFor[T]())
+// AllocatorOf is the Allocator of T.
+type AllocatorOf[T any] struct{}
+
+func (*AllocatorOf[T]) allocate(withArena bool) (value any, arena []byte) {
+	if !withArena {
+		return new(T), nil
+	}
+	both := new(struct {
+		_     [0]func() // spares the compiler an equality function
+		value T
+		arena [inlineArena]byte
+	})
+	return &both.value, both.arena[:0]
+}
+
+// OrZero returns pointer, or if that is a nil *T, a pointer to a new T.
+func OrZero(pointer any) any {
+	if v := reflect.ValueOf(pointer); v.IsNil() {
+		return reflect.New(v.Type().Elem()).Interface()
+	}
+	return pointer
+}
+
+// Codec encodes and decodes pointers to values of one type.
+type Codec struct {
+	root      *node
+	types     *Types
+	allocator Allocator
+	pointer   reflect.Type
+}
+
+// Codec returns the codec of the allocator's type, or an error that says why that cannot be encoded.
+func (ts *Types) Codec(a Allocator) (*Codec, error) {
+	value, _ := a.allocate(false)
+	pointer := reflect.TypeOf(value)
+	root, err := ts.node(pointer.Elem())
 	if err != nil {
 		return nil, err
 	}
-	return &Codec[T]{root: root, types: ts}, nil
+	return &Codec{root: root, types: ts, allocator: a, pointer: pointer}, nil
 }
 
-// Plain reports whether T is free of interfaces, recursion, custom marshalling and IsZero calls,
+// Plain reports whether the type is free of interfaces, recursion, custom marshalling and IsZero calls,
 // and nests within Config.MaxDepth. If so, encoding and decoding run no user code.
-func (c *Codec[T]) Plain() bool { return c.root.plain }
+func (c *Codec) Plain() bool { return c.root.plain }
 
-// Append appends the encoding of *v to dst. Its errors are those of Types.Append. For a plain type
+// Append is Types.Append, but faster for a pointer to the codec's type. For a plain type
 // it checks b.Depth only if it has to sort maps.
-func (c *Codec[T]) Append(dst []byte, v *T, b Bounds) ([]byte, error) {
+func (c *Codec) Append(dst []byte, v any, b Bounds) ([]byte, error) {
+	if reflect.TypeOf(v) != c.pointer || reflect.ValueOf(v).IsNil() {
+		return c.types.Append(dst, v, b)
+	}
+	p := reflect.ValueOf(v).UnsafePointer()
 	if c.root.plain && !(b.Sorted && c.root.maps) {
 		end := len(dst) + b.Size
-		out := c.root.append(dst, unsafe.Pointer(v), end)
+		out := c.root.append(dst, p, end)
 		if len(out) > end {
 			return dst, wire.ErrTooLarge
 		}
 		return out, nil
 	}
 	w := c.types.writer(dst, b)
-	if err := w.guarded(c.root, unsafe.Pointer(v)); err != nil {
+	if err := w.guarded(c.root, p); err != nil {
 		return dst, err
 	}
 	return w.dst, nil
@@ -153,24 +189,16 @@ const (
 
 // Decode decodes b, which must consist of one value. The result does not refer to b. It fails on
 // malformed input, a type mismatch or the memory limit; errors within a field may be a *PathError.
-func (c *Codec[T]) Decode(b []byte) (*T, error) {
+func (c *Codec) Decode(b []byte) (any, error) {
 	r := reader{buf: b, maxDepth: c.types.cfg.MaxDepth, types: c.types, budget: allowance(len(b))}
-	var v *T
-	if c.root.bytes && len(b) <= inlineArenaInput {
-		both := new(struct {
-			value T
-			arena [inlineArena]byte
-		})
-		v = &both.value
-		r.arena = both.arena[:0]
-	} else {
-		v = new(T)
-	}
+	var v any
+	v, r.arena = c.allocator.allocate(c.root.bytes && len(b) <= inlineArenaInput)
+	p := reflect.ValueOf(v).UnsafePointer()
 	var err error
 	if c.root.plain {
-		err = r.decode(c.root, unsafe.Pointer(v))
+		err = r.decode(c.root, p)
 	} else {
-		err = r.guarded(c.root, unsafe.Pointer(v))
+		err = r.guarded(c.root, p)
 	}
 	if err == nil {
 		err = r.end()

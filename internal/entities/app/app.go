@@ -53,7 +53,7 @@ type Host struct {
 
 	mu        sync.Mutex
 	kinds     map[string]*kind
-	workflows map[string]*engine.Workflow
+	workflows map[string]engine.Served
 }
 
 // kind serves one kind through an app.
@@ -77,7 +77,7 @@ func NewHost(rt *runtime.Host) *Host {
 		catalog:   env.Catalog,
 		log:       ratelog.Limit(rt.Node().Logger(), 5),
 		kinds:     map[string]*kind{},
-		workflows: map[string]*engine.Workflow{},
+		workflows: map[string]engine.Served{},
 	}
 	env.Metrics.Add(h.collect)
 	return h

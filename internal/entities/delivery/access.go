@@ -38,7 +38,7 @@ func (s *service) checkSender(ctx context.Context, sender *rpc.Identity, m *mess
 	}
 
 	req := &entityrpc.AccessRequest{Users: []rpc.Identity{*sender}, Method: m.Method, Message: true, Request: m.Body}
-	verdicts, err := entityrpc.Of(kind.Name).CheckAccess.Call(ctx, dispatch.IsolatedCaller{Caller: s.caller}, req, rpc.Key(m.Key))
+	verdicts, err := entityrpc.CheckAccess(kind.Name).Call(ctx, dispatch.IsolatedCaller{Caller: s.caller}, req, rpc.Key(m.Key))
 	if err != nil {
 		return err
 	}

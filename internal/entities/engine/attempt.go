@@ -163,7 +163,7 @@ func (x *execution) start(step machine.Step) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.attempts[step.Op] = a
-	x.w.workers.Submit(func() { x.runAttempt(ctx, a, step, place) })
+	x.w.workers.Go(func() { x.runAttempt(ctx, a, step, place) })
 }
 
 // runAttempt holds its slots until the step returns, even after its timeout, so that steps which hang cannot pile up.

@@ -82,8 +82,8 @@ type Workflow struct {
 	limiter       *limiter.Limiter
 	methods       wf.Methods
 	internal      internalMethods
-	log           zerolog.Logger           // rate-limited
-	workers       *workerpool.Pool[func()] // saves growing a stack for each execution and step
+	log           zerolog.Logger   // rate-limited
+	workers       *workerpool.Pool // saves growing a stack for each execution and step
 	cfg           atomic.Pointer[Config]
 	steps         stepSlots
 	endedAttempts atomic.Uint64 // see attemptResult.order
@@ -108,11 +108,14 @@ type Workflow struct {
 	waiters    map[string][]chan *wf.Entry // the calls of Result, by the run's id
 }
 
+// Served is what other packages need of a Workflow.
+type Served interface{ Configure(Config) }
+
 // Serve makes a host serve a workflow.
-func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
+func Serve(h *runtime.Host, name string, cfg Config) (_ Served, err error) {
 	n := h.Node()
 	env := h.Env()
-	w = &Workflow{
+	w := &Workflow{
 		name:          name,
 		node:          n,
 		ctx:           env.Lifetime,
@@ -122,7 +125,7 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 		policy:        env.Policy,
 		catalog:       env.Catalog,
 		interceptStep: env.InterceptStep,
-		workers:       workerpool.New(func(f func()) { f() }),
+		workers:       new(workerpool.Pool),
 		executions:    map[string]*execution{},
 		active:        map[string]bool{},
 		waiters:       map[string][]chan *wf.Entry{},
@@ -240,7 +243,7 @@ func (w *Workflow) afterCall(t *txn, committed bool) {
 		} else {
 			t.next.journal = nil
 		}
-		w.workers.Submit(t.next.run)
+		w.workers.Go(t.next.run)
 	}
 	if committed {
 		w.announce(t)

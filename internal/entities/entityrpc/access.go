@@ -5,7 +5,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// AccessRequest is the request of Methods.CheckAccess. It asks whether users may use an entity in a way that runs no
+// AccessRequest is the request of CheckAccess. It asks whether users may use an entity in a way that runs no
 // handler now: to subscribe to it, to see it in a page, or to send it a message.
 type AccessRequest struct {
 	Users  []rpc.Identity `json:"users"`
@@ -26,7 +26,7 @@ const (
 	Admitted
 )
 
-// Verdicts is the reply of Methods.CheckAccess.
+// Verdicts is the reply of CheckAccess.
 type Verdicts struct {
 	Users []Verdict `json:"users"`
 	// ReadOthers means that Authorize has made calls, so its verdicts may change although the entity does not.

@@ -74,47 +74,6 @@ func CheckKind(name string) error {
 	return nil
 }
 
-// Methods holds the built-in methods of one kind. Call them with an entity's key. For List and Count, any key
-// will do. Migrate needs the empty key, whose owner runs the kind's jobs.
-type Methods struct {
-	List        rpc.Method[ListRequest, Page]
-	Find        rpc.Method[FindRequest, Matches] // InvalidArgument for an unknown index
-	Inspect     Large[struct{}, Details]         // NotFound if the entity does not exist
-	InspectRows Large[RowsRequest, Rows]         // NotFound if the entity or the collection does not exist
-	Delete      rpc.Method[struct{}, struct{}]
-	DeleteTimer rpc.Method[TimerRequest, struct{}]
-	Purge       rpc.Method[PurgeRequest, Purged]  // reads the whole store
-	Edit        rpc.Method[EditRequest, struct{}] // FailedPrecondition if the version differs
-	Watch       rpc.Stream[WatchRequest, Event]   // see Subscribe
-	Count       rpc.Method[struct{}, Counts]      // reads all keys, for up to half of the call's timeout
-	Migrate     rpc.Method[MigrateRequest, Migration]
-	Visit       rpc.Method[VisitRequest, Visited]
-	CheckAccess rpc.Method[AccessRequest, Verdicts]
-}
-
-// Of returns the built-in methods of a kind. It panics if the name is not a valid part of a method
-// name; call CheckKind first for untrusted input.
-func Of(kind string) Methods {
-	kind += "."
-	admin := rpc.Requires(rpc.RoleAdmin)
-	slow := rpc.MethodTimeout(time.Minute)
-	return Methods{
-		List:        rpc.NewMethod[ListRequest, Page](kind+listName, rpc.Idempotent()),
-		Find:        rpc.NewMethod[FindRequest, Matches](kind+findName, rpc.Idempotent()),
-		Inspect:     newLarge[struct{}, Details](kind + inspectName),
-		InspectRows: newLarge[RowsRequest, Rows](kind + rowsName),
-		Delete:      rpc.NewMethod[struct{}, struct{}](kind+deleteName, admin),
-		DeleteTimer: rpc.NewMethod[TimerRequest, struct{}](kind+deleteTimerName, admin),
-		Purge:       rpc.NewMethod[PurgeRequest, Purged](kind+purgeName, admin, rpc.Unlimited(), rpc.MethodTimeout(time.Hour)),
-		Edit:        rpc.NewMethod[EditRequest, struct{}](kind+editName, admin),
-		Watch:       rpc.NewStream[WatchRequest, Event](kind + watchName),
-		Count:       rpc.NewMethod[struct{}, Counts](kind+countName, rpc.Idempotent(), rpc.Requires(rpc.RoleRead), slow),
-		Migrate:     rpc.NewMethod[MigrateRequest, Migration](kind+migrateName, rpc.Idempotent(), admin, slow),
-		Visit:       rpc.NewMethod[VisitRequest, Visited](kind+visitName, rpc.Idempotent(), admin),
-		CheckAccess: rpc.NewMethod[AccessRequest, Verdicts](kind+checkAccessName, rpc.Idempotent(), admin),
-	}
-}
-
 // PageSize is the default and the maximum of the Limit of a request.
 const PageSize = 1000
 
@@ -131,7 +90,7 @@ type ListRequest struct {
 	ExpireAbove time.Duration `json:"expire_above_ns,omitempty"`
 }
 
-// Page is the reply of Methods.List.
+// Page is the reply of List.
 type Page struct {
 	Entities []Summary `json:"entities"`
 	Next     string    `json:"next"` // empty on the last page
@@ -160,7 +119,7 @@ type TimerRequest struct {
 	Name string `json:"name"`
 }
 
-// PurgeRequest is the request of Methods.Purge.
+// PurgeRequest is the request of Purge.
 type PurgeRequest struct {
 	DryRun bool `json:"dry_run,omitempty"`
 }
@@ -176,7 +135,7 @@ type Purged struct {
 
 // EditRequest replaces the state of a durable entity, and leaves its rows and timers.
 type EditRequest struct {
-	Version uint64 `json:"version"` // that Methods.Inspect has returned
+	Version uint64 `json:"version"` // that Inspect has returned
 	State   string `json:"state"`   // a JSON text
 }
 

@@ -17,7 +17,7 @@ type Index struct {
 	Error   string `json:"error,omitempty"`   // its latest failure, with the entity's key
 }
 
-// FindRequest selects a page of an index. Call Methods.Find with the key KeyPrefix.
+// FindRequest selects a page of an index. Call Find with the key KeyPrefix.
 //
 // Numbers precede strings, which are ordered by their UTF-8 bytes. Entities with the same value are ordered by
 // key. Set Equals, or any of Prefix, From and To. With none, all entities that have a value match.
@@ -56,7 +56,7 @@ func (r *FindRequest) Expect(kind *Kind) {
 	}
 }
 
-// Matches is the reply of Methods.Find.
+// Matches is the reply of Find.
 type Matches struct {
 	Entities []Match `json:"entities"`
 	Next     string  `json:"next"` // empty on the last page

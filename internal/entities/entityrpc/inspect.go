@@ -97,7 +97,7 @@ type RowsRequest struct {
 	Limit      int    `json:"limit"`
 }
 
-// Rows is the reply of Methods.InspectRows.
+// Rows is the reply of InspectRows.
 type Rows struct {
 	Rows []Row  `json:"rows"`
 	Next string `json:"next"` // the After of the next page; empty on the last one

@@ -38,7 +38,7 @@ type Outstanding struct {
 	Expire int64 `json:"expire"` // they were last written with a longer expire, or with none
 }
 
-// Counts is the reply of Methods.Count. It is not a snapshot.
+// Counts is the reply of Count. It is not a snapshot.
 type Counts struct {
 	Target      Target        `json:"target"`  // as the serving node declares it
 	Schemas     []SchemaCount `json:"schemas"` // sorted by schema
@@ -55,7 +55,7 @@ type SchemaCount struct {
 	Entities int64  `json:"entities"`
 }
 
-// MigrateAction is what a call of Methods.Migrate does.
+// MigrateAction is what a call of Migrate does.
 type MigrateAction string
 
 // The actions. Each replies with a Migration.
@@ -73,7 +73,7 @@ const (
 	MigratePreview MigrateAction = "preview"
 )
 
-// MigrateRequest is the request of Methods.Migrate.
+// MigrateRequest is the request of Migrate.
 type MigrateRequest struct {
 	Action MigrateAction `json:"action"`
 	From   string        `json:"from,omitempty"` // for MigratePreview
@@ -156,7 +156,7 @@ type Sample struct {
 	After  Value  `json:"after"`
 }
 
-// VisitRequest is the request of Methods.Visit, with which a job brings one entity up to date.
+// VisitRequest is the request of Visit, with which a job brings one entity up to date.
 type VisitRequest struct {
 	// Target and Indexes are what the job expects the serving node to declare.
 	Target  Target  `json:"target"`
@@ -166,7 +166,7 @@ type VisitRequest struct {
 	DryRun  bool `json:"dry_run,omitempty"`
 }
 
-// Visited is the reply of Methods.Visit.
+// Visited is the reply of Visit.
 type Visited struct {
 	Progress
 	// Refusal, if not empty, says why the node does this for no entity.

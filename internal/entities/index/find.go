@@ -20,7 +20,7 @@ import (
 // afterText follows all UTF-8 texts.
 const afterText = "\xff"
 
-// Find serves entityrpc.Methods.Find. The reply, including its cursor, names no key outside req.KeyPrefix.
+// Find serves entityrpc.Find. The reply, including its cursor, names no key outside req.KeyPrefix.
 func Find(
 	ctx context.Context, s *storeclient.Client, kind *entityrpc.Kind, req *entityrpc.FindRequest,
 ) (*entityrpc.Matches, error) {

@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// Count serves entityrpc.Methods.Count. If ctx ends first, the counts are partial.
+// Count serves entityrpc.Count. If ctx ends first, the counts are partial.
 func (r *Runner) Count(ctx context.Context) (*entityrpc.Counts, error) {
 	kind := r.cfg.Kind.Describe()
 	counts := &entityrpc.Counts{Target: kind.Target, Schemas: []entityrpc.SchemaCount{}}

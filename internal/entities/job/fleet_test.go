@@ -169,8 +169,7 @@ type fleet struct {
 	t        *testing.T
 	store    store.Store
 	front    *node.Node
-	app      *app // for calls, which all releases accept
-	builtin  entityrpc.Methods
+	app      *app               // for calls, which all releases accept
 	releases map[string]release // of the running nodes
 }
 
@@ -178,7 +177,7 @@ type fleet struct {
 func runFleet(t *testing.T, first release, test func(t *testing.T, f *fleet)) {
 	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
-		f := &fleet{t: t, store: store.NewMemory(), app: newApp(first), builtin: entityrpc.Of("person"), releases: map[string]release{}}
+		f := &fleet{t: t, store: store.NewMemory(), app: newApp(first), releases: map[string]release{}}
 		f.Cluster = testcluster.New(t, node.New, func(host testcluster.Host) node.Config {
 			return node.Config{
 				Name: host.Name, Cluster: host.Cluster, Bind: host.Bind, Seeds: host.Seeds, Network: host.Network, Logger: host.Logger,
@@ -249,7 +248,7 @@ func (f *fleet) populate(count int) {
 
 func (f *fleet) counts() *entityrpc.Counts {
 	f.t.Helper()
-	counts, err := f.builtin.Count.Call(f.t.Context(), f.front, nil, rpc.Key(""))
+	counts, err := entityrpc.Count("person").Call(f.t.Context(), f.front, nil, rpc.Key(""))
 	f.must(err)
 	return counts
 }
@@ -265,7 +264,7 @@ func (f *fleet) wantSchemas(want string) {
 }
 
 func (f *fleet) control(action entityrpc.MigrateAction) (*entityrpc.Migration, error) {
-	return f.builtin.Migrate.Call(f.t.Context(), f.front, &entityrpc.MigrateRequest{Action: action}, rpc.Key(""))
+	return entityrpc.Migrate("person").Call(f.t.Context(), f.front, &entityrpc.MigrateRequest{Action: action}, rpc.Key(""))
 }
 
 // migrate runs a migration to its end.

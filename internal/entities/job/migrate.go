@@ -15,7 +15,7 @@ import (
 // stepTime is how long a migration works between two saves of its record, and a preview before it replies.
 const stepTime = time.Second
 
-// Control serves entityrpc.Methods.Migrate. by names the caller, for the log.
+// Control serves entityrpc.Migrate. by names the caller, for the log.
 func (r *Runner) Control(ctx context.Context, req *entityrpc.MigrateRequest, by string) (*entityrpc.Migration, error) {
 	switch req.Action {
 	case entityrpc.MigratePreview:

@@ -35,7 +35,7 @@ func TestMigrationConvertsAllAndListsFailures(t *testing.T) {
 
 		f.deploy(r, "b")
 		outdated := &entityrpc.MigrateRequest{Action: entityrpc.MigrateStart, Target: &entityrpc.Target{Schema: 1}}
-		if _, err := f.builtin.Migrate.Call(t.Context(), f.front, outdated, rpc.Key("")); rpc.CodeOf(err) != rpc.FailedPrecondition {
+		if _, err := entityrpc.Migrate("person").Call(t.Context(), f.front, outdated, rpc.Key("")); rpc.CodeOf(err) != rpc.FailedPrecondition {
 			t.Fatalf("with an outdated plan: %v; want a refusal", err)
 		}
 		m := f.migrate()
@@ -60,7 +60,7 @@ func TestPreviewOnCanaryWritesNothing(t *testing.T) {
 		time.Sleep(settle)
 
 		before := f.stored()
-		m, err := f.builtin.Migrate.Call(t.Context(), f.front, &entityrpc.MigrateRequest{Action: entityrpc.MigratePreview}, rpc.Peer("c"))
+		m, err := entityrpc.Migrate("person").Call(t.Context(), f.front, &entityrpc.MigrateRequest{Action: entityrpc.MigratePreview}, rpc.Peer("c"))
 		f.must(err)
 		if m.Converted != 28 || m.Overdue != 28 || m.Failed != 2 || len(m.Samples) != entityrpc.MaxSamples {
 			t.Fatalf("got %+v", m)

@@ -62,7 +62,7 @@ func (b *batch) unlock() { <-b.semaphore }
 // start runs each batch on a goroutine of its own.
 func (s *Service) start(batches []*queuedBatch) {
 	for _, queued := range batches {
-		s.workers.Submit(s.newBatch(queued).run)
+		s.workers.Go(s.newBatch(queued).run)
 	}
 }
 
@@ -290,7 +290,7 @@ func (b *batch) settle(keep []store.EntityID) {
 			continue
 		}
 		sent.Add(1)
-		b.workers.Submit(func() {
+		b.workers.Go(func() {
 			defer sent.Done()
 			b.sendSettlements(l, settlements)
 		})

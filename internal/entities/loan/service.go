@@ -39,7 +39,7 @@ type Service struct {
 	backendOf func(kind string) *durable.Backend
 	maxBody   int // of a request or reply, in bytes
 	log       zerolog.Logger
-	workers   *workerpool.Pool[func()]
+	workers   *workerpool.Pool
 	lender    *lender
 	caller    rpc.Caller
 	stats     stats
@@ -74,10 +74,10 @@ func Serve(ctx context.Context, n *node.Node, cfg Config) *Service {
 		backendOf: cfg.BackendOf,
 		maxBody:   cfg.MaxBody,
 		log:       ratelog.Limit(n.Logger(), 1),
-		workers:   workerpool.New(func(task func()) { task() }),
+		workers:   new(workerpool.Pool),
 		queue:     queue{claims: map[store.EntityID][]*queuedBatch{}},
 	}
-	s.caller = dispatch.IsolatedCaller{Caller: n, Go: s.workers.Submit}
+	s.caller = dispatch.IsolatedCaller{Caller: n, Go: s.workers.Go}
 	context.AfterFunc(s.ctx, s.workers.Close)
 	s.lastLoan.Store(uint64(time.Now().UnixNano())) // A restarted node must not repeat the number of a loan.
 

@@ -158,7 +158,7 @@ func TestCallsAreRefusedAtOnceAndAfterRestart(t *testing.T) {
 		f.pause(admin.PauseRequest{Kind: "counter", Calls: true})
 		wantRefusals()
 		f.must(f.add.Call(ctx, f.a, "k", nil, rpc.IdempotencyKey("early")))
-		f.must(entityrpc.Of("counter").Delete.Call(ctx, f.a, nil, rpc.Key("k")))
+		f.must(entityrpc.Delete("counter").Call(ctx, f.a, nil, rpc.Key("k")))
 		f.awaitCount("k", 0)
 		f.Crash("a")
 		f.Crash("b")

@@ -203,14 +203,14 @@ func (r *Run) refuse(err error) error {
 
 func (k *Kind) checkAccessMethod() *Method {
 	return &Method{
-		Spec:     k.builtin.CheckAccess.Spec(),
+		Spec:     k.builtin.checkAccess,
 		Query:    true,
 		NewReply: func() any { return new(entityrpc.Verdicts) },
 		Handle:   func(r *Run, req any) (any, error) { return r.checkAccess(req.(*entityrpc.AccessRequest)) },
 	}
 }
 
-// checkAccess serves entityrpc.Methods.CheckAccess.
+// checkAccess serves entityrpc.CheckAccess.
 func (r *Run) checkAccess(req *entityrpc.AccessRequest) (_ *entityrpc.Verdicts, err error) {
 	k := r.call.kind
 	access := r.accessTo(req.Method, nil, req.Users)

@@ -20,17 +20,31 @@ func (r keyChecking) Register(h *rpc.Handler) error {
 	return r.Registrar.Register(h)
 }
 
-// serveBuiltins registers the methods of entityrpc.Methods. Only Visit, Edit and CheckAccess decode the state.
+// builtinSpecs describes the built-in methods that a kind refers to while it serves calls.
+type builtinSpecs struct{ list, find, watch, delete, visit, checkAccess *rpc.Spec }
+
+func builtinSpecsOf(kind string) builtinSpecs {
+	return builtinSpecs{
+		list:        entityrpc.List(kind).Spec(),
+		find:        entityrpc.Find(kind).Spec(),
+		watch:       entityrpc.Watch(kind).Spec(),
+		delete:      entityrpc.Delete(kind).Spec(),
+		visit:       entityrpc.Visit(kind).Spec(),
+		checkAccess: entityrpc.CheckAccess(kind).Spec(),
+	}
+}
+
+// serveBuiltins registers the methods of package entityrpc. Only Visit, Edit and CheckAccess decode the state.
 func (k *Kind) serveBuiltins() error {
 	registrar := visibility.Hiding(keyChecking{k.node})
-	k.builtin.List.Handle(registrar, k.list)
-	k.builtin.Inspect.Handle(registrar, k.maxBody, k.inspect)
-	k.builtin.InspectRows.Handle(registrar, k.maxBody, k.inspectRows)
-	k.builtin.Purge.Handle(registrar, k.purge)
-	k.builtin.Find.Handle(registrar, k.find)
-	k.builtin.Watch.Handle(registrar, k.watch)
-	k.builtin.Count.Handle(registrar, k.count)
-	k.builtin.Migrate.Handle(registrar, k.migrate)
+	entityrpc.List(k.cfg.Name).Handle(registrar, k.list)
+	entityrpc.Inspect(k.cfg.Name).Handle(registrar, k.maxBody, k.inspect)
+	entityrpc.InspectRows(k.cfg.Name).Handle(registrar, k.maxBody, k.inspectRows)
+	entityrpc.Purge(k.cfg.Name).Handle(registrar, k.purge)
+	entityrpc.Find(k.cfg.Name).Handle(registrar, k.find)
+	entityrpc.Watch(k.cfg.Name).Handle(registrar, k.watch)
+	entityrpc.Count(k.cfg.Name).Handle(registrar, k.count)
+	entityrpc.Migrate(k.cfg.Name).Handle(registrar, k.migrate)
 	k.serveWatches(registrar)
 	if err := k.node.Register(k.handler(k.importMethod())); err != nil {
 		return err
@@ -41,10 +55,10 @@ func (k *Kind) serveBuiltins() error {
 	handle := func(spec *rpc.Spec, fn func(*Run, any) (any, error)) error {
 		return k.node.Register(k.handler(&Method{Spec: spec, NewReply: func() any { return new(struct{}) }, Handle: fn}))
 	}
-	if err := handle(k.builtin.Edit.Spec(), k.edit); err != nil {
+	if err := handle(entityrpc.Edit(k.cfg.Name).Spec(), k.edit); err != nil {
 		return err
 	}
-	return errors.Join(handle(k.builtin.Delete.Spec(), k.delete), handle(k.builtin.DeleteTimer.Spec(), func(r *Run, req any) (any, error) {
+	return errors.Join(handle(k.builtin.delete, k.delete), handle(entityrpc.DeleteTimer(k.cfg.Name).Spec(), func(r *Run, req any) (any, error) {
 		return new(struct{}), r.SetTimer(backend.Timer{Name: req.(*entityrpc.TimerRequest).Name})
 	}))
 }
@@ -71,7 +85,7 @@ func pageLimit(requested int) int {
 }
 
 func (k *Kind) list(ctx context.Context, req *entityrpc.ListRequest) (*entityrpc.Page, error) {
-	if err := k.host.env.Policy.CheckCaller(ctx, k.builtin.List.Name(), req.Prefix); err != nil {
+	if err := k.host.env.Policy.CheckCaller(ctx, k.builtin.list.Name(), req.Prefix); err != nil {
 		return nil, err
 	}
 	if err := k.checkSearch(ctx); err != nil {

@@ -98,7 +98,7 @@ func (k *Kind) evaluate(ctx context.Context, req *live.Evaluation) (*live.Outcom
 func (k *Kind) callOf(e *evaluation) (*rpc.Call, error) {
 	name := e.Target.Method
 	declared, _ := new(k.Describe()).Find(name)
-	isBuiltin := name == k.builtin.Find.Name() || name == k.builtin.CheckAccess.Name()
+	isBuiltin := name == k.builtin.find.Name() || name == k.builtin.checkAccess.Name()
 	switch {
 	case !declared.Query && !isBuiltin, wire.ServiceOf(name) != k.cfg.Name, e.Purpose == live.Shared && len(e.Viewers) == 0:
 		return nil, visibility.Errorf(rpc.InvalidArgument, "%s has no query %.128q; only queries can be watched", k.cfg.Name, strings.TrimPrefix(name, k.cfg.Name+"."))
@@ -129,7 +129,7 @@ func (k *Kind) outcomeOf(e *evaluation, reply []byte, err error) *live.Outcome {
 		run.MarkPersonal()
 		run.MarkUntracked()
 	}
-	if rpc.CodeOf(err) == rpc.Internal || err != nil && e.Target.Method == k.builtin.Find.Name() {
+	if rpc.CodeOf(err) == rpc.Internal || err != nil && e.Target.Method == k.builtin.find.Name() {
 		run.MarkUntracked() // It may pass without any change.
 	}
 	o := run.Outcome(k.cfg.Name, e.Target.Key)

@@ -33,7 +33,7 @@ func (r *Run) renewExpiry(expire time.Duration) {
 }
 
 func (r *Run) setExpiryTimer(s schedule.Schedule) {
-	timer := backend.Timer{Name: backend.ExpiryTimer, Method: r.call.kind.builtin.Delete.Name(), Body: []byte{emptyMap}, Schedule: s}
+	timer := backend.Timer{Name: backend.ExpiryTimer, Method: r.call.kind.builtin.delete.Name(), Body: []byte{emptyMap}, Schedule: s}
 	r.effects.Timers = append(r.effects.Timers, timer)
 }
 

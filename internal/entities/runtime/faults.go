@@ -51,7 +51,8 @@ func (h *Host) ObserveEvents(kind string, observe feed.Observer) {
 }
 
 // MemoryBackend returns the backend of a kind that the host serves, or nil if the kind is durable.
-func (h *Host) MemoryBackend(kind string) *memory.Backend {
+// It is no method, because all users of a Host would then compile the generic types behind its result.
+func MemoryBackend(h *Host, kind string) *memory.Backend {
 	b, _ := h.kindOf(kind).backend.(*memory.Backend)
 	return b
 }

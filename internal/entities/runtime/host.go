@@ -122,7 +122,7 @@ func (h *Host) useStore(s store.Store, idFile string, maxDowntime time.Duration)
 	backup.Serve(n, s, maxDowntime, n.Logger())
 	h.loans = loan.Serve(env.Lifetime, n, loan.Config{
 		Store:          h.store,
-		BackendOf:      h.durableBackend,
+		BackendOf:      func(kind string) *durable.Backend { return durableBackend(h, kind) },
 		MaxBody:        env.MaxBody,
 		Metrics:        env.Metrics,
 		ReportActivity: env.ReportTransactions,
@@ -138,7 +138,8 @@ func (h *Host) kindOf(name string) *Kind {
 	return k
 }
 
-func (h *Host) durableBackend(kind string) (b *durable.Backend) {
+// durableBackend returns nil unless the kind is durable. Like MemoryBackend, it is no method.
+func durableBackend(h *Host, kind string) (b *durable.Backend) {
 	if k := h.kindOf(kind); k != nil {
 		b, _ = k.backend.(*durable.Backend)
 	}

@@ -66,7 +66,7 @@ func (k *Kind) find(ctx context.Context, req *entityrpc.FindRequest) (*entityrpc
 	if err := k.checkSearch(ctx); err != nil {
 		return nil, err
 	}
-	if err := k.host.env.Policy.CheckCaller(ctx, k.builtin.Find.Name(), req.KeyPrefix); err != nil {
+	if err := k.host.env.Policy.CheckCaller(ctx, k.builtin.find.Name(), req.KeyPrefix); err != nil {
 		return nil, err
 	} else if !k.cfg.Durable {
 		return nil, visibility.Errorf(rpc.InvalidArgument, "%s is in memory; only durable kinds have indexes", k.cfg.Name)

@@ -136,7 +136,7 @@ type Kind struct {
 	host    *Host
 	node    *node.Node
 	backend backend.Backend
-	builtin entityrpc.Methods
+	builtin builtinSpecs
 	maxBody int            // of a request or reply, in bytes
 	log     zerolog.Logger // rate-limited, because calls can trigger its messages
 
@@ -168,7 +168,7 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 	}
 	cfg.MaxQueued = cmp.Or(cfg.MaxQueued, defaultMaxQueued)
 	cfg.MaxEntities = cmp.Or(cfg.MaxEntities, defaultMaxEntities)
-	k = &Kind{cfg: cfg, host: h, node: n, builtin: entityrpc.Of(cfg.Name), maxBody: h.env.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
+	k = &Kind{cfg: cfg, host: h, node: n, builtin: builtinSpecsOf(cfg.Name), maxBody: h.env.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
 	k.rosters.MaxSize, k.rosters.Changed = k.maxBody/2, k.presenceChanged // a set fits into one message
 	k.feeds = feed.NewHub(h.env.Memory)
 	k.verdicts = k.newVerdicts()
@@ -255,7 +255,7 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 
 // takesIDs reports whether the calls of a method carry ids. A visit or a check of access can simply be repeated.
 func (k *Kind) takesIDs(m *Method) bool {
-	return k.cfg.Durable && !m.isVisit && m.Spec != k.builtin.CheckAccess.Spec()
+	return k.cfg.Durable && !m.isVisit && m.Spec != k.builtin.checkAccess
 }
 
 // Declare replaces the kind's declaration.

@@ -88,7 +88,7 @@ func (k *Kind) Local(ctx context.Context, key string, query bool, handle func(*R
 	c.Key = key
 	c.Dedup = &backend.Dedup{ID: callid.New(k.backend.Now().Add(TimeLeft(ctx)))}
 	c.Info = inbound.Describe(rpc.Info{Method: k.cfg.Name, Keyed: true, Partition: k.node.ClusterTable().Partition(key), Failover: true}, key)
-	c.method = &Method{Spec: k.builtin.Delete.Spec(), Query: query, NewReply: func() any { return nil }} // only for its empty types
+	c.method = &Method{Spec: k.builtin.delete, Query: query, NewReply: func() any { return nil }} // only for its empty types
 	c.method.Handle = func(r *Run, empty any) (any, error) { return empty, handle(r) }
 	if query {
 		_, err = c.query()

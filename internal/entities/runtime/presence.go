@@ -20,7 +20,7 @@ func (r *Run) Presence(ctx context.Context) ([]entityrpc.PresenceEntry, error) {
 	if !r.isParticipant() && !r.call.servesAsReader() || k.Owns(r.Info().Partition) {
 		return r.recordPresence(k.rosters.Get(r.Key())), nil
 	}
-	for e, err := range k.builtin.Watch.Follow(ctx, k.node, r.Key(), func(*entityrpc.Event) *entityrpc.WatchRequest { return &entityrpc.WatchRequest{OnlySet: true} }) {
+	for e, err := range entityrpc.Watch(k.cfg.Name).Follow(ctx, k.node, r.Key(), func(*entityrpc.Event) *entityrpc.WatchRequest { return &entityrpc.WatchRequest{OnlySet: true} }) {
 		if err == nil && e.Reset {
 			return r.recordPresence(e.Set), nil
 		}

@@ -21,7 +21,7 @@ func (k *Kind) purge(ctx context.Context, req *entityrpc.PurgeRequest) (*entityr
 	}
 	p := purge.Purge{Entity: c.entityID(), Store: k.host.store, Retention: k.host.retention}
 	p.Delete = func(ctx context.Context) error {
-		_, err := k.builtin.Delete.Call(ctx, dispatch.IsolatedCaller{Caller: k.node}, nil, rpc.Key(c.Key), rpc.Timeout(k.host.env.CallTimeout))
+		_, err := entityrpc.Delete(k.cfg.Name).Call(ctx, dispatch.IsolatedCaller{Caller: k.node}, nil, rpc.Key(c.Key), rpc.Timeout(k.host.env.CallTimeout))
 		return err
 	}
 	missing := c.readExisting(func(backend.Snapshot) {})

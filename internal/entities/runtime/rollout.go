@@ -16,7 +16,7 @@ import (
 
 // rollout is Env.RolloutOf for the kind.
 func (k *Kind) rollout() (_ placement.Rollout, canary bool) {
-	return k.host.env.RolloutOf(k.builtin.Visit.Spec().ServiceID())
+	return k.host.env.RolloutOf(k.builtin.visit.ServiceID())
 }
 
 // schemaLimit returns the newest schema that this node may give to an entity now, if that is older than wanted. Otherwise

@@ -101,7 +101,7 @@ func (s *search) mayShow(key string) (bool, error) {
 	}
 	req := &entityrpc.AccessRequest{Users: []rpc.Identity{s.info.Caller}, Method: s.info.Method}
 	body, _ := rpc.Encode(nil, req) // It has only strings and numbers.
-	reply, err := s.visit(live.Call{Target: live.Target{Method: s.kind.builtin.CheckAccess.Name(), Key: key, Request: string(body)}})
+	reply, err := s.visit(live.Call{Target: live.Target{Method: s.kind.builtin.checkAccess.Name(), Key: key, Request: string(body)}})
 	if code := rpc.CodeOf(err); code != rpc.OK && code != rpc.Internal { // The error may name the key.
 		return false, rpc.Errorf(rpc.Unavailable, "cannot check the access to an entity of %s: %v", s.kind.cfg.Name, code)
 	}

@@ -32,14 +32,14 @@ func (k *Kind) askAboutSubscribers(key string, failover bool, users []rpc.Identi
 	ctx, cancel := context.WithTimeout(k.host.env.Lifetime, k.timeoutOf(k.cfg.Name+"."+entityrpc.AuthorizeName))
 	defer cancel()
 	ctx, _ = rpc.WithInfo(ctx, rpc.Info{
-		Method:    k.builtin.CheckAccess.Name(),
+		Method:    k.builtin.checkAccess.Name(),
 		Caller:    rpc.Identity{Name: k.node.Name(), Member: true, Role: rpc.RoleAdmin},
 		Peer:      k.node.Name(),
 		Keyed:     true,
 		Partition: k.node.ClusterTable().Partition(key),
 		Failover:  failover,
 	}, key)
-	req := &entityrpc.AccessRequest{Users: users, Method: k.builtin.Watch.Spec().Name()}
+	req := &entityrpc.AccessRequest{Users: users, Method: k.builtin.watch.Name()}
 	reply, err := dispatch.Guard(func() (any, error) { return k.serve(ctx, k.checkAccessMethod(), req) })
 	if err != nil {
 		k.log.Warn().Err(err).Str("kind", k.cfg.Name).Msg("Authorize failed; the subscriber gets no events until it succeeds")

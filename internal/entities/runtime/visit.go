@@ -95,7 +95,7 @@ func (k jobKind) Visit(ctx context.Context, key string, req entityrpc.VisitReque
 		return k.visitHere(ctx, key, &req)
 	}
 	timeout := rpc.Timeout(visitTimeout + admission.BackgroundWait)
-	visited, err := k.builtin.Visit.Call(ctx, backgroundCaller{k.node}, &req, rpc.Key(key), timeout)
+	visited, err := entityrpc.Visit(k.cfg.Name).Call(ctx, backgroundCaller{k.node}, &req, rpc.Key(key), timeout)
 	if err == nil && visited.Refusal != "" && !req.Migrate {
 		return k.visitHere(ctx, key, &req)
 	}
@@ -115,7 +115,7 @@ func (k *Kind) visitHere(ctx context.Context, key string, req *entityrpc.VisitRe
 	ctx, cancel := context.WithTimeout(ctx, visitTimeout)
 	defer cancel()
 	partition := k.node.ClusterTable().Partition(key)
-	ctx, _ = rpc.WithInfo(ctx, rpc.Info{Method: k.builtin.Visit.Name(), Keyed: true, Partition: partition, Failover: true}, key)
+	ctx, _ = rpc.WithInfo(ctx, rpc.Info{Method: k.builtin.visit.Name(), Keyed: true, Partition: partition, Failover: true}, key)
 	m := k.visitMethod()
 	m.Query = req.DryRun
 	m.borrows = !req.DryRun
@@ -128,7 +128,7 @@ func (k *Kind) visitHere(ctx context.Context, key string, req *entityrpc.VisitRe
 
 func (k *Kind) visitMethod() *Method {
 	return &Method{
-		Spec:     k.builtin.Visit.Spec(),
+		Spec:     k.builtin.visit,
 		NewReply: func() any { return new(entityrpc.Visited) },
 		Handle:   func(r *Run, req any) (any, error) { return r.visit(req.(*entityrpc.VisitRequest)) },
 		isVisit:  true,

@@ -41,7 +41,7 @@ func Count(ctx context.Context, c rpc.Caller, kind string, timeout time.Duration
 		e.Error = rpc.AsError(err).Message
 		return e
 	}
-	counts, err := entityrpc.Of(kind).Count.Call(ctx, c, nil, rpc.Key(""), rpc.Timeout(timeout))
+	counts, err := entityrpc.Count(kind).Call(ctx, c, nil, rpc.Key(""), rpc.Timeout(timeout))
 	if err != nil {
 		e.Error = rpc.AsError(err).Message
 		return e

@@ -21,7 +21,7 @@ import (
 var (
 	// Kinds reads all entities, and returns their number for each kind.
 	Kinds = rpc.NewMethod[struct{}, map[string]int]("mesh.StoreKinds", rpc.Idempotent(), rpc.MethodTimeout(time.Hour), rpc.Requires(rpc.RoleAdmin))
-	// List is entityrpc.Methods.List.
+	// List is entityrpc.List.
 	List = rpc.NewMethod[Selection, entityrpc.Page]("mesh.StoreList", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 	// Drop takes one request, and sends the running totals.
 	Drop = rpc.NewStream[DropRequest, Dropped]("mesh.StoreDropKind", rpc.Requires(rpc.RoleAdmin))

@@ -128,7 +128,7 @@ func (c *Counts) add(p *part) {
 }
 
 func (s *sender) listOthers(ctx context.Context, inFile map[string]bool) error {
-	list := entityrpc.Of(s.Kind.Name).List
+	list := entityrpc.List(s.Kind.Name)
 	req := entityrpc.ListRequest{Prefix: s.Prefix}
 	for {
 		page, err := list.Call(ctx, s.caller, &req, rpc.Key(s.Prefix))

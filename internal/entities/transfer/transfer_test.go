@@ -114,7 +114,7 @@ func TestInterruptedImportIsInvisibleAndCanBeRepeated(t *testing.T) {
 		must(0, backup.Write(f.Context(), f.store, &all))
 		f.equal("stored rows", must(backup.Verify(&all)).Rows, 2*8999)
 
-		deleteEntity := func(Counts) { must(entityrpc.Of("account").Delete.Call(f.Context(), f.node, nil, rpc.Key("k"))) }
+		deleteEntity := func(Counts) { must(entityrpc.Delete("account").Call(f.Context(), f.node, nil, rpc.Key("k"))) }
 		report := must(f.load(f.Context(), "account", file, Options{Replace: true, Progress: deleteEntity}))
 		f.equal("failures after a deletion between two parts", report.Failed, 1)
 	})

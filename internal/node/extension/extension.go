@@ -21,16 +21,24 @@ import (
 	"github.com/meshnode/meshnode/transport/connlimit"
 )
 
-// Holder is embedded, under an unexported name, by node.Node and client.Client.
-type Holder struct{ node Node }
+// Holder is embedded, under an unexported name, by node.Node and client.Client. Its constructor makes the first call of
+// Of, before it shares or copies the Holder.
+type Holder struct {
+	node any // a *Node, whose generic types the users of a node need not compile
+}
 
-func (h *Holder) extensionPoints() *Node { return &h.node }
+func (h *Holder) extensionPoints() any {
+	if h.node == nil {
+		h.node = new(Node)
+	}
+	return h.node
+}
 
 // Extensible is a type that embeds a Holder.
-type Extensible interface{ extensionPoints() *Node }
+type Extensible interface{ extensionPoints() any }
 
 // Of returns the extension points of a node or a client.
-func Of(e Extensible) *Node { return e.extensionPoints() }
+func Of(e Extensible) *Node { return e.extensionPoints().(*Node) }
 
 // Node holds the extension points of a node. A client has only Routing, Metrics and Timeout.
 type Node struct {

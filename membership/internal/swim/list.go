@@ -76,8 +76,19 @@ type List struct {
 	transport *netTransport
 
 	// Set by Start.
-	ml    *memberlist.Memberlist
+	ml    gossiper
 	queue *broadcasts
+}
+
+// gossiper is a *memberlist.Memberlist, whose B-tree the packages that reach a List need not compile.
+type gossiper interface {
+	Join(existing []string) (int, error)
+	Ping(node string, addr net.Addr) (time.Duration, error)
+	UpdateNode(timeout time.Duration) error
+	LocalNode() *memberlist.Node
+	GetHealthScore() int
+	Leave(timeout time.Duration) error
+	Shutdown() error
 }
 
 // New returns a List that has not started. Canceling ctx aborts its network operations. The error

@@ -36,7 +36,11 @@ func (broadcast) Finished()                             {}
 //
 // With 1 % packet loss, refutations were dropped this way and live members were declared dead.
 type broadcasts struct {
-	queue *memberlist.TransmitLimitedQueue
+	queue interface { // a *memberlist.TransmitLimitedQueue; see gossiper
+		QueueBroadcast(memberlist.Broadcast)
+		GetBroadcasts(overhead, limit int) [][]byte
+		NumQueued() int
+	}
 }
 
 // sentinelName cannot be a member's name, as names contain no spaces.

@@ -62,9 +62,9 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 	return refused
 }
 
-// run runs the handler, encodes its reply, and delivers the result, even if the handler panics or
+// Run runs the handler, encodes its reply, and delivers the result, even if the handler panics or
 // calls runtime.Goexit.
-func (c *localCall) run() {
+func (c *localCall) Run() {
 	defer c.finish()
 	s := c.server
 	decoded := c.req != nil

@@ -69,7 +69,7 @@ type Server struct {
 	loads      serviceLoads
 	shed       atomic.Uint64 // numbers the calls that countShed samples
 	unserved   unserved
-	workers    *workerpool.Pool[*localCall]
+	workers    *workerpool.Pool
 	waiters    sync.Pool           // of *waiter
 	localOrder sequencer.Sequencer // orders local calls
 }
@@ -83,7 +83,7 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Server {
 	s.loads.memory = cfg.Memory
 	s.Policy = policy.NewEnforcer(cfg.Log, func() { cfg.Stats.Add(stats.CallsDenied) })
 	s.running.Store(inflight.New())
-	s.workers = workerpool.New((*localCall).run)
+	s.workers = new(workerpool.Pool)
 	s.Gateway = mprpc.New(mprpc.Config{
 		Invoke: cfg.Invoke, Served: s.Spec, Untyped: s.isWildcard,
 		Dropped: func(method, reason string) { router.Endpoint.DropOneWay(method, reason) },

@@ -92,10 +92,9 @@ func (p *purge) visitMessages(ctx context.Context, q *queue.Queue) error {
 const runsPerPage = 200
 
 func (p *purge) visitRuns(ctx context.Context, c rpc.Caller, workflow string) error {
-	methods := entityrpc.Of(workflow)
 	req := &entityrpc.FindRequest{Index: wf.StatusIndex, Query: "Status", Limit: runsPerPage}
 	for {
-		page, err := methods.Find.Call(ctx, c, req, rpc.Key(""))
+		page, err := entityrpc.Find(workflow).Call(ctx, c, req, rpc.Key(""))
 		if err != nil {
 			return err
 		}
@@ -111,7 +110,7 @@ func (p *purge) visitRuns(ctx context.Context, c rpc.Caller, workflow string) er
 			default:
 				p.EndedRuns++
 				if p.Deleted {
-					_, err = methods.Delete.Call(ctx, c, nil, rpc.Key(run.Key))
+					_, err = entityrpc.Delete(workflow).Call(ctx, c, nil, rpc.Key(run.Key))
 				}
 			}
 			if err != nil {

@@ -44,7 +44,6 @@ Deleting an entity or a timer that does not exist is not an error.`
 //
 // Invariant: a node hosted the kind when the command started, or else undeclared is set, and the store had the kind.
 type target struct {
-	entityrpc.Methods
 	app       *cli.App
 	client    *client.Client
 	kind, key string
@@ -110,7 +109,7 @@ func withStoredTarget(a *cli.App, body func(context.Context, *target) error) fun
 		if err != nil && !undeclared {
 			return err
 		}
-		t := &target{Methods: entityrpc.Of(args[0]), app: a, client: c, kind: args[0], declared: declared, undeclared: undeclared}
+		t := &target{app: a, client: c, kind: args[0], declared: declared, undeclared: undeclared}
 		if len(args) > 1 {
 			t.key = args[1]
 		}
@@ -231,9 +230,9 @@ func newDelete(a *cli.App) *cobra.Command {
 			return t.previewDeletion(ctx, timer)
 		case timer != "":
 			name = "the timer " + render.Printable(timer) + " of " + name
-			_, err = t.DeleteTimer.Call(ctx, t.client, &entityrpc.TimerRequest{Name: timer}, rpc.Key(t.key))
+			_, err = entityrpc.DeleteTimer(t.kind).Call(ctx, t.client, &entityrpc.TimerRequest{Name: timer}, rpc.Key(t.key))
 		default:
-			_, err = t.Delete.Call(ctx, t.client, nil, rpc.Key(t.key))
+			_, err = entityrpc.Delete(t.kind).Call(ctx, t.client, nil, rpc.Key(t.key))
 		}
 		if err != nil {
 			return err

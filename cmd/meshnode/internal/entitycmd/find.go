@@ -55,7 +55,7 @@ func newFind(a *cli.App) *cobra.Command {
 }
 
 func (t *target) find(ctx context.Context, req *entityrpc.FindRequest) error {
-	matches, err := t.Find.Call(ctx, t.client, req, rpc.Key(req.KeyPrefix))
+	matches, err := entityrpc.Find(t.kind).Call(ctx, t.client, req, rpc.Key(req.KeyPrefix))
 	if err != nil {
 		return err
 	}

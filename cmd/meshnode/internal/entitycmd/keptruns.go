@@ -45,7 +45,7 @@ func (k *keptRuns) add(ctx context.Context, c rpc.Caller, workflow, prefix strin
 	req := entityrpc.FindRequest{Index: workflowrpc.StatusIndex, KeyPrefix: prefix, Limit: maxShownKeys + 1}
 	limit := len(k.Runs) + maxShownKeys
 	for {
-		page, err := entityrpc.Of(workflow).Find.Call(ctx, c, &req, rpc.Key(prefix))
+		page, err := entityrpc.Find(workflow).Call(ctx, c, &req, rpc.Key(prefix))
 		if err != nil {
 			return err
 		}

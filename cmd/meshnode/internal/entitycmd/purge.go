@@ -28,7 +28,7 @@ func (t *target) purge(ctx context.Context, dryRun bool) error {
 			fmt.Fprintf(t.app.Stderr, "searching the store for the records of %s (%v)\n", t, time.Since(began).Round(time.Second))
 		}
 	})
-	counts, err := t.Purge.Call(ctx, t.client, &entityrpc.PurgeRequest{DryRun: dryRun}, rpc.Key(t.key))
+	counts, err := entityrpc.Purge(t.kind).Call(ctx, t.client, &entityrpc.PurgeRequest{DryRun: dryRun}, rpc.Key(t.key))
 	cancel()
 	progress.Wait()
 	if err != nil {
@@ -66,7 +66,7 @@ type deletionPreview struct {
 // previewDeletion describes the deletion of a timer, or of the entity if timer is empty.
 func (t *target) previewDeletion(ctx context.Context, timer string) error {
 	report := deletionPreview{deletion: deletion{t.kind, t.key, timer}, DryRun: true}
-	details, err := t.Inspect.Call(ctx, t.client, nil, rpc.Key(t.key))
+	details, err := entityrpc.Inspect(t.kind).Call(ctx, t.client, nil, rpc.Key(t.key))
 	if errors.Is(err, rpc.NotFound) {
 		return t.app.Print(report, t.String()+" does not exist")
 	} else if err != nil {

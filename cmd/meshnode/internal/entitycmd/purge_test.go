@@ -117,8 +117,7 @@ func TestEditKeepsUntouchedValuesAndUpdatesIndexes(t *testing.T) {
 	f.awaitService("profile")
 	want := profile{"Ann", math.MaxUint64, [][]byte{{0xff}, {1}}, time.Unix(5, 7).UTC(), map[int]float64{-3: math.Inf(1)}, nil, nil}
 	f.must(swap.Call(ctx, f.node, "k", &want))
-	builtin := entityrpc.Of("profile")
-	details, err := builtin.Inspect.Call(ctx, f.node, nil, key)
+	details, err := entityrpc.Inspect("profile").Call(ctx, f.node, nil, key)
 	f.must(nil, err)
 	text, _ := jsonpack.ToJSON(details.State.Data)
 
@@ -138,7 +137,7 @@ func TestEditKeepsUntouchedValuesAndUpdatesIndexes(t *testing.T) {
 		{[]string{"Ann", "Late"}, "has changed since"},
 	} {
 		req := &entityrpc.EditRequest{Version: details.Version, State: strings.NewReplacer(c.replace...).Replace(string(text))}
-		if _, err := builtin.Edit.Call(ctx, f.node, req, key); !strings.Contains(fmt.Sprint(err), c.outcome) {
+		if _, err := entityrpc.Edit("profile").Call(ctx, f.node, req, key); !strings.Contains(fmt.Sprint(err), c.outcome) {
 			t.Fatalf("%s: %v; want %s", req.State, err, c.outcome)
 		}
 	}

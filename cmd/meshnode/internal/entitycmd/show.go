@@ -30,7 +30,7 @@ func newShow(a *cli.App) *cobra.Command {
 		} else if cli.Given(cmd, "collection") || cli.Given(cmd, "after") || cli.Given(cmd, "limit") {
 			return cli.Usagef("a page of rows needs --collection with the name of a map or a list")
 		}
-		details, err := t.Inspect.Call(ctx, t.client, nil, rpc.Key(t.key))
+		details, err := entityrpc.Inspect(t.kind).Call(ctx, t.client, nil, rpc.Key(t.key))
 		if err != nil {
 			return err
 		}
@@ -43,7 +43,7 @@ func newShow(a *cli.App) *cobra.Command {
 }
 
 func (t *target) showRows(ctx context.Context, req *entityrpc.RowsRequest) error {
-	page, err := t.InspectRows.Call(ctx, t.client, req, rpc.Key(t.key))
+	page, err := entityrpc.InspectRows(t.kind).Call(ctx, t.client, req, rpc.Key(t.key))
 	if err != nil {
 		return err
 	}

@@ -97,11 +97,10 @@ func printStatus(ctx context.Context, a *cli.App, c rpc.Caller, kinds []entityrp
 
 func statusOf(ctx context.Context, c rpc.Caller, k *entityrpc.Kind) (s kindStatus, err error) {
 	s = kindStatus{Kind: k.Name, Indexes: k.Indexes, Mixed: k.Mixed}
-	methods := entityrpc.Of(k.Name)
-	if s.Counts, err = methods.Count.Call(ctx, c, nil, rpc.Key("")); err != nil || k.Workflow {
+	if s.Counts, err = entityrpc.Count(k.Name).Call(ctx, c, nil, rpc.Key("")); err != nil || k.Workflow {
 		return s, err
 	}
-	job, err := methods.Migrate.Call(ctx, c, &entityrpc.MigrateRequest{Action: entityrpc.MigrateStatus}, rpc.Key(""))
+	job, err := entityrpc.Migrate(k.Name).Call(ctx, c, &entityrpc.MigrateRequest{Action: entityrpc.MigrateStatus}, rpc.Key(""))
 	if errors.Is(err, rpc.PermissionDenied) {
 		job = k.Migration // it lacks the keys and errors
 	} else if err != nil {

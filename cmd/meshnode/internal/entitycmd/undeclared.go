@@ -40,7 +40,7 @@ func (t *target) listPage(ctx context.Context, req *entityrpc.ListRequest) (*ent
 	if t.undeclared {
 		return stored.List.Call(ctx, t.client, &stored.Selection{Kind: t.kind, Prefix: req.Prefix, From: req.From, Limit: req.Limit})
 	}
-	return t.List.Call(ctx, t.client, req, rpc.Key(req.Prefix))
+	return entityrpc.List(t.kind).Call(ctx, t.client, req, rpc.Key(req.Prefix))
 }
 
 type storedKind struct {

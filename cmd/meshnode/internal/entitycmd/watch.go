@@ -42,7 +42,7 @@ func newWatch(a *cli.App) *cobra.Command {
 }
 
 func (t *target) watch(ctx context.Context, after *entityrpc.Cursor) error {
-	for e, err := range entityrpc.Subscribe(ctx, t.client, t.Watch, t.key, after, nil) {
+	for e, err := range entityrpc.Subscribe(ctx, t.client, entityrpc.Watch(t.kind), t.key, after, nil) {
 		if ctx.Err() != nil { // an interrupt is the normal way to exit
 			return nil
 		}

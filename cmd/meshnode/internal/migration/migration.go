@@ -33,7 +33,7 @@ type Client struct {
 // Count counts the kind's entities.
 func (c Client) Count(ctx context.Context) (*entityrpc.Counts, error) {
 	return retry(ctx, func() (*entityrpc.Counts, error) {
-		return entityrpc.Of(c.Kind).Count.Call(ctx, c.Caller, nil, rpc.Key(""))
+		return entityrpc.Count(c.Kind).Call(ctx, c.Caller, nil, rpc.Key(""))
 	})
 }
 
@@ -41,7 +41,7 @@ func (c Client) Count(ctx context.Context) (*entityrpc.Counts, error) {
 func (c Client) Do(ctx context.Context, action entityrpc.MigrateAction) (*entityrpc.Migration, error) {
 	req := &entityrpc.MigrateRequest{Action: action}
 	return retry(ctx, func() (*entityrpc.Migration, error) {
-		return entityrpc.Of(c.Kind).Migrate.Call(ctx, c.Caller, req, rpc.Key(""))
+		return entityrpc.Migrate(c.Kind).Call(ctx, c.Caller, req, rpc.Key(""))
 	})
 }
 
@@ -93,7 +93,7 @@ func (c Client) replace(ctx context.Context, lost entityrpc.Migration) (*entityr
 func (c Client) Start(ctx context.Context, target entityrpc.Target) (*entityrpc.Migration, error) {
 	req := &entityrpc.MigrateRequest{Action: entityrpc.MigrateStart, Target: &target}
 	return retry(ctx, func() (*entityrpc.Migration, error) {
-		return entityrpc.Of(c.Kind).Migrate.Call(ctx, c.Caller, req, rpc.Key(""))
+		return entityrpc.Migrate(c.Kind).Call(ctx, c.Caller, req, rpc.Key(""))
 	})
 }
 
@@ -107,7 +107,7 @@ func (c Client) Preview(ctx context.Context, report func(*entityrpc.Migration)) 
 			if err != nil {
 				return nil, err
 			}
-			return entityrpc.Of(c.Kind).Migrate.Call(ctx, c.Caller, req, dest)
+			return entityrpc.Migrate(c.Kind).Call(ctx, c.Caller, req, dest)
 		})
 		if err != nil {
 			return nil, err

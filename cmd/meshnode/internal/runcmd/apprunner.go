@@ -38,9 +38,9 @@ type appRunner struct {
 	tasks    sync.WaitGroup
 }
 
-// open validates the flags and registers the app's services on n, without starting the app. It
+// openApp validates the flags and registers the app's services on n, without starting the app. It
 // returns nil if there is no app.
-func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, host *runtime.Host, cfg *node.Config) (*appRunner, error) {
+func openApp(ctx context.Context, f *AppFlags, a *cli.App, n *node.Node, host *runtime.Host, cfg *node.Config) (*appRunner, error) {
 	if err := f.check(); err != nil || f.url == "" && f.socket == "" && len(f.command) == 0 {
 		return nil, err
 	}

@@ -84,7 +84,7 @@ func checkConfig(ctx context.Context, a *cli.App, f *runFlags) error {
 		return badConfig(err)
 	}
 	defer n.Close()
-	_, appErr := f.app.open(ctx, a, n, runtime.HostOf(entity.NewHost(n)), &cfg)
+	_, appErr := openApp(ctx, &f.app, a, n, runtime.HostOf(entity.NewHost(n)), &cfg)
 	_, policyErr := f.openPolicy(n, &cfg)
 	if err := cmp.Or(f.store.check(), f.http.check(ctx, a, cfg.TLS), appErr, policyErr); err != nil {
 		return err

@@ -160,7 +160,7 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 	}
 	defer closeStore()
 	f.app.watch.Exclude(f.dataDir)
-	runner, err := f.app.open(ctx, a, n, host, cfg)
+	runner, err := openApp(ctx, &f.app, a, n, host, cfg)
 	if err != nil {
 		n.Close()
 		return err

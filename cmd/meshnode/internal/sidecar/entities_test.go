@@ -285,7 +285,7 @@ func TestTimersAndMessagesOutlastAppCrash(t *testing.T) {
 		e.expect(e.call(a, "Echo", "k", `{"timers": [{"name": "a", "method": "Slow", "after": "1s"}, {"name": "b", "method": "counter.Add", "after": "90s"},
 			{"name": "c", "method": "Add", "after": "90s"}], "send": [{"method": "counter.Add", "key": "other"}]}`), "null")
 		e.call(a, "Echo", "k", `{"cancel_timers": ["b"]}`)
-		if _, err := entityrpc.Of("counter").DeleteTimer.Call(e.Context(), a, &entityrpc.TimerRequest{Name: "c"}, rpc.Key("k")); err != nil {
+		if _, err := entityrpc.DeleteTimer("counter").Call(e.Context(), a, &entityrpc.TimerRequest{Name: "c"}, rpc.Key("k")); err != nil {
 			e.Error(err)
 		}
 		time.Sleep(2 * time.Second)

@@ -16,7 +16,7 @@ import (
 func (n *sdkNode) subscribe(claims string) func() string {
 	extension.Of(n.Node).Policy.Set(&policy.Policy{Rules: []policy.Rule{{Users: true, Methods: []string{"counter.WatchEvents"}}}})
 	user := rpc.OnBehalf(rpc.Identity{Name: "alice", Role: rpc.RoleUser, Connection: "tab", Claims: claims})
-	next, stop := iter.Pull2(entityrpc.Subscribe(n.test.Context(), n.Node, entityrpc.Of("counter").Watch, "k", nil, entityrpc.NewPresence([]byte{7}), user))
+	next, stop := iter.Pull2(entityrpc.Subscribe(n.test.Context(), n.Node, entityrpc.Watch("counter"), "k", nil, entityrpc.NewPresence([]byte{7}), user))
 	n.test.Cleanup(stop)
 	return func() string {
 		event, err, _ := next()

@@ -42,7 +42,7 @@ func (a *testApp) Serve(kind appproto.Kind, handlers appproto.App) error {
 	if kind.Workflow != nil {
 		a.workflows.Store(kind.Name, wf.Of(kind.Name))
 	} else if kind.Memory {
-		a.timeline.addBackend(a.runtime.MemoryBackend(kind.Name))
+		a.timeline.addBackend(runtime.MemoryBackend(a.runtime, kind.Name))
 	}
 	return nil
 }

@@ -110,7 +110,7 @@ func (t *testNode) inspect(ctx context.Context, id store.EntityID) (*inspection,
 	if err := entityrpc.CheckKind(id.Kind); err != nil {
 		return nil, err
 	}
-	details, err := entityrpc.Of(id.Kind).Inspect.Call(ctx, t.node, nil, rpc.Key(id.Key))
+	details, err := entityrpc.Inspect(id.Kind).Call(ctx, t.node, nil, rpc.Key(id.Key))
 	if errors.Is(err, rpc.NotFound) {
 		return nil, nil
 	} else if err != nil {

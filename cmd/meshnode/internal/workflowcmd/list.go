@@ -62,7 +62,7 @@ func newList(a *cli.App) *cobra.Command {
 func find(ctx context.Context, c rpc.Caller, workflow string, req entityrpc.FindRequest, limit int) (all []entityrpc.Match, _ error) {
 	for {
 		req.Limit = min(limit-len(all), entityrpc.PageSize)
-		page, err := entityrpc.Of(workflow).Find.Call(ctx, c, &req, rpc.Key(req.KeyPrefix))
+		page, err := entityrpc.Find(workflow).Call(ctx, c, &req, rpc.Key(req.KeyPrefix))
 		if err != nil {
 			return nil, err
 		}

@@ -34,7 +34,7 @@ func serveJob(t *testing.T) *node.Node {
 		return value, err
 	}, workflow.Cron("0 0 29 2 *", "UTC"))
 	clitest.WaitFor(t, func() bool {
-		_, err := entityrpc.Of("job").Inspect.Call(t.Context(), n, nil, rpc.Key("mesh-cron"))
+		_, err := entityrpc.Inspect("job").Call(t.Context(), n, nil, rpc.Key("mesh-cron"))
 		return err == nil
 	})
 	return n

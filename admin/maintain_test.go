@@ -1,4 +1,4 @@
-package node_test
+package admin_test
 
 import (
 	"errors"

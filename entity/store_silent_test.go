@@ -1,4 +1,4 @@
-package monitor_test
+package entity_test
 
 import (
 	"slices"

@@ -1,6 +1,6 @@
 //go:build !race
 
-package node_test
+package entity_test
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package membership_test
+package clustertest
 
 import (
 	"context"

@@ -1,0 +1,13 @@
+// Package clustertest tests package backup together with nodes. Beside that package's own tests, these would
+// make go test compile everything in between again.
+package clustertest
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+)
+
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, 10*time.Second)) }
