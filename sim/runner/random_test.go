@@ -51,7 +51,7 @@ func BenchmarkRandom(b *testing.B) {
 func TestOperatorMistakesLoseNoWrite(t *testing.T) {
 	seeds, err := strconv.Atoi(os.Getenv("MISTAKE_SEEDS"))
 	if err != nil {
-		seeds = testkit.Size(3, 20)
+		seeds = testkit.Size(1, 20)
 	}
 	for i := range uint64(seeds) {
 		s := scenario.Random(10*i + 3)

@@ -1,6 +1,7 @@
 package simtime
 
 import (
+	"context"
 	"fmt"
 	"runtime"
 	"sync"
@@ -85,12 +86,26 @@ func (w *Watchdog) monitor() {
 	}
 }
 
-// pulsePeriod is how often the run reports its time to the watchdog, in virtual time.
-const pulsePeriod = 50 * time.Millisecond
+// The run reports its time to the watchdog every minPulsePeriod of virtual time, but at most
+// pulsesPerDoubling times while that time doubles. So a run that skips days does not spend its real time on pulses.
+const (
+	minPulsePeriod    = 50 * time.Millisecond
+	pulsesPerDoubling = 10_000
+)
 
 // Pulse reports the run's virtual time to the watchdog until stop is called. Call it inside the
 // bubble.
 func (w *Watchdog) Pulse() (stop func()) {
 	start := time.Now()
-	return pause.Every(pulsePeriod, func() { w.at.Store(int64(time.Since(start))) })
+	ctx, cancel := context.WithCancel(context.Background())
+	var pulsing sync.WaitGroup
+	pulsing.Go(func() {
+		for pause.For(ctx, max(minPulsePeriod, w.At()/pulsesPerDoubling)) {
+			w.at.Store(int64(time.Since(start)))
+		}
+	})
+	return func() {
+		cancel()
+		pulsing.Wait()
+	}
 }

@@ -27,8 +27,14 @@ func TestNoPublicTypeHasAnInternalMember(t *testing.T) {
 	}
 }
 
+// cachedListing is the result of apiListing.
+var cachedListing string
+
 func apiListing(t *testing.T) string {
 	t.Helper()
+	if cachedListing != "" {
+		return cachedListing
+	}
 	var public []string
 	for _, p := range productPackages(t) {
 		if p.isPublic() && !p.isUnstable(t) {
@@ -52,6 +58,7 @@ func apiListing(t *testing.T) string {
 			listing += strings.TrimPrefix(path, module) + ": " + line + "\n"
 		}
 	}
+	cachedListing = listing
 	return listing
 }
 

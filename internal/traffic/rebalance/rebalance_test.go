@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/router"
 )
@@ -127,7 +128,7 @@ func (c *cluster) wantStill(rounds int) {
 }
 
 func TestSkewedLoadIsBalancedAndStays(t *testing.T) {
-	for _, size := range []int{3, 5, 20} {
+	for _, size := range testkit.Size([]int{3, 5}, []int{3, 5, 20}) {
 		for seed := range 2 {
 			t.Run(fmt.Sprint(size, "/", seed), func(t *testing.T) {
 				c := newCluster(t, size, 0.99)

@@ -95,7 +95,11 @@ func (l *Log) fill(fsys disk.FS, path string, records [][]byte) (err error) {
 	if err != nil {
 		return err
 	}
-	content := make([]byte, headerSize)
+	size := headerSize
+	for _, r := range records {
+		size += lengthSize + crc32.Size + len(r)
+	}
+	content := make([]byte, headerSize, size)
 	for _, r := range records {
 		content = appendRecord(content, r)
 	}
