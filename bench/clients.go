@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/checks/npm"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
 )
 
@@ -123,7 +124,7 @@ func (r *clientsComparison) startPeers(ctx context.Context) {
 	r.check(err)
 	r.packages = filepath.Join(cache, "meshnode-bench", "clients")
 	r.check(os.MkdirAll(r.packages, 0o755))
-	r.npm(ctx, "install", "--prefix", r.packages, pgPackage, dbosPackage)
+	r.check(npm.Run(ctx, r.packages, "install", pgPackage, dbosPackage))
 	r.db = pgtest.Start(r.storeCluster)
 	r.db.Query(`CREATE TABLE counter (key int PRIMARY KEY, count int NOT NULL) WITH (fillfactor = 70);
 		INSERT INTO counter SELECT i, 0 FROM generate_series(0, 999) i; ANALYZE counter`)

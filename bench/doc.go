@@ -7,8 +7,8 @@
 //
 // Because machine speed drifts, a comparison measures all systems in each round, computes ratios
 // within a round, and prints medians over the rounds. A failed, lost or wrong reply makes the command
-// exit with status 1. Dated results are in the directory reports.
+// exit with status 1. The latest results are in the directory reports.
 //
-// To add a comparison, write a function that returns its command, as entitiesCommand does. List it in
+// To add a comparison, write a function that returns its command, as callsCommand does. List it in
 // main.go, or in commands_unix.go if it needs a Unix system.
 package main

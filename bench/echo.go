@@ -17,27 +17,9 @@ func callsCommand() *cobra.Command {
 	b := &echoBench{
 		name:      "calls",
 		bodyBytes: 64,
-		peers:     []peerType{grpcService.inChild(), meshTypedService.inChild(), ringpopService.inChild()},
+		peers:     []peerType{grpcService.inChild(), meshTypedService.inChild()},
 	}
-	return b.command("Typed, keyed calls between two processes, versus grpc-go and ringpop")
-}
-
-func rawCommand() *cobra.Command {
-	b := &echoBench{
-		name:      "raw",
-		bodyBytes: 64,
-		peers:     []peerType{{"limit", startLimit}, meshRawService.inProcess()},
-	}
-	return b.command("Raw inline calls in one process, versus a minimal multiplexed echo")
-}
-
-func largeCommand() *cobra.Command {
-	b := &echoBench{
-		name:      "large",
-		bodyBytes: 64 << 10,
-		peers:     []peerType{{"arpc", startARPC}, meshRawService.inProcess(), meshTypedService.inProcess()},
-	}
-	return b.command("Bodies of 64 KiB in one process, versus arpc")
+	return b.command("Typed, keyed calls between two processes, versus grpc-go")
 }
 
 // echoBench compares the echo calls of several peers. A peer is a client and a server of one library.

@@ -42,12 +42,7 @@ as "go -C bench run . COMMAND". The comparisons that start stores or apps need a
 		SilenceUsage:      true,
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
 	}
-	root.AddCommand(
-		callsCommand(),
-		rawCommand(),
-		largeCommand(),
-		entitiesCommand(),
-	)
+	root.AddCommand(callsCommand())
 	root.AddCommand(unixCommands()...)
 	return root
 }

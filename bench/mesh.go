@@ -11,15 +11,10 @@ import (
 var (
 	// meshTyped is an ordinary method: it has no options, so its handler may block.
 	meshTyped = rpc.NewMethod[Message, Message]("bench.Typed")
-	meshRaw   = rpc.NewMethod[[]byte, []byte]("bench.Raw", rpc.Idempotent(), rpc.Inline())
 
 	meshTypedService = service{"meshnode", serveMesh, func(ctx context.Context, addr string) (Peer, error) {
 		n, err := startNode(ctx, "client", addr)
 		return meshTypedPeer{n}, err
-	}}
-	meshRawService = service{"meshnode-raw", serveMesh, func(ctx context.Context, addr string) (Peer, error) {
-		n, err := startNode(ctx, "client", addr)
-		return meshRawPeer{n}, err
 	}}
 )
 
@@ -39,22 +34,9 @@ func startNode(ctx context.Context, name string, seeds ...string) (*node.Node, e
 		return nil, err
 	}
 	if len(seeds) == 0 {
-		meshRaw.Handle(n, func(_ context.Context, req *[]byte) (*[]byte, error) { return req, nil })
 		meshTyped.Handle(n, func(_ context.Context, req *Message) (*Message, error) { return req, nil })
 	}
 	return n, n.Start(ctx)
-}
-
-// meshRawPeer calls the server by name, with bytes that are transmitted unchanged.
-type meshRawPeer struct{ *node.Node }
-
-// Caller implements Peer.
-func (m meshRawPeer) Caller(body []byte) func() ([]byte, error) {
-	var buf []byte
-	return func() ([]byte, error) {
-		_, err := meshRaw.Call(context.Background(), m.Node, &body, rpc.Peer("server"), rpc.Into(&buf))
-		return buf, err
-	}
 }
 
 // meshTypedPeer calls the owner of a key. Each caller has its own key.

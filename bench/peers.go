@@ -46,26 +46,3 @@ func listen(ctx context.Context) (net.Listener, error) {
 	var lc net.ListenConfig
 	return lc.Listen(ctx, "tcp", "127.0.0.1:0")
 }
-
-// dial connects to a listener in this process.
-func dial(ctx context.Context, ln net.Listener) (net.Conn, error) {
-	var d net.Dialer
-	return d.DialContext(ctx, "tcp", ln.Addr().String())
-}
-
-// pair returns both ends of a new connection. It closes the listener.
-func pair(ctx context.Context) (client, server net.Conn, err error) {
-	ln, err := listen(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer func() { _ = ln.Close() }()
-	if client, err = dial(ctx, ln); err != nil {
-		return nil, nil, err
-	}
-	if server, err = ln.Accept(); err != nil {
-		_ = client.Close()
-		return nil, nil, err
-	}
-	return client, server, nil
-}

@@ -88,7 +88,7 @@ func (s service) spawn(ctx context.Context) (addr string, stop func(), err error
 // serveChild runs a service, prints its address, and returns at EOF on stdin. So the child never
 // outlives its parent.
 func serveChild(ctx context.Context, name string, stdin io.Reader, stdout io.Writer) error {
-	picked, err := pick([]service{grpcService, meshTypedService, ringpopService}, []string{name}, func(s service) string { return s.name })
+	picked, err := pick([]service{grpcService, meshTypedService}, []string{name}, func(s service) string { return s.name })
 	if err != nil {
 		return err
 	}

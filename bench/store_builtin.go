@@ -18,58 +18,29 @@ import (
 )
 
 func builtinCommand() *cobra.Command {
-	peers := selectAll("meshnode", "etcd")
-	cmd := comparison{
+	return comparison{
 		name:        "builtin",
-		summary:     "Durable entities on the built-in store, versus puts to etcd",
+		summary:     "Durable entities on the built-in store",
 		rounds:      3,
 		window:      10 * time.Second,
 		quickWindow: time.Second,
 		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
-			c.runBuiltin(ctx, o, peers.has("etcd"), out)
+			c.runBuiltin(ctx, o, out)
 		}),
 	}.command()
-	peers.addFlag(cmd, "peers", "pass meshnode to skip etcd, which takes minutes to build")
-	return cmd
 }
 
-// runBuiltin compares calls to durable entities on the built-in store with puts to etcd.
-func (c *storeCluster) runBuiltin(ctx context.Context, o options, withEtcd bool, out io.Writer) {
+// runBuiltin measures calls to durable entities on the built-in store.
+func (c *storeCluster) runBuiltin(ctx context.Context, o options, out io.Writer) {
 	c.makeDir()
 	c.start(ctx)
 	fmt.Fprintf(out, "built-in store in %s; %d node processes, %d entities with states of %d bytes\n",
 		os.TempDir(), len(c.workers), len(c.keys), stateBytes)
-	const (
-		many = iota
-		hot
-		single
-		etcdMany
-		etcdSingle
-	)
-	loads := []updateLoad{
-		many:   c.entityLoad(ctx, o.window, "many"),
-		hot:    c.entityLoad(ctx, o.window, "hot"),
-		single: c.entityLoad(ctx, o.window, "single"),
-	}
-	if !withEtcd {
-		c.compare(ctx, o, out, loads)
-		return
-	}
-
-	etcd := c.startEtcd(ctx, c.dir, out)
-	etcdLoad := func(connections, callers int) updateLoad {
-		return updateLoad{"etcd, " + callersText(callers), func() updateRun { return etcd.puts(ctx, connections, callers, o.window) }}
-	}
-	connections := etcd.bestConnections(ctx, max(o.window/3, time.Second), out)
-	loads = append(loads, etcdLoad(connections, durableCallers), etcdLoad(1, 1))
-	rounds := c.compare(ctx, o, out, loads)
-	fmt.Fprintln(out, "within a round:")
-	fmt.Fprintf(out, "  rate of entities / etcd    %s (target: at least 2.5)\n",
-		rounds.spread(rateOf(many).over(rateOf(etcdMany))))
-	fmt.Fprintf(out, "  p99 of entities / etcd     %5.2fx (target: at most 1)\n",
-		rounds.median(p99Of(many).over(p99Of(etcdMany))))
-	fmt.Fprintf(out, "  p50 of one caller / etcd's %5.2fx (target: at most 1.2)\n",
-		rounds.median(p50Of(single).over(p50Of(etcdSingle))))
+	c.compare(ctx, o, out, []updateLoad{
+		c.entityLoad(ctx, o.window, "many"),
+		c.entityLoad(ctx, o.window, "hot"),
+		c.entityLoad(ctx, o.window, "single"),
+	})
 }
 
 // makeDir creates c.dir in TMPDIR, which therefore selects the disk.

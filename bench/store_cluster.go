@@ -257,3 +257,17 @@ func (c *storeCluster) total(ctx context.Context, field func(*account) int) int6
 	})
 	return sum.Load()
 }
+
+const (
+	entityKeys    = 10_000
+	entityCallers = 64 // concurrent calls
+)
+
+// keysOf returns the keys of the entities.
+func keysOf(kind string) []string {
+	keys := make([]string, entityKeys)
+	for i := range keys {
+		keys[i] = fmt.Sprint(kind, i)
+	}
+	return keys
+}

@@ -146,17 +146,3 @@ func (s *counterService) verify() error {
 	}
 	return g.Wait()
 }
-
-// measureCounter warms a service up, and measures all connections and then one caller. during runs
-// beside the first measurement.
-func (c *storeCluster) measureCounter(ctx context.Context, s *counterService, window time.Duration, during func() error) (many, single updateRun) {
-	c.connect(ctx, s)
-	load := func(callers int) updateRun { return c.loadCounters(ctx, s, callers, counterKeys, window) }
-	load(counterConnections) // Node.js compiles its hot code
-	var g errgroup.Group
-	g.Go(during)
-	many = load(counterConnections)
-	single = load(1)
-	c.check(errors.Join(g.Wait(), s.verify()))
-	return many, single
-}

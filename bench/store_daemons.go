@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -16,6 +17,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/meshnode/meshnode/internal/base/freeport"
+	"github.com/meshnode/meshnode/internal/checks/npm"
 )
 
 // build is a meshnode binary and the apps that it runs.
@@ -45,20 +49,8 @@ func (c *storeCluster) buildTree(ctx context.Context, tree, daemon string) build
 		c.output(exec.CommandContext(ctx, "go", "build", "-C", tree, "-o", b.daemon, "./cmd/meshnode"))
 	}
 	c.check(os.CopyFS(filepath.Join(b.apps, "meshnode"), os.DirFS(filepath.Join(tree, "sdk/python/meshnode"))))
-	source := filepath.Join(tree, "sdk/typescript")
-	sdk := filepath.Join(b.apps, "node_modules/meshnode")
-	c.check(os.CopyFS(filepath.Join(sdk, "src"), os.DirFS(filepath.Join(source, "src"))))
-	for _, name := range []string{"package.json", "package-lock.json", "tsconfig.json"} {
-		c.copyFile(filepath.Join(source, name), filepath.Join(sdk, name))
-	}
-	c.npm(ctx, "ci", "--prefix", sdk)
-	c.npm(ctx, "run", "build", "--prefix", sdk)
+	c.check(npm.BuildSDK(ctx, tree, filepath.Join(b.apps, "node_modules/meshnode")))
 	return b
-}
-
-// npm runs no install scripts, because Restate's reports to an analytics service.
-func (c *storeCluster) npm(ctx context.Context, args ...string) {
-	c.output(exec.CommandContext(ctx, "npm", append(args, "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")...))
 }
 
 // counterApp selects the counter's language and storage, or the workflows instead. The zero value is durable, in Node.js.
@@ -189,4 +181,27 @@ func download(ctx context.Context, url string, to io.Writer) error {
 	}
 	_, err = io.Copy(to, resp.Body)
 	return err
+}
+
+// output runs cmd with a standard input that stays open, and returns its standard output.
+func (c *storeCluster) output(cmd *exec.Cmd) string {
+	var out bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, c.stderr
+	_, err := cmd.StdinPipe()
+	c.check(err)
+	if err := cmd.Run(); err != nil {
+		c.Fatalf("%v: %v", cmd, err)
+	}
+	return out.String()
+}
+
+func (c *storeCluster) freeURLs(n int) (urls []string) {
+	var reserved freeport.Set
+	c.Cleanup(reserved.Release)
+	for range n {
+		addr, err := reserved.Reserve(context.Background())
+		c.check(err)
+		urls = append(urls, "http://"+addr.String())
+	}
+	return urls
 }

@@ -11,9 +11,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
-	"time"
 
-	"github.com/spf13/cobra"
+	"github.com/meshnode/meshnode/internal/checks/npm"
 )
 
 const (
@@ -27,41 +26,6 @@ type restateComparison struct {
 	*storeCluster
 	packages string // the directory with Restate and its app
 	meshnode build
-}
-
-func restateCommand() *cobra.Command {
-	var binary string
-	cmd := comparison{
-		name:        "restate",
-		summary:     "A Node.js counter over HTTP, versus one on Restate; needs npm",
-		rounds:      3,
-		window:      10 * time.Second,
-		quickWindow: time.Second,
-		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
-			c.runRestate(ctx, o, binary, out)
-		}),
-	}.command()
-	addBinaryFlag(cmd, &binary)
-	return cmd
-}
-
-// runRestate compares the two. The working directory must be this package's.
-func (c *storeCluster) runRestate(ctx context.Context, o options, binary string, out io.Writer) {
-	c.makeDir()
-	r := &restateComparison{storeCluster: c, meshnode: c.buildMeshnode(ctx, binary)}
-	r.install(ctx)
-	nodeVersion := strings.TrimSpace(c.output(exec.CommandContext(ctx, "node", "--version")))
-	fmt.Fprintf(out, "Restate %s with its SDK %s, Node.js %s; three nodes and three copies in %s, %d counters\n",
-		restateVersion, restateSDKVersion, nodeVersion, os.TempDir(), counterKeys)
-	partitions := 3
-	if !o.quick {
-		partitions = r.bestPartitions(ctx, max(o.window/2, time.Second), out)
-	}
-	rounds := make(updateRounds, o.rounds)
-	for i := range rounds {
-		rounds[i] = append(r.measureMeshnode(ctx, o.window), r.measureRestate(ctx, partitions, o.window)...)
-	}
-	writeRestateTable(out, o, rounds, "calls/s", 10, 0.33)
 }
 
 // writeRestateTable prints rounds that have measured many callers and one, on meshnode and then on Restate.
@@ -97,30 +61,15 @@ func (r *restateComparison) install(ctx context.Context) {
 	r.packages = filepath.Join(cache, "meshnode-bench", "restate-"+restateVersion+"-"+restateSDKVersion)
 	r.check(os.MkdirAll(r.packages, 0o755))
 	fmt.Fprintln(r.stderr, "installing Restate in", r.packages)
-	r.npm(ctx, "install", "--prefix", r.packages, "@restatedev/restate-server@"+restateVersion, "@restatedev/restate-sdk@"+restateSDKVersion)
+	r.check(npm.Run(ctx, r.packages, "install", "@restatedev/restate-server@"+restateVersion, "@restatedev/restate-sdk@"+restateSDKVersion))
 	r.copyFile("restate/app.mjs", filepath.Join(r.packages, "restate.mjs"))
-}
-
-func (r *restateComparison) measureMeshnode(ctx context.Context, window time.Duration) []updateRun {
-	dir, stop := r.newCluster()
-	defer stop()
-	s := r.startDaemons(ctx, r.meshnode, counterApp{}, dir)
-	many, single := r.measureCounter(ctx, s, window, func() error { return r.profileNodes(ctx, "many", s.urls, window) })
-	return []updateRun{many, single}
-}
-
-func (r *restateComparison) measureRestate(ctx context.Context, partitions int, window time.Duration) []updateRun {
-	dir, stop := r.newCluster()
-	defer stop()
-	many, single := r.measureCounter(ctx, r.startRestate(ctx, dir, partitions), window, func() error { return nil })
-	return []updateRun{many, single}
 }
 
 // startRestate runs nodes with restate/restate.toml and env, and one app for all of them.
 func (r *restateComparison) startRestate(ctx context.Context, dir string, partitions int, env ...string) *counterService {
 	urls := r.freeURLs(10)
 	fabric, admin, app := urls[:3], urls[3:6], urls[9]
-	s := &counterService{urls: urls[6:9], path: "/counter/key-%d/Add"}
+	s := &counterService{urls: urls[6:9]}
 	platform := runtime.GOOS + "-" + strings.Replace(runtime.GOARCH, "amd64", "x64", 1)
 	server := filepath.Join(r.packages, "node_modules/@restatedev/restate-server-"+platform, "bin/restate-server")
 	command := r.withoutUpdateCheck(ctx, dir, server)
@@ -159,21 +108,4 @@ func (r *restateComparison) withoutUpdateCheck(ctx context.Context, dir, server 
 		return []string{server}
 	}
 	return append(wrapper, server)
-}
-
-// bestPartitions returns the number of partitions with which Restate serves the most calls.
-func (r *restateComparison) bestPartitions(ctx context.Context, window time.Duration, out io.Writer) (best int) {
-	var bestRate float64
-	fmt.Fprint(out, "Restate's calls/s (and p50 of one caller, µs) by partitions:")
-	for _, partitions := range []int{1, 3, 6, 24} { // the last is its default
-		runs := r.measureRestate(ctx, partitions, window)
-		many, single := runs[0], runs[1]
-		fmt.Fprintf(out, " %d: %.0f (%.0f),", partitions, many.rate, micros(single.p50))
-		if many.rate > bestRate {
-			best = partitions
-			bestRate = many.rate
-		}
-	}
-	fmt.Fprintln(out, " using", best)
-	return best
 }

@@ -175,7 +175,6 @@ func (w *storeWorker) register(n *node.Node, host *entity.Host) {
 	if os.Getenv(growthEnv) != "" {
 		w.registerRooms(n, host)
 	}
-	registerWallets(n, host)
 	plainCall.Handle(n, func(_ context.Context, r *struct{}) (*struct{}, error) { return r, nil })
 	getUsage.Handle(n, w.usage)
 	fillStore.Handle(n, w.fill)

@@ -1,6 +1,6 @@
-// examples/counter and the order of apps/workflows.mjs for Restate, served over HTTP/2.
+// The order of apps/workflows.mjs for Restate, served over HTTP/2.
 import { createServer } from "node:http2";
-import { createEndpointHandler, object, workflow } from "@restatedev/restate-sdk";
+import { createEndpointHandler, workflow } from "@restatedev/restate-sdk";
 
 // The SDK uses this function of Node.js 22.
 Promise.withResolvers ??= () => {
@@ -8,17 +8,6 @@ Promise.withResolvers ??= () => {
   const promise = new Promise((...settle) => ([resolve, reject] = settle));
   return { promise, resolve, reject };
 };
-
-const counter = object({
-  name: "counter",
-  handlers: {
-    async Add(ctx, { n }) {
-      const count = ((await ctx.get("count")) ?? 0) + n;
-      ctx.set("count", count);
-      return count;
-    },
-  },
-});
 
 const order = workflow({
   name: "order",
@@ -30,7 +19,7 @@ const order = workflow({
   },
 });
 
-createServer(createEndpointHandler({ services: [counter, order] })).listen(
+createServer(createEndpointHandler({ services: [order] })).listen(
   Number(process.env.PORT),
   "127.0.0.1",
 );
