@@ -1,4 +1,4 @@
-# Run with `.ci/run lint`. CONTRIBUTING.md explains the rules.
+# Run with `make lint`. CONTRIBUTING.md explains the rules.
 version: "2"
 
 run:
@@ -78,6 +78,7 @@ linters:
             - "!${base-path}/examples/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/internal/checks/**"
+            - "!${base-path}/tests/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/sim, desc: it is in a higher layer}
@@ -93,6 +94,7 @@ linters:
             - "${base-path}/node/**"
             - "${base-path}/internal/**"
             - "!${base-path}/internal/checks/**"
+            - "!${base-path}/tests/**"
             - "!${base-path}/internal/entities/**"
             - "!${base-path}/internal/storage/monitor/**"
             - "!${base-path}/internal/storage/backup/**"
@@ -121,6 +123,7 @@ linters:
             - "${base-path}/node/internal/**"
             - "${base-path}/internal/**"
             - "!${base-path}/internal/checks/**"
+            - "!${base-path}/tests/**"
             - "!${base-path}/internal/entities/**"
             - "!${base-path}/internal/storage/monitor/**"
             - "!${base-path}/internal/storage/backup/**"
@@ -215,6 +218,7 @@ linters:
             - "!${base-path}/examples/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/internal/checks/**"
+            - "!${base-path}/tests/**"
             - "!$test"
           deny:
             - {pkg: github.com/jackc, desc: only store/postgres may use the driver}
@@ -227,6 +231,7 @@ linters:
             - "!${base-path}/examples/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/internal/checks/**"
+            - "!${base-path}/tests/**"
             - "!$test"
           deny:
             - {pkg: go.mongodb.org, desc: only store/mongodb may use the driver}
@@ -243,12 +248,14 @@ linters:
           files:
             - $all
             - "!${base-path}/internal/checks/**"
+            - "!${base-path}/tests/**"
             - "!${base-path}/cmd/meshnode/internal/clitest/**"
             - "!${base-path}/examples/**"
             - "!${base-path}/bench/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/internal/checks, desc: product code must not import test support or examples}
+            - {pkg: github.com/meshnode/meshnode/tests, desc: product code must not import test support or examples}
             - {pkg: github.com/meshnode/meshnode/examples, desc: product code must not import test support or examples}
         no-io:
           files:
@@ -290,15 +297,18 @@ linters:
       - path: (^|/)internal/|^examples/|^sim/\w+/|^membership/member/|^transport/(callctx|connlimit|pipe|portmux|sequencer|wire)/
         text: "^exported:"
       # Package sockets implements transport.Network.
-      - path: ^(transport/sockets|internal/checks|bench)/
+      - path: ^(transport/sockets|internal/checks|tests|bench)/
         text: go through transport\.Network
+      # Real processes cannot be replayed anyway.
+      - path: ^tests/
+        text: use a source seeded
       # Unix sockets do not cross the network.
       - path: ^cmd/
         source: net\.\w+\("unix(gram)?"
         text: go through transport\.Network
       - path-except: ^(transport/wire|internal/codec/pack)/
         text: codecs do not read the clock
-      - path: ^(cmd|examples|bench|tools|internal/checks|sim/exact/simulator)/
+      - path: ^(cmd|examples|bench|tools|internal/checks|tests|sim/exact/simulator)/
         text: libraries return errors
       # Packages rpcstate and extension use these embedded fields through their promoted methods.
       - path: ^(rpc|node)/

@@ -5,7 +5,6 @@ chart=deploy/helm/meshnode
 
 # build_release DIR FLAG...: builds the artifacts twice, and requires identical bytes.
 build_release() {
-  require 'nodejs npm' has node npm
   go -C tools/release run . -out "$1" "${@:2}"
   go -C tools/release run . -out "$1.again" "${@:2}" | diff "$1/SHA256SUMS" -
   (cd "$1" && sha256sum --check --quiet SHA256SUMS)
@@ -16,9 +15,6 @@ run_release() { build_release "$work/release"; }
 run_deploy() {
   local dir=$work/deploy arch artifact apiserver controllers
   local -A netns node_pid
-  require_netns
-  require 'systemd rpm skopeo jq curl openssl python3' has systemd-analyze rpm skopeo jq curl openssl /usr/bin/python3
-  require_kubernetes
   trap '(($? == 0)) || tail -n 25 "$work/background.log" 2>/dev/null || true' EXIT
   arch=$(go env GOHOSTARCH)
   artifact=$dir/dist/meshnode-linux-$arch
@@ -36,15 +32,6 @@ run_deploy() {
   check_upgrades
   stop_process "$controllers" || true
   stop_process "$apiserver" || true # it cannot exit after etcd
-}
-
-require_kubernetes() {
-  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/meshnode-ci/deploy
-  local packages=(kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd docker-compose)
-  PATH=$prefix/bin:$PATH
-  has kube-apiserver kube-controller-manager kubectl helm etcd docker-compose ||
-    micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "${packages[@]}" ||
-    unavailable "micromamba and the conda-forge packages ${packages[*]}"
 }
 
 check_packages() (

@@ -1,18 +1,16 @@
 # shellcheck shell=bash
-# Helpers of .ci/run: running steps, installing prerequisites and managing background processes.
+# Helpers of .ci/run: background processes, prerequisites, and running steps.
 
 work=$(mktemp -d "${TMPDIR:-/tmp}/meshnode-ci.XXXXXX")
-: >"$work/pids"
-: >"$work/missing"
-: >"$work/summary"
-: >"$work/failures"
-declare -A lane_pids=() # by name; see start_lane
-
-# note_missing WHAT: reports a missing prerequisite or a skipped test, now and in the summary.
-note_missing() {
-  printf 'MISSING: %s\n' "$*"
-  printf '%s\n' "$*" >>"$work/missing"
-}
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/meshnode-ci
+export FIXTURE_DIR=$work/fixture # The process tests of all steps share what they build.
+mkdir "$FIXTURE_DIR"
+exec 3>&1 # for the results of steps, which appear at once, also from a lane
+touch "$work"/{pids,summary,failures}
+declare -a steps=()
+declare -A lanes=() is_slow=() needs=() titles=() # by step
+declare -A lane_pids=()
+step_pid=
 
 # background COMMAND...: starts a process that logs to $work/background.log. It is stopped after the
 # current step, or when the script exits.
@@ -59,10 +57,17 @@ stop_background() {
   done
 }
 
+# stop_step: ends the processes of the current step.
+stop_step() {
+  [[ -z $step_pid ]] || kill -TERM -- "-$step_pid" 2>/dev/null || true
+  step_pid=
+}
+
 cleanup() {
   local status=$? pid
   trap - EXIT INT TERM
   stop_background
+  stop_step
   for pid in "${lane_pids[@]}"; do kill -TERM -- "-$pid" 2>/dev/null || true; done
   rm -rf "$work"
   exit "$status"
@@ -71,133 +76,143 @@ trap cleanup EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
 
-# apt_install PACKAGE...: installs Debian packages. Fails without root or apt-get.
-apt_install() {
-  if [[ $(id -u) != 0 ]] || ! command -v apt-get >/dev/null; then
-    return 1
-  fi
-  printf 'installing %s\n' "$*"
-  # The lanes take turns, because apt-get fails if another one runs.
-  local apt=(flock --close "$work/apt.lock" env DEBIAN_FRONTEND=noninteractive apt-get)
-  "${apt[@]}" update >"$work/apt.log" 2>&1 &&
-    "${apt[@]}" install -y --no-install-recommends "$@" >>"$work/apt.log" 2>&1 && return 0
-  tail -n 5 "$work/apt.log"
-  return 1
-}
-
 # has COMMAND...: succeeds if all the commands are installed.
 has() { hash "$@" 2>/dev/null; }
 
-# unavailable WHAT: exits the current step because a prerequisite is missing.
+# unavailable WHAT: fails the current step, because a prerequisite is missing.
 unavailable() {
-  note_missing "$step_name: $1"
-  exit 75
+  echo "MISSING: $1"
+  exit 1
 }
 
-# require PACKAGES CHECK...: installs the space-separated Debian packages unless CHECK succeeds.
-require() {
-  flock "$work/apt.lock" true # another lane may have unpacked the packages, but not configured them yet
-  # shellcheck disable=SC2086 # $1 is a list
-  "${@:2}" >/dev/null 2>&1 || apt_install $1 || unavailable "the Debian packages $1"
+# require_debian PACKAGE...: installs the packages, unless they are there. The lanes take turns.
+require_debian() {
+  [[ $(dpkg-query --show --showformat '${db:Status-Status}\n' "$@" 2>&1 | sort -u) != installed ]] || return 0
+  if ! has dpkg-query; then
+    echo "this is not Debian, so the tests fail unless you have installed the equivalents of: $*"
+    return 0
+  fi
+  ((EUID == 0)) || unavailable "the Debian packages $*; install them, or run this as root"
+  echo "installing $*"
+  local apt=(flock --close "$work/install.lock" env DEBIAN_FRONTEND=noninteractive apt-get -qq)
+  { "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends "$@"; } >/dev/null || unavailable "the Debian packages $*"
 }
 
-# require_conda PREFIX PACKAGES COMMAND...: installs conda-forge's packages in PREFIX unless the command succeeds.
+# require_conda NAME PACKAGE...: installs packages of conda-forge in $cache/NAME, and puts their programs on the PATH.
 require_conda() {
+  local prefix=$cache/$1
+  PATH=$prefix/bin:$PATH
+  grep -sqxF "$*" "$prefix/installed" && return
   for _ in 1 2 3; do
-    "${@:3}" >/dev/null 2>&1 && return 0
-    rm -rf "$1" # an interrupted installation
-    # shellcheck disable=SC2086 # $2 is a list
-    micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge $2 && return 0
+    rm -rf "$prefix" # other versions, or an interrupted installation
+    micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "${@:2}" &&
+      echo "$*" >"$prefix/installed" && return
   done
-  unavailable "micromamba and the conda-forge packages $2"
+  unavailable "micromamba and the conda-forge packages ${*:2}"
 }
 
-# now prints the time in nanoseconds. seconds_since START prints the elapsed seconds.
-now() { date +%s%N; }
-seconds_since() {
-  local tenths=$((($(now) - $1) / 100000000))
-  printf '%d.%d' $((tenths / 10)) $((tenths % 10))
-}
-
-# step FUNCTION TITLE: runs a step in a subshell with errexit. A failure does not stop later steps;
-# the summary repeats the messages of its failed tests, or else its last lines.
-# Exit status 75 means that a prerequisite is missing.
+# step NAME LANE SLOW NEEDS TITLE: declares a step.
 step() {
-  local fn=$1 step_name=${1#run_} title=$2 log=$work/$1.log start status=0 took word
-  printf '\n=== %s\n' "$title"
-  start=$(now)
-  set +e
-  (
-    set -euo pipefail
-    trap - EXIT INT TERM
-    "$fn"
-  ) 2>&1 | tee "$log"
-  status=${PIPESTATUS[0]}
-  set -e
-  took=$(seconds_since "$start")
-  case $status in
-    0) word=passed ;;
-    75) word=missing ;;
-    *)
-      word=FAILED
-      [[ -s $work/$step_name.messages ]] || tail -n 40 "$log" >"$work/$step_name.messages"
-      { printf '\n=== Failure in %s\n' "$title" && head -n 300 "$work/$step_name.messages" | cut -c 1-400; } >>"$work/failures"
-      ;;
-  esac
-  printf -- '--- %s: %s (%s s)\n' "$title" "$word" "$took"
-  printf '%-8s %7s s  %s\n' "$word" "$took" "$title" >>"$work/summary"
+  [[ $2 =~ ^(first|idle|[123]|last|-)$ && $3 =~ ^(yes|no)$ ]] || { echo "step $1: bad LANE or SLOW" >&2 && exit 2; }
+  steps+=("$1")
+  lanes[$1]=$2
+  is_slow[$1]=$3
+  needs[$1]=$4
+  titles[$1]=$5
 }
 
-# run_steps NAME...: runs the steps sequentially.
-run_steps() {
-  local name
-  for name in "$@"; do
-    step "run_$name" "$(title "$name")"
-    stop_background
+# list_steps [SUITE]: see .ci/run.
+list_steps() {
+  local name suites
+  [[ $1 =~ ^(gate|slow|)$ ]] || { echo "unknown suite '$1'; want gate or slow" >&2 && exit 2; }
+  for name in "${steps[@]}"; do
+    suites=
+    [[ ${lanes[$name]} == - ]] || suites+='gate '
+    [[ ${is_slow[$name]} == no ]] || suites+=slow
+    if [[ -z $1 ]]; then
+      printf '%-19s %-10s %s\n' "$name" "$suites" "${titles[$name]}"
+    elif [[ $suites == *$1* ]]; then
+      echo "$name"
+    fi
   done
 }
 
-# start_lane LANE NAME...: runs the steps sequentially in the background. They must not call background.
-# The lane "idle" has idle CPU priority, so its steps must not be sensitive to timing.
+# run_step NAME: runs a step in a subshell with errexit. A failure does not stop later steps.
+run_step() {
+  local log=$work/$1.log began=$SECONDS result=passed need
+  printf '\n=== %s: %s\n' "$1" "${titles[$1]}"
+  : >"$log"
+  set +e
+  set -m # a separate process group, so that nothing outlives the step
+  (
+    set +m
+    set -e
+    trap - EXIT INT TERM
+    for need in ${needs[$1]}; do provide "$need"; done
+    if declare -F "run_$1" >/dev/null; then "run_$1"; else cd "tests/$1" && process_test; fi
+  ) </dev/null &>>"$log" 3>&- &
+  step_pid=$!
+  set +m
+  tail -n +1 -f -s 0.1 --pid $! "$log" &
+  wait "$step_pid" || result=FAILED
+  wait $!
+  set -e
+  stop_background
+  stop_step
+  printf '%-7s %5d s  %s\n' "$result" $((SECONDS - began)) "$1" | tee -a "$work/summary" >&3
+  [[ $result == passed ]] || { printf '\n=== Failure in %s\n' "$1" && excerpt "$log"; } >>"$work/failures"
+}
+
+# excerpt LOG: prints the messages of a failed step, without the logs of its nodes.
+excerpt() {
+  awk '/^ok |"level":"(debug|info|warn)"|\.go:[0-9]+: (end of the )?log of / { next }
+    { lines[++count] = substr($0, 1, 400) }
+    END { for (i = 1; i <= count; i++) if (i <= 100 || i > count - 50) print lines[i] }' "$1"
+}
+
+# run_lane LANE: runs the lane's steps in turn.
+run_lane() {
+  local name
+  for name in "${steps[@]}"; do
+    if [[ ${lanes[$name]} == "$1" ]]; then run_step "$name"; fi
+  done
+}
+
+# start_lane LANE: is run_lane in the background. Its steps must not call the function background. The lane "idle" has
+# idle CPU priority, so its steps must not be sensitive to timing.
 start_lane() {
-  local lane=$1 name
-  shift
   set -m # a separate process group, so that cleanup can kill it
   (
     set +m
-    if [[ $lane == idle ]]; then
-      export GOGC=400 GOMEMLIMIT=2GiB # compilers and analysers spend much of their time collecting garbage
-      { chrt --idle -p 0 "$BASHPID" || renice -n 19 -p "$BASHPID" || true; } >/dev/null 2>&1
+    if [[ $1 == idle ]]; then
+      export GOGC=400 GOMEMLIMIT=2GiB # Compilers and analysers spend much of their time collecting garbage.
+      chrt --idle -p 0 "$BASHPID" || true
     fi
-    for name in "$@"; do step "run_$name" "$(title "$name") ($lane lane)"; done
-  ) >"$work/lane-$lane.log" 2>&1 </dev/null &
-  lane_pids[$lane]=$!
+    trap 'stop_step; exit 143' TERM
+    run_lane "$1" &>"$work/lane-$1.log"
+  ) </dev/null &
+  lane_pids[$1]=$!
   set +m
 }
 
-# wait_lanes: waits for the lanes and prints their output.
+# wait_lanes: waits for the lanes, and prints their output.
 wait_lanes() {
   local lane
   for lane in "${!lane_pids[@]}"; do
-    printf '\nwaiting for the %s lane\n' "$lane"
-    wait "${lane_pids[$lane]}" || printf 'FAILED   the %s lane was aborted\n' "$lane" >>"$work/summary"
+    wait "${lane_pids[$lane]}" || echo "FAILED  the lane $lane was aborted" >>"$work/summary"
+    kill -TERM -- "-${lane_pids[$lane]}" 2>/dev/null || true
     unset "lane_pids[$lane]"
-    cat "$work/lane-$lane.log"
   done
+  cat "$work"/lane-*.log
 }
 
-# finish START: prints the failures, the table of steps, the missing prerequisites and the totals.
+# finish: prints the failures and the table of steps. It fails unless all have passed.
 finish() {
-  local missing passed failed
-  passed=$(grep -c '^passed' "$work/summary" || true)
+  local failed
   failed=$(grep -c '^FAILED' "$work/summary" || true)
-  missing=$(wc -l <"$work/missing")
   cat "$work/failures"
-  printf '\n=== Summary (%s s)\n' "$(seconds_since "$1")"
+  printf '\n=== Summary (%d s)\n' "$SECONDS"
   cat "$work/summary"
-  printf '\nmissing or skipped: %d\n' "$missing"
-  sed 's/^/  - /' "$work/missing"
-  printf '%d passed, %d failed\n' "$passed" "$failed"
-  # A step that could not run has not passed.
-  ((failed == 0)) && ! grep -q '^missing' "$work/summary"
+  printf '%d passed, %d failed\n' "$(grep -c '^passed' "$work/summary")" "$failed"
+  ((failed == 0))
 }

@@ -79,9 +79,6 @@ EOF
 run_proxies() {
   local dir=$work/proxies port=$((${BASE_PORT:-17101} + 100)) program=$work/meshnode name size round line
   local -A at=([direct]=0 [haproxy]=2 [nginx]=3 [caddy]=4 [meshnode]=5)
-  for name in wrk haproxy nginx caddy; do
-    require "$name" has "$name"
-  done
   mkdir -p "$dir"
   proxies_configure "$dir" "$port"
   go build -o "$program" ./cmd/meshnode

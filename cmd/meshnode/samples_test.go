@@ -20,6 +20,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/config"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/checks/samples"
+	"github.com/meshnode/meshnode/tests/fixture"
 )
 
 func TestSamplesOfHowToPages(t *testing.T) {
@@ -55,13 +56,9 @@ func TestSamplesWithPlantedMistakesFail(t *testing.T) {
 }
 
 func samplesConfig(t *testing.T) samples.Config {
-	project := os.Getenv("SAMPLES_PROJECT")
-	if project == "" {
-		t.Fatal("SAMPLES_PROJECT is not set; run .ci/run samples")
-	}
 	return samples.Config{
 		Root:    must(filepath.Abs("../..")),
-		Project: project,
+		Project: fixture.VitestProject(t),
 		Gateway: gateway.New(clitest.StartCluster(t, 1)[0], gateway.Config{}),
 		Parse:   parseCommandLine,
 		Run: func(args ...string) error {

@@ -12,7 +12,7 @@
 // Users also fill carts that expire, watch queries and an index, and try to reach what is not theirs. Every balance
 // starts at zero and may become negative, so a tenant's money always adds up to zero once it has all arrived.
 //
-// app.go and order.go are the application in Go. Its twins for the SDKs are in internal/checks/proctest/testdata.
+// app.go and order.go are the application in Go. Its twins for the SDKs are in tests/testdata.
 //
 // This package is unstable: it serves the command meshnode sim, and any minor version may change it.
 package shop

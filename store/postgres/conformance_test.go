@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/storetest"
 )
@@ -53,15 +54,9 @@ func conform(t *testing.T, url string, noWait bool) {
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	db := pgtest.Start(t)
-	conform(t, db.URL(), false)
+	conform(t, db.URL(), testkit.Size(true, false)) // The long form polls behind PgBouncer.
 	db.Await("SELECT count(*) = 0 FROM pg_stat_activity WHERE application_name = 'meshnode'")
 	if n := db.Query("SELECT sum(deadlocks) FROM pg_stat_database"); n != "0" {
 		t.Errorf("%s deadlocks", n)
 	}
-}
-
-func TestConformanceBehindPgBouncerWithUnusualDefaults(t *testing.T) {
-	t.Parallel()
-	db := pgtest.Start(t, "default_transaction_isolation = 'repeatable read'", "search_path = ''", "standard_conforming_strings = off")
-	conform(t, db.Bouncer(), true)
 }

@@ -26,3 +26,9 @@ func TestGoodputReturnsAfterOutage(t *testing.T) {
 		Start:  db.Start,
 	})
 }
+
+func TestConformanceBehindPgBouncerWithUnusualDefaults(t *testing.T) {
+	t.Parallel()
+	db := pgtest.Start(t, "default_transaction_isolation = 'repeatable read'", "search_path = ''", "standard_conforming_strings = off")
+	conform(t, db.Bouncer(), true)
+}

@@ -40,7 +40,7 @@ func TestOnlyItsStoreLinksTheMongoDriver(t *testing.T) {
 
 func TestOnlyTheCommandLinksS3AndAge(t *testing.T) {
 	libraries := regexp.MustCompile(`^(github\.com/minio/|filippo\.io/age)`)
-	for _, p := range goList(t, "./...") {
+	for _, p := range productPackages(t) {
 		if slices.ContainsFunc(p.Imports, libraries.MatchString) && !strings.HasPrefix(p.ImportPath, module+"cmd/meshnode/internal/") {
 			t.Errorf("%s imports a library of the scheduled backups", p.ImportPath)
 		}

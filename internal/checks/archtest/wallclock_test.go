@@ -13,11 +13,11 @@ import (
 )
 
 // All tests in these directories run in real time.
-var realTimeTests = []string{"internal/checks/proctest", "internal/checks/browser", "store/postgres"}
+var realTimeTests = []string{"tests/*", "store/postgres"}
 
 func TestRealTimeTestsAssertNoTimeLimits(t *testing.T) {
 	for _, dir := range realTimeTests {
-		paths, err := filepath.Glob(filepath.Join(repoRoot, dir, "*_test.go"))
+		paths, err := filepath.Glob(filepath.Join(repoRoot, dir, "*.go"))
 		if err != nil || len(paths) == 0 {
 			t.Fatalf("%s has no tests: %v", dir, err)
 		}

@@ -4,6 +4,7 @@ package mutants
 
 import (
 	"encoding/json"
+	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -16,11 +17,13 @@ import (
 	"testing"
 )
 
+var file = flag.String("file", "*.yaml", "a pattern for the files in testdata")
+
 // A mutant is killed if its test passes without it, and fails with it for the expected reason. A build
 // failure does not count. MUTANTS is a regexp that selects mutants by name.
 func TestMutantsAreKilled(t *testing.T) {
 	selected := regexp.MustCompile(os.Getenv("MUTANTS"))
-	mutants := slices.DeleteFunc(load(t, "*.yaml"), func(m mutant) bool { return !selected.MatchString(m.Name) })
+	mutants := slices.DeleteFunc(load(t, *file), func(m mutant) bool { return !selected.MatchString(m.Name) })
 	if len(mutants) == 0 {
 		t.Fatalf("no mutant matches %q", selected)
 	}

@@ -26,7 +26,7 @@ const Testdata = "internal/checks/samples/testdata"
 // Config has what the samples are checked against.
 type Config struct {
 	Root    string // the repository, as an absolute path
-	Project string // a copy of proctest's shop, with Vitest and the built SDK in node_modules
+	Project string // a copy of tests/testdata/shop, with Vitest and the built SDK in node_modules
 
 	Run         func(args ...string) error // runs a command of meshnode
 	Parse       func(args ...string) error // validates its command line, and runs nothing

@@ -170,7 +170,7 @@ test("calls spread over the addresses, and leave a silent one", async (t) => {
   for (const before = proxy.bytes; proxy.bytes < before + 100; ) await add();
 });
 
-// The step "runtimes" of .ci/run adds Bun and Deno.
+// ".ci/run full sdk" adds Bun and Deno.
 for (const runtime of process.env.RUNTIMES?.split(",") ?? ["node"]) {
   test(`an idle client lets ${runtime} exit`, async (t) => {
     const { proxy } = await setUp(t);

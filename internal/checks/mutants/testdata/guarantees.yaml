@@ -34,7 +34,7 @@
 
 - name: no-shutdown-delay
   why: The node leaves before a load balancer has seen that it is not ready.
-  package: internal/checks/proctest
+  package: tests/proxy
   test: TestProxyRollingRestart
   tags: process
   reports: through node-
@@ -78,7 +78,7 @@
 
 - name: proxy-repeats-posts
   why: A request without a response seems safe to retry.
-  package: internal/checks/proctest
+  package: tests/proxy
   test: TestProxyUnderLoad
   tags: process
   reports: the POST in flight
@@ -99,7 +99,7 @@
 
 - name: only-retries-store-results
   why: A first attempt cannot be a duplicate, so its result seems not worth storing.
-  package: internal/checks/proctest
+  package: tests/entities
   test: TestEntityKills
   tags: process
   runs: 3
@@ -131,7 +131,7 @@
 
 - name: message-acknowledged-early
   why: Writing messages behind, in batches, makes sending faster.
-  package: internal/checks/proctest
+  package: tests/durable
   test: TestCrash
   tags: process
   reports: is in no journal
@@ -187,7 +187,7 @@
 
 - name: minority-keeps-table
   why: A node that has lost most members assumes that it is the one at fault.
-  package: internal/checks/proctest
+  package: tests/chaos
   test: TestPartitionSplit
   tags: process
   reports: timed out .* [3-5] owners
@@ -332,7 +332,7 @@
 
 - name: journal-records-store-time
   why: A run seems to need the same clock as its timer.
-  package: internal/storage/backup
+  package: internal/storage/backup/clustertest
   test: TestRestoreShortensNoDelay
   reports: has ended early
   edits:
@@ -941,7 +941,7 @@
 
 - name: watch-shares-a-result-that-read-the-caller
   why: Viewers with the same request get the same result.
-  package: internal/entities/live
+  package: internal/entities/live/clustertest
   test: TestViewersConvergeAfterFaults
   reports: got the result of
   edits:
@@ -951,7 +951,7 @@
 
 - name: watch-has-no-periodic-check
   why: Hints arrive on a reliable stream.
-  package: internal/entities/live
+  package: internal/entities/live/clustertest
   test: TestViewersConvergeAfterFaults
   reports: is stale for
   edits:

@@ -1,0 +1,261 @@
+# shellcheck shell=bash
+# The steps of .ci/run. A step runs its function run_NAME, or without one, the tests in the folder tests/NAME.
+#
+# LANE is the step's place in the gate: "first" and "last" run alone, and the others at the same time. With "-", it is not
+# in the gate. SLOW says whether its long form runs every night. NEEDS are cases of the function provide, or else Debian packages.
+
+#    NAME               LANE  SLOW NEEDS                                TITLE
+step build              first no   ''                                   'builds what the process tests share, and runs meshnode dev'
+step lint               idle  no   node                                 'formatters and linters, as in make lint'
+step console            idle  no   node                                 'the committed bundle of the console matches its sources'
+step site               idle  yes  'node python3-sphinx furo'           'builds the documentation, and checks its links'
+step sdk                1     yes  'node python postgres nginx openssl curl' 'both SDKs, and their conformance suite'
+step harness            1     yes  'node python'                        'tests on the harness in Vitest and pytest, and the samples of the guide'
+step sim                1     yes  ''                                   'shipped and random scenarios of the simulator'
+step mesh               2     yes  wamerican                            'joins, leaves, crashes, data directories and TLS'
+step chaos              2     yes  network                              'kills, freezes, restarts and partitions under plain calls'
+step sidecar            2     no   'node ruby'                          'apps without an SDK, and their supervision'
+step proxy              2     yes  node                                 'HTTP apps behind the proxy; long: express-session, MCP and gRPC'
+step postgres           2     yes  postgres                             'the store on PostgreSQL; long: PgBouncer and outages'
+step shop               3     yes  'node network databases'             'all features in both SDKs, under overlapping faults and operations'
+step linearizable       3     yes  'network databases'                  'entities stay linearizable under every fault; poison calls'
+step runs               3     yes  node                                 'workflows in both SDKs through kills and deploys'
+step upgrade            3     yes  'node databases'                     'data and open runs of earlier releases; schema changes under load'
+step leader             3     yes  ''                                   'kills of the leader of the built-in store, and a rolling restart'
+step operate            3     yes  ''                                   'key rotation, drains, reloads and upgrades under load'
+step test               last  yes  ''                                   'go test ./..., shuffled'
+step race               last  no   'gcc libc6-dev'                      'the transport, the node and the gateway, with the race detector'
+step race-faults        last  no   'gcc libc6-dev'                      'entities, workflows and the store under faults, with the race detector'
+step race-entities      -     yes  'gcc libc6-dev'                      'all packages of the entity layer, with the race detector'
+step race-mesh          -     yes  'gcc libc6-dev'                      'all other packages, with the race detector'
+step coverage           -     yes  ''                                   'the tests cover 85 % of each public package'
+step fuzz               -     yes  ''                                   'every fuzz target, for FUZZTIME each'
+step soak               -     yes  ''                                   'calls and streams over failing connections'
+step cross              -     yes  ''                                   'builds and vets for macOS and Windows'
+step modules            -     yes  node                                 'lints and tests the other Go modules'
+step joining            -     yes  network                              'discovery, blocked ports, and rejoins'
+step foreign            -     yes  'node perl curl neovim python3-pynvim' 'third-party HTTP and MessagePack-RPC clients'
+step entities           -     yes  postgres                             'entity state during joins, leaves, kills and balancing'
+step durable            -     yes  ''                                   'transfers survive kills, and apply exactly once'
+step chat               -     yes  node                                 'sessions and 1,000 subscribers through deploys and kills'
+step failover           -     yes  'postgres procps'                    'PostgreSQL standbys are promoted'
+step mongodb-store      -     yes  'postgres mongodb'                   'the store on replica sets and shards'
+step mongodb            -     yes  'network mongodb'                    'entities on MongoDB under every fault, and with a new shard'
+step mistakes           -     yes  'network postgres mongodb'           'wrong stores, wrong clocks, replaced machines and full disks'
+step backups            -     yes  seaweedfs                            'a restore from S3 after the loss of all nodes'
+step metrics            -     yes  prometheus                           'the alerts and the dashboard against Prometheus'
+step traces             -     yes  ''                                   'export to the OpenTelemetry Collector'
+step browser            -     yes  'node chromium'                      'the console in Chromium'
+step tracker            -     yes  'node chromium'                      'the tracker example in Chromium, through deploys and kills'
+step examples           -     yes  'node python curl fortunes redis-server' 'the examples, with kills'
+step samples            -     yes  'node python postgres prometheus'    'the code, commands and configuration of the how-to pages'
+step tutorials          -     yes  packages                             'runs the tutorials and the README, on the default ports'
+step quickstart         -     yes  'packages python procps'             'from the built packages to a tested service, on the default ports'
+step deploy             -     yes  'network node kubernetes systemd rpm skopeo jq curl openssl' 'packages, systemd unit, Compose file, Helm chart and image'
+step benchmarks         -     yes  'node postgres mongodb'              'runs every benchmark once, to see that it works'
+step mutants            -     yes  'network node postgres'              'plants a bug against each guarantee; MUTANTS=REGEXP selects some'
+step mutants-invariants -     yes  ''                                   'the same for the invariants of the simulator'
+step mutants-shop       -     yes  ''                                   'the same for the search of the shop'
+step endurance          -     no   'node network'                       'benchmark: resources level off at half of the capacity'
+step compare            -     no   ''                                   'benchmark: the time of a call against another commit'
+step proxies            -     no   'wrk haproxy nginx caddy'            'benchmark: the proxy against HAProxy, nginx and Caddy'
+step release            -     no   node                                 'builds the artifacts of all platforms twice, and compares them'
+
+provide() {
+  case $1 in
+    node) has node npm || require_debian nodejs npm ;;
+    chromium) has google-chrome || require_debian chromium ;;
+    python) require_debian mypy flit python3-pip python3-pytest python3-pytest-xdist ;;
+    postgres) require_debian postgresql pgbouncer libfaketime ;;
+    mongodb) [[ -n ${MONGODB_BIN:-} ]] || require_conda mongodb mongodb=8.3 ;;
+    databases) ((!full)) || { provide postgres && provide mongodb; } ;; # The short forms use the built-in store.
+    seaweedfs) require_conda seaweedfs seaweedfs=4.18 ;;
+    kubernetes) require_conda deploy kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd docker-compose ;;
+    network)
+      ((EUID == 0)) || unavailable 'root, to create network namespaces'
+      require_debian iproute2 iptables strace
+      ;;
+    packages) # the release files of this platform
+      provide node
+      require_debian curl python3-venv
+      export DIST=${DIST:-$work/packages}
+      [[ -f $DIST/SHA256SUMS ]] || go -C tools/release run . -platforms host -out "$DIST"
+      ;;
+    *) require_debian "$1" ;;
+  esac
+}
+
+# size SHORT LONG: prints the value for this run's form.
+size() { if ((full)); then echo "$2"; else echo "$1"; fi; }
+
+# go_test ARG...: runs go test without its cache of results. The timeout only ends a hang. VERBOSE=1 prints the
+# measurements that tests log.
+go_test() {
+  local verbose=${VERBOSE:-${ENFORCE_TARGETS:-}}
+  go test -count=1 -timeout 30m ${verbose:+-v} "$@" ${RUN:+-run "$RUN"} ${ENFORCE_TARGETS:+-parallel=1} | sed -u '/\[no test files\]$/d'
+}
+
+process_test() { go_test -tags "$(size process process,long)" "$@"; }
+
+# check_coverage ARG...: runs a command that takes -coverprofile, and checks that profile.
+check_coverage() {
+  local profile=$work/$BASHPID.cover
+  "$@" -coverprofile "$profile"
+  COVER_PROFILE=$profile process_test ./tests/coverage
+}
+
+run_build() {
+  go list -export -test -tags process ./tests/... >/dev/null # Otherwise each lane would compile the same packages.
+  go run ./cmd/meshnode dev --once
+}
+
+run_lint() { .ci/lint; }
+# The step sim runs the shipped scenarios.
+run_test() { go_test -shuffle="${SHUFFLE:-on}" -tags "$(size '' long)" -skip "$(size '^$' '^TestShipped')" ./...; }
+run_soak() { go_test -v -run '^TestSoak$' ./transport -soak "${SOAK:-20s}"; }
+run_samples() { process_test -run '^TestSamples' ./cmd/meshnode; }
+run_shop() { process_test -parallel 1 -timeout "$((4 * ${SHOP_SECONDS:-0} + 1800))s" ./tests/shop; }
+run_mesh() { process_test -count "$(size 1 10)" ./tests/mesh; }
+run_chaos() { process_test -count "$(size 1 2)" ./tests/chaos; }
+run_linearizable() { process_test -parallel "$(size 2 1)" ./tests/linearizable; }
+run_joining() { process_test -parallel 4 ./tests/joining; }
+run_endurance() { process_test -v -timeout 0 ./tests/endurance; }
+
+race_test() { GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go_test -race -shuffle="${SHUFFLE:-on}" "$@"; }
+
+# race_matching GREP_ARG...: tests the packages that grep selects.
+race_matching() {
+  local packages
+  mapfile -t packages < <(go list ./... | cut -d / -f 4- | grep -E "$@" | sed 's|^|./|')
+  wait $!
+  race_test "${packages[@]}"
+}
+
+entity_layer='^(entity|workflow|queue|store|examples|internal/(entities|storage|checks))'
+run_race-entities() { race_matching "$entity_layer"; }
+run_race-mesh() { race_matching --invert-match "$entity_layer"; }
+run_race() { race_test ./node ./gateway ./transport ./node/client; }
+
+# These tests cross all features of entities, and the built-in store, with faults.
+run_race-faults() {
+  race_test -run '^TestShopSurvivesEverything$|^TestLinearizability/^1$|^TestRandomPrograms$|^TestViewersConverge/^0' \
+    ./sim/runner ./entity ./internal/checks/flowgen ./internal/entities/live/clustertest
+}
+
+run_console() {
+  local console=internal/observability/console
+  git ls-files -z --cached --others --exclude-standard "$console" ":!$console/dist" | xargs -0 cp --parents -t "$work"
+  npm --prefix "$work/$console" ci --prefer-offline --no-audit --no-fund
+  npm --prefix "$work/$console" run build
+  diff -rq "$console/dist" "$work/$console/dist" || { echo "$console/dist is out of date; run make generate" && return 1; }
+}
+
+run_coverage() {
+  local packages
+  # The tests of the databases need servers, so their own steps check them.
+  mapfile -t packages < <(go list ./... | grep -vE '/(internal|cmd|examples|tests|store/postgres|store/mongodb)(/|$)')
+  wait $!
+  check_coverage go_test "${packages[@]}"
+}
+
+run_postgres() {
+  check_coverage process_test ./store/postgres
+  ((!full)) || process_test -run '^TestMigrate' ./cmd/meshnode
+}
+
+run_mongodb-store() {
+  check_coverage process_test ./store/mongodb
+  process_test -run '^TestMongo' ./cmd/meshnode
+}
+
+# The Python apps run from the wheel, as they would for a user. Debian 12 lacks pydantic 2, which the unit tests need.
+run_sdk() {
+  local python=/usr/bin/python3 wheel=$work/wheel
+  require_conda python python=3.10 'pydantic>=2.8,<3' orjson
+  (cd sdk/python && "$python" -m mypy --cache-dir "$cache/mypy")
+  "$python" -m pip install --quiet --no-index --no-build-isolation --root-user-action ignore --target "$wheel" ./sdk/python
+  test -f "$wheel/meshnode/py.typed"
+  OLDEST_PYTHON=$cache/python/bin/python PYTHON_SDK=$wheel process_test -parallel 4 ./tests/sdk
+}
+
+# Builds in a copy of the whole tree, because pages link to source files. SITE_OUTPUT=DIRECTORY keeps the site.
+run_site() {
+  local site=$work/site target
+  mkdir "$site"
+  git ls-files -z --cached --others --exclude-standard | tar --null --ignore-failed-read -T - -cf - | tar -C "$site" -xf -
+  npm --prefix "$site/docs" ci --prefer-offline --no-audit --no-fund
+  npm --prefix "$site/sdk/typescript" ci --prefer-offline --ignore-scripts --no-audit --no-fund
+  npm --prefix "$site/docs" run api
+  npm --prefix "$site/docs" run build
+  grep -F '(/concepts/which.md)' "$site/docs/.vitepress/dist/llms.txt"
+  [[ -z ${SITE_OUTPUT:-} ]] || cp -rLT "$site/docs/.vitepress/dist" "$SITE_OUTPUT"
+  for target in $(size '' 'missing.md ../missing.go'); do # a page and a source file
+    printf '# Dead link\n\n[link](%s)\n' "$target" >"$site/docs/dead.md"
+    if npm --prefix "$site/docs" run build &>"$site/dead.log"; then
+      echo "the site builds with a dead link to $target" && return 1
+    fi
+    grep -m 1 'missing' "$site/dead.log"
+  done
+}
+
+run_quickstart() {
+  local language
+  unshare --mount true || unavailable 'the right to create mount namespaces'
+  for language in TypeScript React Python Go; do .ci/quickstart "$language" "$work/quickstart/$language"; done
+}
+
+run_cross() {
+  local os
+  for os in darwin windows; do
+    GOOS=$os CGO_ENABLED=0 go build ./...
+    GOOS=$os CGO_ENABLED=0 go vet ./...
+  done
+}
+
+run_modules() {
+  local module
+  MODULES='tests/traces tools/release examples/rate-limiter/compare' .ci/lint
+  go mod verify
+  for module in tools tools/lint; do go -C "$module" mod tidy -diff; done
+  for module in bench tools/release examples/rate-limiter/compare; do (cd "$module" && go_test ./...); done
+}
+
+# fuzz_one PACKAGE TARGET: Go before 1.27 sometimes reports the end of the fuzz time as "context deadline exceeded",
+# without a failing input (golang/go issue 75804). A busy machine may not get past the seed corpus, so it tries again.
+fuzz_one() {
+  local log=$work/fuzz.out
+  for _ in 1 2 3; do
+    if ! go test -run='^$' -fuzz="^$2\$" -fuzztime="${FUZZTIME:-5s}" -fuzzminimizetime=10x "$1" &>"$log"; then
+      if grep -q 'Failing input written' "$log" || ! grep -q '^ *context deadline exceeded$' "$log"; then break; fi
+    fi
+    grep -o 'execs: [1-9][0-9]*' "$log" | tail -n 1 && return
+  done
+  cat "$log"
+  return 1
+}
+
+run_fuzz() {
+  local package target
+  git grep -oE '^func Fuzz\w+' -- '*_test.go' | sed -E 's|/[^/]*:func | |' | while read -r package target; do
+    printf '%s %s: ' "$package" "$target"
+    fuzz_one "./$package" "$target"
+  done
+}
+
+run_benchmarks() {
+  local name
+  git grep -l '^func Benchmark' -- '*_test.go' ':!bench' | sed -E 's|^|./|; s|/[^/]*$||' | sort -u |
+    xargs go test -run='^$' -bench=. -benchtime=1x
+  cd bench || return
+  go build -o "$work/bench" .
+  for name in calls clients builtin postgres timers workflows capacity growth sockets watches users backup; do "$work/bench" "$name" --quick; done
+  "$work/bench" mongodb --quick --stores 2,postgres,builtin
+  "$work/bench" apps --quick --cases memory,large-python,neighbor
+  "$work/bench" overload --quick --handlers 100ms --shapes pool --loads 0.5,2 --plot "$work/overload.svg"
+}
+
+# plant FILE: the mutants need programs of their own, so they share none with the other steps.
+plant() { FIXTURE_DIR='' go_test -v -parallel 2 -tags process -run '^TestMutantsAreKilled$' ./internal/checks/mutants -file "$1"; }
+run_mutants() { if [[ -n ${MUTANTS:-} ]]; then plant '*.yaml'; else plant guarantees.yaml; fi; }
+run_mutants-invariants() { plant invariants.yaml; }
+run_mutants-shop() { plant shop.yaml; }

@@ -1,0 +1,27 @@
+// Package tutorials executes the tutorials and the README's demo from their Markdown. It needs Linux,
+// bash, curl, Python, Node.js, the npm and Go registries, and meshnode's default ports:
+//
+//	.ci/run tutorials
+//
+// A page starts in the repository's root, with a temporary HOME, and with DIST and the command
+// as docs/how-to/install.md leaves them. Its commands share their variables and working directory.
+// A word after a fence's language, which readers do not see, selects what the test does:
+//
+//	sh              runs the commands, which must succeed
+//	sh fails        runs the commands, which must fail
+//	sh retry        repeats the commands until they pass; use it only where that is harmless
+//	sh background   leaves the commands running, and continues in a fresh shell in HOME
+//	text            is the whole output of the preceding commands
+//	console         has commands after "$ ", each followed by its output; it also accepts retry
+//	LANG file=NAME  writes a file
+//	diff file=NAME  applies one change to a file
+//	LANG skip       does nothing
+//
+// Any other fence fails the test. In output, "..." matches any text, and the amount of white space
+// does not matter. In commands, PID_OF_NODE_4 is the PID that "meshnode dev" has printed for node-4.
+//
+// A page whose fences end in labels, such as "[Go]", runs once per label, without the other tabs.
+//
+// A line "<!-- test: COMMAND -->" is a hidden command, which is repeated until it succeeds. Where
+// the reader waits for "meshnode dev", use the command "ready SERVICE".
+package tutorials
