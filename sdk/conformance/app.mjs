@@ -192,7 +192,7 @@ const shelf = entity("shelf", {
   },
   indexes:
     process.env.STORAGE === "memory" ? {} : { value: (state) => indexed(state.value), ...scaled },
-  timeouts: { Run: "25s" },
+  timeouts: { Run: "25s", Read: "25s" },
   queries: { Read: program },
   methods: {
     Run: program,

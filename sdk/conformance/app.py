@@ -301,7 +301,7 @@ async def execute(ctx, instruction):
 
 
 @shelf.method("Run", timeout="25s")
-@shelf.query("Read")
+@shelf.query("Read", timeout="25s")
 async def program(ctx, instructions):
     return [printable(await execute(ctx, instruction)) for instruction in instructions]
 
