@@ -373,7 +373,7 @@
 - name: failed-call-in-memory-sends-messages
   why: Only a store seems to need a rollback.
   package: entity
-  test: TestAllKindsBehaveAlike
+  test: TestAllKindsBehaveAlike/Go/an_error_has_no_effects
   reports: other=30
   edits:
     - file: internal/entities/runtime/run.go
