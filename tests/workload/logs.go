@@ -48,15 +48,15 @@ type Logs struct {
 	parents []parentEntry
 }
 
-// LogState and the other types here mirror the log entity of command entityworker, which documents them.
-type (
-	LogState struct{ IDs []uint64 }
-	LogEntry struct {
-		ID, Child uint64
-		To        string
-		Delay     time.Duration
-	}
-)
+// LogState mirrors the state of the log entity in command entityworker.
+type LogState struct{ IDs []uint64 }
+
+// LogEntry mirrors the request of AppendLog, which command entityworker documents.
+type LogEntry struct {
+	ID, Child uint64
+	To        string
+	Delay     time.Duration
+}
 
 // The methods of a log.
 var (
