@@ -14,7 +14,8 @@ import (
 func TestAPIKeepsReleasedNames(t *testing.T) {
 	current := strings.Split(repositoryFile(t, "api.txt"), "\n")
 	for line := range strings.SplitSeq(repositoryFile(t, "internal/checks/archtest/testdata/api-released.txt"), "\n") {
-		if !slices.Contains(current, line) {
+		pattern := strings.ReplaceAll(regexp.QuoteMeta(line), `(_ `, `(\w+ `) // An unused parameter may get a name.
+		if !slices.ContainsFunc(current, regexp.MustCompile("^"+pattern+"$").MatchString) {
 			t.Errorf("removed or changed since the last release: %s", line)
 		}
 	}
