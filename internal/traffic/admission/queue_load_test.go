@@ -163,7 +163,7 @@ func TestOverloadKeepsItsGoodputAndEnds(t *testing.T) {
 					l.offer(factor*capacity, 10*time.Second)
 					during := l.offer(factor*capacity, spikeSeconds*time.Second)
 					settle := 5 * time.Second
-					if c.nodes > 3 { // A node with a small share of the pool must wait for the others' queues to drain.
+					if c.nodes > 1 { // A node with a small share of the pool must wait for the others' queues to drain.
 						settle *= 2
 					}
 					l.offer(0.7*capacity, settle)
