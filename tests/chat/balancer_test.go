@@ -75,7 +75,7 @@ type balancer struct {
 // startChat starts three nodes whose sessions expire after idle.
 func startChat(t *testing.T, s fixture.SDK, durable bool, idle time.Duration) *balancer {
 	t.Helper()
-	// With the profile local, a loaded machine would declare live nodes dead, which loses state in memory.
+	// The short timeouts of --profile local would declare live nodes dead on a busy machine, and in-memory state would be lost.
 	cfg := fixture.Config{HTTP: true, Flags: []string{"--profile", "lan", "--damping", "0"}}
 	cfg.App = s.Command(t, "assistant/assistant", "IDLE="+idle.String(), "ARCHIVE=archive.Add")
 	if durable {

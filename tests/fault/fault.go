@@ -103,5 +103,5 @@ func Together(repairs ...func()) func() {
 // nothingToRepair is the repair of a fault that is over at once.
 func nothingToRepair() {}
 
-// sleepUpTo sleeps for a random time, so that the next event meets a random moment.
+// sleepUpTo sleeps for a random duration below limit, to vary the timing of faults.
 func sleepUpTo(r *rand.Rand, limit time.Duration) { time.Sleep(time.Duration(r.Int64N(int64(limit)))) }

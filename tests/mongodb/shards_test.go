@@ -25,7 +25,7 @@ const mongoDatabase, mongoRecords = "meshnode", "records"
 func TestMongoFaults(t *testing.T) {
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		c := workload.StartEntityWorkers(t, 5, 0, fixture.Config{Network: network, Store: fixture.ShardedMongoDB(t, 3, 1)})
-		// A chunk moves in every round, and not only when its turn comes.
+		// MoveChunk is left out of the schedule, because BeforeRound starts a chunk migration in every round.
 		faults := fault.NewSchedule(c, slices.DeleteFunc(slices.Clone(fault.All), func(f fault.Fault) bool { return f.Name == fault.MoveChunk.Name }))
 		faults.BeforeRound = func(target fault.Target) func() {
 			awaitCommits(c)
