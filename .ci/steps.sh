@@ -139,7 +139,7 @@ run_race() { race_test ./node ./gateway ./transport ./node/client; }
 # These tests cross all features of entities, and the built-in store, with faults.
 run_race-faults() {
   race_test -run '^TestShopSurvivesEverything$|^TestLinearizability/^1$|^TestRandomPrograms$|^TestViewersConverge/^0' \
-    ./sim/runner ./entity ./internal/checks/flowgen ./internal/entities/live/clustertest
+    ./sim/runner ./entity ./internal/checks/flowgen ./internal/entities/realtime/live/clustertest
 }
 
 run_console() {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/meshnode/meshnode/entity/internal/statecodec"
-	"github.com/meshnode/meshnode/internal/entities/rows"
+	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -3,8 +3,8 @@ package entity
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/entities/backend"
-	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/pack"
-	"github.com/meshnode/meshnode/internal/entities/backend"
-	"github.com/meshnode/meshnode/internal/entities/schedule"
+	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -7,8 +7,8 @@ import (
 	"net/http"
 
 	"github.com/meshnode/meshnode/gateway/internal/usertoken"
-	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node"

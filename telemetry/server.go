@@ -7,7 +7,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/meshnode/meshnode/internal/entities/txntrace"
+	"github.com/meshnode/meshnode/internal/entities/kernel/txntrace"
 	"github.com/meshnode/meshnode/rpc"
 )
 

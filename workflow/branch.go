@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/meshnode/meshnode/internal/entities/engine/machine"
-	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/entities/engine"
-	"github.com/meshnode/meshnode/internal/entities/replaycheck"
+	"github.com/meshnode/meshnode/internal/entities/workflows/engine"
+	"github.com/meshnode/meshnode/internal/entities/workflows/replaycheck"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/meshnode/meshnode/internal/entities/engine"
-	"github.com/meshnode/meshnode/internal/entities/limiter/limit"
-	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	"github.com/meshnode/meshnode/internal/entities/workflows/engine"
+	"github.com/meshnode/meshnode/internal/entities/workflows/limiter/limit"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

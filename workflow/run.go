@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/entities/engine"
-	"github.com/meshnode/meshnode/internal/entities/engine/machine"
-	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	"github.com/meshnode/meshnode/internal/entities/workflows/engine"
+	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

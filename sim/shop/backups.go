@@ -10,8 +10,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/stored"
-	"github.com/meshnode/meshnode/internal/entities/transfer"
+	"github.com/meshnode/meshnode/internal/entities/maintenance/stored"
+	"github.com/meshnode/meshnode/internal/entities/maintenance/transfer"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/quota"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/route"
-	"github.com/meshnode/meshnode/internal/entities/schemacount"
+	"github.com/meshnode/meshnode/internal/entities/maintenance/schemacount"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/membership"

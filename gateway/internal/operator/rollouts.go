@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/route"
-	"github.com/meshnode/meshnode/internal/entities/schemacount"
+	"github.com/meshnode/meshnode/internal/entities/maintenance/schemacount"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 )
 

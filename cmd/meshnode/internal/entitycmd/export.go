@@ -11,8 +11,8 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/archive"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/entities/stored"
-	"github.com/meshnode/meshnode/internal/entities/transfer"
+	"github.com/meshnode/meshnode/internal/entities/maintenance/stored"
+	"github.com/meshnode/meshnode/internal/entities/maintenance/transfer"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/entities/transfer"
+	"github.com/meshnode/meshnode/internal/entities/maintenance/transfer"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/stored"
+	"github.com/meshnode/meshnode/internal/entities/maintenance/stored"
 	"github.com/meshnode/meshnode/rpc"
 )
 

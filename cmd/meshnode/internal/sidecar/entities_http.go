@@ -12,7 +12,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 )
 
 // errNoKinds means that an app answers over HTTP, but announces no kinds.

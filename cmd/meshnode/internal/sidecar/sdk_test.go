@@ -14,9 +14,9 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	apphost "github.com/meshnode/meshnode/internal/entities/app"
-	"github.com/meshnode/meshnode/internal/entities/appproto"
-	"github.com/meshnode/meshnode/internal/entities/runtime"
+	apphost "github.com/meshnode/meshnode/internal/entities/apps/app"
+	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
+	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 )

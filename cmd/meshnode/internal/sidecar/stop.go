@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/entities/appconn"
+	"github.com/meshnode/meshnode/internal/entities/apps/appconn"
 )
 
 const (

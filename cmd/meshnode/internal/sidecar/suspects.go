@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"time"
 
-	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -27,7 +27,7 @@ import (
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/internal/call/policy"
-	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"

@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/archive"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/entities/replaycheck"
+	"github.com/meshnode/meshnode/internal/entities/workflows/replaycheck"
 	"github.com/meshnode/meshnode/rpc"
 )
 

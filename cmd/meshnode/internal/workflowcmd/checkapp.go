@@ -17,10 +17,10 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/entities/app"
-	"github.com/meshnode/meshnode/internal/entities/appconn"
-	"github.com/meshnode/meshnode/internal/entities/appproto"
-	"github.com/meshnode/meshnode/internal/entities/replaycheck"
+	"github.com/meshnode/meshnode/internal/entities/apps/app"
+	"github.com/meshnode/meshnode/internal/entities/apps/appconn"
+	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
+	"github.com/meshnode/meshnode/internal/entities/workflows/replaycheck"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/workflow"
 )
 

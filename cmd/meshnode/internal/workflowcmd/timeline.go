@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/entities/engine/machine"
-	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 )
 
 // timeline is a journal as operators read it.

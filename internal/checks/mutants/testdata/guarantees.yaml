@@ -28,7 +28,7 @@
   runs: 3
   reports: '; want [0-9]|entities with'
   edits:
-    - file: internal/entities/backend/memory/handoff.go
+    - file: internal/entities/kernel/backend/memory/handoff.go
       old: if e.state.Data == nil {
       new: if e.state.Data == nil || e.shared {
 
@@ -93,7 +93,7 @@
   test: TestTakeovers
   reports: after the crash took
   edits:
-    - file: internal/entities/backend/memory/memory.go
+    - file: internal/entities/kernel/backend/memory/memory.go
       old: 'Takeovers: opts.Takeovers'
       new: 'Takeovers: true'
 
@@ -105,7 +105,7 @@
   runs: 3
   reports: '[1-9][0-9]* lost or doubled'
   edits:
-    - file: internal/entities/runtime/machine.go
+    - file: internal/entities/kernel/runtime/machine.go
       old: 'case r == changed:'
       new: 'case r == changed && m.mayBeDuplicate():'
 
@@ -115,7 +115,7 @@
   test: TestCrashAfterTheLastChunkAbortsTheCall
   reports: the reply
   edits:
-    - file: internal/entities/runtime/run.go
+    - file: internal/entities/kernel/runtime/run.go
       old: return r.Abort("its node failed")
       new: return err
 
@@ -125,7 +125,7 @@
   test: TestSubscriptionSurvivesOwnerFaults
   reports: gap
   edits:
-    - file: internal/entities/feed/subscriber.go
+    - file: internal/entities/kernel/feed/subscriber.go
       old: before != s.last {
       new: missed(s.last, before) > 0 {
 
@@ -136,7 +136,7 @@
   tags: process
   reports: is in no journal
   edits:
-    - file: internal/entities/delivery/users.go
+    - file: internal/entities/messages/delivery/users.go
       old: 'outcome, err := s.store.Commit(ctx, store.Txn{Send: []store.Message{*m}})'
       new: |-
         var outcome store.Outcome
@@ -202,7 +202,7 @@
   test: TestMergeKeepsTheLatestWrite
   reports: merge_test.go.*want
   edits:
-    - file: internal/entities/backend/memory/merge.go
+    - file: internal/entities/kernel/backend/memory/merge.go
       old: if newer.written < older.written {
       new: if false {
 
@@ -223,7 +223,7 @@
   test: TestIdempotencyKey
   reports: durable_test.go.*want 0
   edits:
-    - file: internal/entities/backend/durable/records.go
+    - file: internal/entities/kernel/backend/durable/records.go
       old: b.Now().Add(b.retention)
       new: b.Now().Add(time.Minute)
 
@@ -233,7 +233,7 @@
   test: TestCommitWithUnknownOutcomeIsAppliedOnce
   reports: want 200
   edits:
-    - file: internal/entities/runtime/call.go
+    - file: internal/entities/kernel/runtime/call.go
       old: 'case backend.ErrUnknown:'
       new: 'case backend.ErrUnknown: c.ID.Token += "x"'
 
@@ -243,7 +243,7 @@
   test: TestStoreOutage
   reports: Unavailable
   edits:
-    - file: internal/entities/backend/durable/read.go
+    - file: internal/entities/kernel/backend/durable/read.go
       old: return pause.For(ctx,
       new: return retries < 3 && pause.For(ctx,
 
@@ -253,7 +253,7 @@
   test: TestTimerWaitsForTheStore
   reports: want 1
   edits:
-    - file: internal/entities/delivery/dispatcher.go
+    - file: internal/entities/messages/delivery/dispatcher.go
       old: 'case <-time.After(idlePoll):'
       new: 'case <-time.After(idlePoll): return'
 
@@ -336,7 +336,7 @@
   test: TestRestoreShortensNoDelay
   reports: has ended early
   edits:
-    - file: internal/entities/runtime/layer.go
+    - file: internal/entities/kernel/runtime/layer.go
       old: c.client.DataTime(c.client.Now())
       new: c.client.Now()
 
@@ -366,7 +366,7 @@
   test: TestFailedCallChangesNothing
   reports: want 0
   edits:
-    - file: internal/entities/runtime/run.go
+    - file: internal/entities/kernel/runtime/run.go
       old: 'backend.Effects{Outcome:'
       new: 'backend.Effects{Messages: r.effects.Messages, Outcome:'
 
@@ -376,7 +376,7 @@
   test: TestAllKindsBehaveAlike/Go/an_error_has_no_effects
   reports: other=30
   edits:
-    - file: internal/entities/runtime/run.go
+    - file: internal/entities/kernel/runtime/run.go
       old: 'r.effects = backend.Effects{Outcome: backend.Outcome{Err: e}}'
       new: 'if r.call.kind.cfg.Durable { r.effects = backend.Effects{} }; r.effects.Err = e'
 
@@ -386,7 +386,7 @@
   test: TestQuerySeesExactlyTheCommittedState
   reports: want 7
   edits:
-    - file: internal/entities/backend/durable/read.go
+    - file: internal/entities/kernel/backend/durable/read.go
       old: 'if cached {'
       new: 'if cached || !c.Info.Failover {'
 
@@ -396,7 +396,7 @@
   test: TestRetriesKeepOrder
   reports: gave up before 24 hours
   edits:
-    - file: internal/entities/delivery/retry.go
+    - file: internal/entities/messages/delivery/retry.go
       old: cmp.Or(f.header.Timeout, defaultTimeout)
       new: cmp.Or(f.header.Timeout, rolloutTimeout)
 
@@ -406,7 +406,7 @@
   test: TestPoisonIsFoundAmongBystanders
   reports: the message to bystander.* is a dead letter
   edits:
-    - file: internal/entities/delivery/suspect.go
+    - file: internal/entities/messages/delivery/suspect.go
       old: takeTurn(ctx, a.node, current.maxGroup())
       new: takeTurn(ctx, a.node, anyGroup)
 
@@ -417,7 +417,7 @@
   runs: 3
   reports: has applied [02] outcomes
   edits:
-    - file: internal/entities/delivery/record.go
+    - file: internal/entities/messages/delivery/record.go
       old: err := a.commit(u, next...)
       new: 'err := a.commit(u); if err == nil { err = a.commitTxn(store.Txn{Send: next}) }'
 
@@ -427,7 +427,7 @@
   test: TestRollbackKeepsBatchInOrder
   reports: applied out of order
   edits:
-    - file: internal/entities/runtime/batch.go
+    - file: internal/entities/kernel/runtime/batch.go
       old: if commit.Err != nil {
       new: if false {
 
@@ -437,7 +437,7 @@
   test: TestRetriesKeepOrder
   reports: '13 attempts'
   edits:
-    - file: internal/entities/delivery/retry.go
+    - file: internal/entities/messages/delivery/retry.go
       old: h.Failures >= f.attempts()
       new: h.Failures > f.attempts()
 
@@ -457,7 +457,7 @@
   test: TestMailbox
   reports: a full mailbox
   edits:
-    - file: internal/entities/mailbox/mailbox.go
+    - file: internal/entities/kernel/mailbox/mailbox.go
       old: len(b.queue) >= limit
       new: len(b.queue) > limit
 
@@ -477,7 +477,7 @@
   test: TestBlockedWorkerLeavesOtherKeysRunning
   reports: timed out in counter.Add
   edits:
-    - file: internal/entities/appconn/conn.go
+    - file: internal/entities/apps/appconn/conn.go
       old: if verdict >= blocked {
       new: if verdict >= hung {
 
@@ -497,7 +497,7 @@
   test: TestQueryReadsOneVersionBesideAHotWriter
   reports: has read two versions
   edits:
-    - file: internal/entities/backend/durable/rows.go
+    - file: internal/entities/kernel/backend/durable/rows.go
       old: v.Record.Version != version &&
       new: v.Record.Version < version &&
 
@@ -507,7 +507,7 @@
   test: TestIndexIsIncompleteUntilItIsFilled
   reports: before the backfill
   edits:
-    - file: internal/entities/index/find.go
+    - file: internal/entities/search/index/find.go
       old: if found.Incomplete {
       new: if found.Incomplete && kind.Schema > 1 {
 
@@ -517,7 +517,7 @@
   test: TestPendingReadOfRowsCommitsNothing
   reports: want Internal with "returned while an operation was pending"
   edits:
-    - file: internal/entities/runtime/pending.go
+    - file: internal/entities/kernel/runtime/pending.go
       old: if r.operations.pending.Load() > 0 {
       new: if false {
 
@@ -527,7 +527,7 @@
   test: TestNoReadMissesTheWritesOfItsTransaction
   reports: want FailedPrecondition with "would miss
   edits:
-    - file: internal/entities/runtime/isolation.go
+    - file: internal/entities/kernel/runtime/isolation.go
       old: t := transactionOf(r.Info())
       new: var t callid.Transaction
 
@@ -538,7 +538,7 @@
   runs: 3
   reports: not strictly serializable.*is Illegal
   edits:
-    - file: internal/entities/backend/durable/workspace.go
+    - file: internal/entities/kernel/backend/durable/workspace.go
       old: txn.Changes = append(txn.Changes, *change)
       new: |-
         if change.Op.Writes() {
@@ -555,7 +555,7 @@
   runs: 3
   reports: not strictly serializable.*is Illegal
   edits:
-    - file: internal/entities/backend/durable/workspace.go
+    - file: internal/entities/kernel/backend/durable/workspace.go
       old: txn.Changes = append(txn.Changes, *change)
       new: |-
         if change.Op != store.Check || len(change.Results) > 0 || !parts[0].change().Op.Writes() {
@@ -568,7 +568,7 @@
   test: TestTornSnapshotIsReadAgain
   reports: the total is -?[1-9]
   edits:
-    - file: internal/entities/loan/txn.go
+    - file: internal/entities/kernel/loan/txn.go
       old: '&& !sameInstant'
       new: '&& !sameInstant && false'
 
@@ -578,7 +578,7 @@
   test: TestLostBorrowerDelaysParticipantsBriefly
   reports: no answer to account.Add
   edits:
-    - file: internal/entities/loan/lender.go
+    - file: internal/entities/kernel/loan/lender.go
       old: 'g.release(durable.Settlement{Stale: true})'
       new: ''
 
@@ -588,7 +588,7 @@
   test: TestCallToNewerSchemaIsRelayed
   reports: the subscriber has
   edits:
-    - file: internal/entities/loan/routes.go
+    - file: internal/entities/kernel/loan/routes.go
       old: table := s.node.TableOf(id.Kind)
       new: table := s.node.TableOf("unserved")
 
@@ -638,10 +638,10 @@
   test: TestOppositeTransfers
   reports: '[1-9][0-9]* busy'
   edits:
-    - file: internal/entities/loan/machine.go
+    - file: internal/entities/kernel/loan/machine.go
       old: return cmp.Or(strings.Compare(a.lender, b.lender), Compare(a.entity, b.entity))
       new: return 0
-    - file: internal/entities/loan/queue.go
+    - file: internal/entities/kernel/loan/queue.go
       old: slices.SortFunc(entities, Compare)
       new: |-
         named := slices.Clone(entities)
@@ -653,7 +653,7 @@
   test: TestEffectsOfParticipantsCommitTogether
   reports: y[0-9]+ has 105
   edits:
-    - file: internal/entities/loan/txn.go
+    - file: internal/entities/kernel/loan/txn.go
       old: t.draft.Discard()
       new: ''
 
@@ -663,7 +663,7 @@
   test: TestCrashAroundEachCommit
   reports: the attempts were
   edits:
-    - file: internal/entities/engine/execution.go
+    - file: internal/entities/workflows/engine/execution.go
       old: x.commit(rel)
       new: x.updateAttempts(now); x.commit(rel)
 
@@ -673,7 +673,7 @@
   test: TestFrozenOwnerRecordsNothing
   reports: after1
   edits:
-    - file: internal/entities/engine/commit.go
+    - file: internal/entities/workflows/engine/commit.go
       old: err != nil || t.Execution != x.id {
       new: err != nil || t.Execution == "" {
 
@@ -683,10 +683,10 @@
   test: TestUnknownCommitsRepeatNothing
   reports: does not match
   edits:
-    - file: internal/entities/engine/commit.go
+    - file: internal/entities/workflows/engine/commit.go
       old: if t.Commits == x.commits {
       new: if false {
-    - file: internal/entities/engine/commit.go
+    - file: internal/entities/workflows/engine/commit.go
       old: t.Commits != x.commits-1
       new: t.Commits < x.commits-1
 
@@ -696,10 +696,10 @@
   test: TestLeaveLetsAStepFinish
   reports: the step ran again
   edits:
-    - file: internal/entities/engine/execution.go
+    - file: internal/entities/workflows/engine/execution.go
       old: 'case x.halt != nil && len(x.attempts) == 0:'
       new: 'case x.halt != nil:'
-    - file: internal/entities/engine/execution.go
+    - file: internal/entities/workflows/engine/execution.go
       old: if a.isRunning() && !a.duringDrain &&
       new: if false && !a.duringDrain &&
 
@@ -709,7 +709,7 @@
   test: TestChangedCodePausesUntilItIsPatched
   reports: want paused
   edits:
-    - file: internal/entities/engine/machine/replay.go
+    - file: internal/entities/workflows/machine/replay.go
       old: 'case len(h.ops) == 0:'
       new: 'case h.left == 0:'
 
@@ -719,7 +719,7 @@
   test: TestRandomPrograms
   reports: has started after the cancellation of its run
   edits:
-    - file: internal/entities/engine/machine/cancel.go
+    - file: internal/entities/workflows/machine/cancel.go
       old: 'm.cancellation.requested && !o.Shield'
       new: 'm.cancellation.requested && !m.cancellation.interrupted && !o.Shield'
 
@@ -729,7 +729,7 @@
   test: TestRandomPrograms
   reports: both sides of the patch
   edits:
-    - file: internal/entities/engine/machine/replay.go
+    - file: internal/entities/workflows/machine/replay.go
       old: 'for _, e := range effective.entries {'
       new: 'for _, e := range effective.entries { if e.Op.Type() == wf.OpStep && !slices.ContainsFunc(journal, func(o wf.Entry) bool { return o.Op == e.Op && o.Type == wf.EntryResult }) { continue }'
 
@@ -739,13 +739,13 @@
   test: TestRandomPrograms
   reports: the run does not end
   edits:
-    - file: internal/entities/engine/inbox.go
+    - file: internal/entities/workflows/engine/inbox.go
       old: ', isMessage && info.Caller.Role != rpc.RoleUser:'
       new: ':'
-    - file: internal/entities/engine/inbox.go
+    - file: internal/entities/workflows/engine/inbox.go
       old: 'if isMessage {'
       new: 'if isMessage && info.Caller.Role == rpc.RoleUser {'
-    - file: internal/entities/engine/children.go
+    - file: internal/entities/workflows/engine/children.go
       old: 'replyTo.Unordered = true'
       new: 'replyTo.Unordered = false'
 
@@ -755,7 +755,7 @@
   test: TestRandomPrograms
   reports: the acknowledged signal \w+ is lost
   edits:
-    - file: internal/entities/engine/state.go
+    - file: internal/entities/workflows/engine/state.go
       old: 't.restoreSignal(*c.Item)'
       new: '_ = c.Item'
 
@@ -765,7 +765,7 @@
   test: TestRandomPrograms
   reports: was retried after its cancellation
   edits:
-    - file: internal/entities/engine/machine/cancel.go
+    - file: internal/entities/workflows/machine/cancel.go
       old: 'return o.branchCanceled ||'
       new: 'return o.branchCanceled && o.failures != 1 ||'
 
@@ -785,7 +785,7 @@
   test: TestEachUserHasTheirOwnIDs
   reports: has no result of their own
   edits:
-    - file: internal/entities/runtime/admit.go
+    - file: internal/entities/kernel/runtime/admit.go
       old: rpc.RoleUser && !c.servesAsReader()
       new: rpc.RoleUser && c.ID.Explicit() && !c.servesAsReader()
 
@@ -815,7 +815,7 @@
   test: TestRemovedMemberGetsNoFurtherEvent
   reports: authorize_test.go
   edits:
-    - file: internal/entities/verdicts/verdicts.go
+    - file: internal/entities/access/verdicts/verdicts.go
       old: t.changes >= changes && t.asked.After(oldest)
       new: t.asked.After(oldest)
 
@@ -835,7 +835,7 @@
   test: TestWhatIsStoredForAUserStaysWithinTheQuota
   reports: usage_test.go
   edits:
-    - file: internal/entities/runtime/usage.go
+    - file: internal/entities/kernel/runtime/usage.go
       old: len(c.Key) + len(outcome.Reply)
       new: len(c.Key)
 
@@ -845,7 +845,7 @@
   test: TestPresenceDoesNotFlickerWhenTheOwnerChanges
   reports: '\[alice=1 bob=2\] \[alice=1\]'
   edits:
-    - file: internal/entities/feed/presence.go
+    - file: internal/entities/kernel/feed/presence.go
       old: if !p.started && r.settlingLocked() {
       new: if false {
 
@@ -865,7 +865,7 @@
   test: TestCallsDoNotOvertakeASentStart
   reports: it was not started
   edits:
-    - file: internal/entities/engine/methods.go
+    - file: internal/entities/workflows/engine/methods.go
       old: if needsRun {
       new: if needsRun && method.Query {
 
@@ -875,7 +875,7 @@
   test: TestSpikeKeepsItsGoodputAndEnds
   reports: the goodput is
   edits:
-    - file: internal/entities/runtime/kind.go
+    - file: internal/entities/kernel/runtime/kind.go
       old: "\tinbound.UseQueue(h)\n"
       new: ""
 
@@ -891,17 +891,17 @@
 
 - name: participants-ignore-the-rollout
   why: A rollout concerns the owners of keys, and a participant is only borrowed.
-  package: internal/entities/job
+  package: internal/entities/maintenance/job
   test: TestAbortedCanaryDoesNotSpread
   reports: to schema
   edits:
-    - file: internal/entities/runtime/rollout.go
+    - file: internal/entities/kernel/runtime/rollout.go
       old: if schema <= r.input.Schema ||
       new: if r.isParticipant() || schema <= r.input.Schema ||
 
 - name: index-version-includes-the-schema
   why: A migration may change the indexed values.
-  package: internal/entities/job
+  package: internal/entities/maintenance/job
   test: TestSchemaChangeDoesNotReviveRolledBackIndex
   reports: finds by "Ann"
   edits:
@@ -911,11 +911,11 @@
 
 - name: migration-counts-as-a-change
   why: An entity's version tells when it was last written.
-  package: internal/entities/job
+  package: internal/entities/maintenance/job
   test: TestJobsDoNotExtendLife
   reports: 'want \[\]'
   edits:
-    - file: internal/entities/runtime/visit.go
+    - file: internal/entities/kernel/runtime/visit.go
       old: state.Idle = age.Idle
       new: state.Idle = 0
 
@@ -941,27 +941,27 @@
 
 - name: watch-shares-a-result-that-read-the-caller
   why: Viewers with the same request get the same result.
-  package: internal/entities/live/clustertest
+  package: internal/entities/realtime/live/clustertest
   test: TestViewersConvergeAfterFaults
   reports: got the result of
   edits:
-    - file: internal/entities/runtime/evaluate.go
+    - file: internal/entities/kernel/runtime/evaluate.go
       old: if r.IsWatched() && !r.IsAuthorizing() {
       new: if r.IsWatched() && r.IsAuthorizing() {
 
 - name: watch-has-no-periodic-check
   why: Hints arrive on a reliable stream.
-  package: internal/entities/live/clustertest
+  package: internal/entities/realtime/live/clustertest
   test: TestViewersConvergeAfterFaults
   reports: is stale for
   edits:
-    - file: internal/entities/live/hub.go
+    - file: internal/entities/realtime/live/hub.go
       old: go t.check(reads)
       new: go t.check(nil)
 
 - name: pause-of-a-kind-ends-that-of-a-restore
   why: The latest pause of a kind replaces the earlier one.
-  package: internal/entities/pauses
+  package: internal/entities/messages/pauses
   test: TestPausedRestoreHasNoEffectBeforeResume
   reports: effects; want 3
   edits:
@@ -975,7 +975,7 @@
   test: TestLimitHoldsUnderFaults
   reports: leaked
   edits:
-    - file: internal/entities/engine/queued.go
+    - file: internal/entities/workflows/engine/queued.go
       old: return nil, t.w.limiter.Release(t.run, ticket, true)
       new: return nil, nil
 
@@ -985,6 +985,6 @@
   test: TestLimitHoldsUnderFaults
   reports: were open at once
   edits:
-    - file: internal/entities/engine/state.go
+    - file: internal/entities/workflows/engine/state.go
       old: t.Updated = e.Time
       new: if t.Updated = e.Time; t.Continued > 0 { t.releaseTicket() }

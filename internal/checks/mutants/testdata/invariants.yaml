@@ -221,7 +221,7 @@
   runs: 5
   reports: '[1-9][0-9]* lost'
   edits:
-    - file: internal/entities/runtime/call.go
+    - file: internal/entities/kernel/runtime/call.go
       old: else if pending == nil {
       new: else if true {
 
@@ -232,7 +232,7 @@
   runs: 5
   reports: '[1-9][0-9]* violations'
   edits:
-    - file: internal/entities/backend/durable/entity.go
+    - file: internal/entities/kernel/backend/durable/entity.go
       old: e.fresh && isReadOnly(&txn)
       new: isReadOnly(&txn)
 
@@ -243,7 +243,7 @@
   runs: 5
   reports: '[1-9][0-9]* doubled'
   edits:
-    - file: internal/entities/backend/durable/records.go
+    - file: internal/entities/kernel/backend/durable/records.go
       old: if effects.Record {
       new: if false {
 
@@ -254,7 +254,7 @@
   runs: 3
   reports: collections of \S+ are not linearizable|has lost rows
   edits:
-    - file: internal/entities/backend/durable/rows.go
+    - file: internal/entities/kernel/backend/durable/rows.go
       old: if v.Record.Version != version &&
       new: if false &&
 
@@ -265,7 +265,7 @@
   runs: 3
   reports: is Illegal.*Type:finds
   edits:
-    - file: internal/entities/backend/durable/pipeline.go
+    - file: internal/entities/kernel/backend/durable/pipeline.go
       old: if change.Op == store.Patch && own.Op == store.Put {
       new: |-
         if change.Op == store.Put && own.Op == store.Put {

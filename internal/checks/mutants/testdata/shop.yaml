@@ -19,7 +19,7 @@
   runs: 2
   reports: broke held
   edits:
-    - file: internal/entities/runtime/rollout.go
+    - file: internal/entities/kernel/runtime/rollout.go
       old: 'if schema <= r.input.Schema ||'
       new: 'if r.isParticipant() || schema <= r.input.Schema ||'
 
@@ -41,7 +41,7 @@
   tags: long
   reports: broke tenants
   edits:
-    - file: internal/entities/runtime/access.go
+    - file: internal/entities/kernel/runtime/access.go
       old: 'case m.Internal && !dispatch.IsApp(*caller):'
       new: 'case m.Internal && m.Query && !dispatch.IsApp(*caller):'
 
@@ -52,7 +52,7 @@
   tags: long
   reports: broke tenants
   edits:
-    - file: internal/entities/runtime/evaluate.go
+    - file: internal/entities/kernel/runtime/evaluate.go
       old: 'if r.IsWatched() && !r.IsAuthorizing() {'
       new: 'if r.IsWatched() && r.IsAuthorizing() {'
 
@@ -63,7 +63,7 @@
   tags: long
   reports: broke stock
   edits:
-    - file: internal/entities/engine/machine/cancel.go
+    - file: internal/entities/workflows/machine/cancel.go
       old: 'm.cancellation.requested && !o.Shield'
       new: 'm.cancellation.requested'
 
@@ -74,6 +74,6 @@
   tags: long
   reports: broke effects
   edits:
-    - file: internal/entities/engine/methods.go
+    - file: internal/entities/workflows/engine/methods.go
       old: 'if !ok { seed = rand.Text()'
       new: 'if ok || seed == "" { seed = rand.Text()'

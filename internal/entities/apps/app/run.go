@@ -1,0 +1,69 @@
+package app
+
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/outbound"
+	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
+	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
+	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities/realtime/live"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// run implements appproto.Run.
+type run struct {
+	*runtime.Run
+	host *Host
+}
+
+// Query calls a query, or searches an index. ctx must derive from the run, so that the call waits for its commits.
+func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error) {
+	spec, err := dispatch.Untyped(query.Method)
+	if err != nil {
+		return nil, rpc.Errorf(rpc.Unimplemented, "%v", err)
+	}
+	kind := r.host.catalog.KindOf(ctx, query.Method)
+	method, _ := kind.Find(query.Method)
+	switch {
+	case kind == nil:
+		return nil, rpc.Errorf(rpc.Unavailable, "cannot query %s: no member serves its kind", query.Method)
+	case !method.Query && query.Method != kind.Name+".FindStates":
+		return nil, rpc.Errorf(rpc.Unimplemented, "%s is not a query; to change another entity, send it a message or declare it as a participant", query.Method)
+	}
+	sender, err := r.host.senderOf(r.Run, query)
+	if err != nil {
+		return nil, err
+	}
+	if r.TracksQueries() {
+		target := live.Target{Method: query.Method, Key: query.Key, Request: string(query.Request)}
+		return r.Run.Query(ctx, live.Call{Target: target, Caller: *sender})
+	}
+	call := &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: query.Key}, Req: &query.Request, Timeout: method.Timeout, For: sender}
+	outbound.SetIndependent(call, query.Independent)
+	if err := r.host.node.Invoke(ctx, call); err != nil {
+		return nil, err
+	}
+	if reply, _ := call.Reply.(*[]byte); reply != nil { // an interceptor may return none
+		return *reply, nil
+	}
+	return nil, nil
+}
+
+func (r run) Rows(req *appproto.RowsRequest) (reply []byte, err error) {
+	access := r.ReadRows
+	if req.Writes {
+		access = r.WriteRows
+	}
+	err = access(func(t *rows.Txn) (err error) {
+		reply, err = req.Do(t)
+		return err
+	})
+	return reply, err
+}
+
+// identity returns the caller of the app's messages and queries, which is that of its calls over HTTP.
+func (h *Host) identity() *rpc.Identity {
+	return &rpc.Identity{Name: dispatch.AppPrefix + h.node.Name(), Role: rpc.RoleCall}
+}

@@ -1,0 +1,75 @@
+package machine
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+)
+
+func orElse(v, fallback wf.Value) wf.Value {
+	if len(v) == 0 {
+		return fallback
+	}
+	return v
+}
+
+// sameValue reports whether two values differ at most in their encoding, such as the order of their members.
+func sameValue(a, b wf.Value) bool {
+	_, lost := firstChange(a, b)
+	_, gained := firstChange(b, a)
+	return !lost && !gained
+}
+
+// firstChange returns the path, such as ".items[2]", of a part of old that is missing or different in next. Further
+// members of an object are no change, so that a deploy can add a field to a type.
+func firstChange(old, next wf.Value) (path string, changed bool) {
+	if bytes.Equal(old, next) {
+		return "", false
+	}
+	return compare(decode(old), decode(next))
+}
+
+// decode returns the JSON form of v, in which all languages agree. It is nil if v is absent, or has none.
+func decode(v wf.Value) (value any) {
+	text, _ := jsonpack.ToJSON(v)
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	_ = decoder.Decode(&value)
+	return value
+}
+
+func compare(old, next any) (path string, changed bool) {
+	switch old := old.(type) {
+	case map[string]any:
+		members, ok := next.(map[string]any)
+		for _, name := range slices.Sorted(maps.Keys(old)) {
+			if path, changed := compare(old[name], members[name]); changed {
+				return fmt.Sprintf(".%.64s%s", name, path), true
+			}
+		}
+		return "", !ok
+	case []any:
+		elements, ok := next.([]any)
+		if !ok || len(elements) != len(old) {
+			return "", true
+		}
+		for i := range old {
+			if path, changed := compare(old[i], elements[i]); changed {
+				return fmt.Sprintf("[%d]%s", i, path), true
+			}
+		}
+		return "", false
+	}
+	return "", old != next
+}
+
+// Canonical returns a text that is the same for all encodings of a value.
+func Canonical(v wf.Value) string {
+	text, _ := json.Marshal(decode(v)) // It sorts the members.
+	return string(text)
+}
