@@ -173,6 +173,65 @@ linters:
             - "!$test"
           deny:
             - *caller
+        # Within internal/entities, from the bottom up. These rules add up too. Its package comment describes the folders.
+        entities-up-to-entityrpc:
+          files:
+            - "${base-path}/internal/entities/entityrpc/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/entities, desc: it is in a higher layer}
+        entities-up-to-access:
+          files:
+            - "${base-path}/internal/entities/access/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/entities/messages, desc: it is in a higher layer}
+        entities-up-to-messages:
+          files:
+            - "${base-path}/internal/entities/{access,messages}/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/entities/search, desc: it is in a higher layer}
+        entities-up-to-search:
+          files:
+            - "${base-path}/internal/entities/{access,messages,search}/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/entities/realtime, desc: it is in a higher layer}
+        entities-up-to-realtime:
+          files:
+            - "${base-path}/internal/entities/{access,messages,search,realtime}/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/entities/maintenance, desc: it is in a higher layer}
+        entities-up-to-maintenance:
+          files:
+            - "${base-path}/internal/entities/{access,messages,search,realtime,maintenance}/**"
+            - "!$test"
+          list-mode: lax
+          allow:
+            - github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc # It only declares, and operators count and list runs.
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/entities$, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/entities/workflows, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/entities/apps, desc: it is in a higher layer}
+        entities-workflows:
+          files:
+            - "${base-path}/internal/entities/workflows/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/entities/apps, desc: it is in a higher layer}
+        # Not even the kernel's tests may use a feature.
+        entities-kernel:
+          files:
+            - "${base-path}/internal/entities/kernel/**"
+          list-mode: lax
+          allow:
+            - github.com/meshnode/meshnode/internal/entities/kernel
+            - github.com/meshnode/meshnode/internal/entities/entityrpc
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/entities, desc: a feature takes part through runtime.Hooks}
+            - {pkg: github.com/meshnode/meshnode/entity, desc: it wires all features}
         transport:
           files:
             - "${base-path}/transport/**"

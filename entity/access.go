@@ -2,6 +2,7 @@ package entity
 
 import (
 	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/entities/access"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/rpc"
@@ -46,42 +47,42 @@ func Internal() MethodOption {
 // The request is denied inside Authorize, and if the handler's caller is a member or its app, as for a timer or an outcome.
 // The user who has caused those is not known there.
 func (c *Context) AsCaller() rpc.CallOption {
-	caller, err := c.run.Delegator()
+	caller, err := access.Delegator(c.run)
 	if err != nil { // An option cannot fail, but the denial quotes this name.
 		caller = rpc.Identity{Name: "(AsCaller without an outside caller)", Role: rpc.RoleRead}
 	}
 	return rpc.OnBehalf(caller)
 }
 
-// decider returns the runtime.Method.Decide for the handler of Authorize. All users of one question share the decoded state.
-func decider(k *kind, fn handler) func(*runtime.Run, *runtime.Access) ([]entityrpc.Verdict, error) {
-	return func(r *runtime.Run, access *runtime.Access) (_ []entityrpc.Verdict, err error) {
-		before := r.State()
-		state, invalid := k.codec.Decode(&before)
-		if invalid != nil {
-			return nil, r.StateError(invalid)
-		}
-		verdicts := make([]entityrpc.Verdict, len(access.Users))
-		for i := range access.Users {
-			if verdicts[i], err = r.VerdictOf(ask(fn, r, state, access, &access.Users[i])); err != nil {
-				return nil, err
-			}
-		}
-		if len(verdicts) > 1 { // A change of the state fails, because it may have affected the later verdicts.
-			err = k.save(r, state, before)
-		}
-		return verdicts, err
+// decide implements access.Config.Decide. All users of one question share the decoded state.
+func (h *hostedKind) decide(r *runtime.Run, q *access.Question) (_ []entityrpc.Verdict, err error) {
+	k := h.declared
+	before := r.State()
+	state, invalid := k.codec.Decode(&before)
+	if invalid != nil {
+		return nil, r.StateError(invalid)
 	}
+	verdicts := make([]entityrpc.Verdict, len(q.Users))
+	for i := range q.Users {
+		admitted, failure := h.ask(r, state, q, &q.Users[i])
+		if verdicts[i], err = h.Guard.VerdictOf(r, admitted, failure); err != nil {
+			return nil, err
+		}
+	}
+	if len(verdicts) > 1 { // A change of the state fails, because it may have affected the later verdicts.
+		err = k.save(r, state, before)
+	}
+	return verdicts, err
 }
 
 // ask runs the handler of Authorize for one user.
-func ask(authorize handler, r *runtime.Run, state any, access *runtime.Access, user *rpc.Identity) (admitted bool, err error) {
+func (h *hostedKind) ask(r *runtime.Run, state any, q *access.Question, user *rpc.Identity) (admitted bool, err error) {
 	defer func() {
 		if value := recover(); value != nil {
 			err = rpc.Errorf(rpc.Internal, "it panicked: %s", panics.New(value, nil).Text())
 		}
 	}()
-	question := &Access{Method: access.Method, Request: access.Request, Exists: access.Exists, Via: access.Via}
-	reply, err := authorize.run(&Context{r.ContextFor(user), r}, state, question)
+	question := &Access{Method: q.Method, Request: q.Request, Exists: q.Exists, Via: q.Via}
+	reply, err := h.authorize.run(&Context{access.ContextFor(r, user), r, h.Realtime}, state, question)
 	return *reply.(*bool), err
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -112,7 +112,7 @@ func (j *jobs) add(delay time.Duration, keys ...string) {
 	for i, key := range keys {
 		j.stored++
 		msg := messages.Message{ID: fmt.Sprint("job-", j.stored), Method: runJob.Name(), Key: key, Delay: delay}
-		m, err := delivery.NewMessage(msg, delivery.Header{Retention: time.Hour})
+		m, err := message.New(msg, message.Header{Retention: time.Hour})
 		if err != nil {
 			j.t.Fatal(err)
 		}

@@ -15,8 +15,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
-	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
@@ -44,7 +43,7 @@ func runSequence(t *testing.T, test func(*testing.T, *sequence), opts ...entity.
 		h.extra = func(n *node.Node) {
 			s.next.Handle(h.host, func(ctx *entity.Context, a *Account, i *int) (*int, error) {
 				info, _ := rpc.InfoFrom(ctx)
-				receipt, _ := queuerpc.ReceiptOf(info.Metadata)
+				receipt, _ := message.ReceiptOf(info.Metadata)
 				s.longest.Store(max(s.longest.Load(), int64(receipt.Index)))
 				if s.runs[*i].Add(1); a.Log == nil {
 					a.Log = map[string]int{}
@@ -74,7 +73,7 @@ func (s *sequence) fill(n int) {
 	var txn store.Txn
 	for i := 1; i <= n; i++ {
 		body, _ := rpc.Encode(nil, &i)
-		m, _ := delivery.NewMessage(messages.Message{ID: strconv.Itoa(i), Method: s.next.Name(), Key: "k", Body: body}, delivery.Header{Retention: time.Hour})
+		m, _ := message.New(messages.Message{ID: strconv.Itoa(i), Method: s.next.Name(), Key: "k", Body: body}, message.Header{Retention: time.Hour})
 		txn.Send = append(txn.Send, m)
 	}
 	if out, err := s.Commit(s.t.Context(), []store.Txn{txn}); err != nil || out[0].Err != nil {
@@ -147,7 +146,7 @@ func TestLoneMessagesNeedNoListing(t *testing.T) {
 func TestFailureInBatchSparesTheOthers(t *testing.T) {
 	runSequence(t, func(t *testing.T, s *sequence) {
 		s.client = func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-			if r, _ := queuerpc.ReceiptOf(call.Metadata); r != nil && r.ID == "70" {
+			if r, _ := message.ReceiptOf(call.Metadata); r != nil && r.ID == "70" {
 				return rpc.Errorf(rpc.PermissionDenied, "never reaches the entity")
 			}
 			return next(ctx, call)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities/realtime"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -14,7 +15,8 @@ import (
 // unless its commit has begun.
 type Context struct {
 	context.Context
-	run *runtime.Run
+	run      *runtime.Run
+	realtime *realtime.Kind
 }
 
 // AfterFunc is context.AfterFunc. Package context uses it to cancel derived contexts without a goroutine.

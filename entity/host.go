@@ -6,23 +6,23 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store"
 )
 
 // Host runs the entities of one node. Every node that serves a kind needs a Host with the same methods.
 type Host struct {
-	cfg runtime.HostConfig
+	cfg entities.HostConfig
 	holder
 	catalog *entityrpc.Catalog
 
 	mu    sync.Mutex
-	kinds map[*kind]*runtime.Kind
+	kinds map[*kind]*hostedKind
 }
 
-type holder = runtime.Holder
+type holder = entities.Holder
 
 // HostOption configures a Host.
 type HostOption func(*Host)
@@ -87,7 +87,7 @@ func Faults() HostOption { return func(h *Host) { h.cfg.Faults = true } }
 // NewHost creates a host for n. Register all methods with it before the node starts. At most one host of
 // a node may have a store. NewHost panics if it gets RememberStore or Retention without one.
 func NewHost(n *node.Node, opts ...HostOption) *Host {
-	h := &Host{kinds: map[*kind]*runtime.Kind{}}
+	h := &Host{kinds: map[*kind]*hostedKind{}}
 	for _, o := range opts {
 		o(h)
 	}
@@ -96,24 +96,31 @@ func NewHost(n *node.Node, opts ...HostOption) *Host {
 	}
 	h.cfg.Faults = h.cfg.Faults || simulatesFaults(n)
 	env := envOf(n)
-	h.holder = runtime.NewHost(n, env, h.cfg).Holder()
+	h.holder = entities.NewHost(n, env, h.cfg).Holder()
 	h.catalog = env.Catalog
 	return h
 }
 
-// handle serves a method, and its kind if that is new.
-func (h *Host) handle(k *kind, m *runtime.Method) {
+// hostedKind is a kind on one host.
+type hostedKind struct {
+	*entities.Kind
+	declared  *kind
+	authorize handler // nil unless the kind has Authorize
+}
+
+// hostedLocked returns a kind of the host, and adds it if it is new.
+func (h *Host) hostedLocked(k *kind) *hostedKind {
+	if hosted := h.kinds[k]; hosted != nil {
+		return hosted
+	}
 	k.require(h.cfg.Store != nil || !k.cfg.Durable, "the kind is durable, so give its host entity.WithStore, or declare it with entity.InMemory")
-	h.mu.Lock()
-	defer h.mu.Unlock()
+	k.served.Store(true)
+	hosted := &hostedKind{declared: k}
+	cfg := k.cfg
+	cfg.Access.Decide = hosted.decide
 	var err error
-	if h.kinds[k] == nil {
-		k.served.Store(true)
-		h.kinds[k], err = runtime.HostOf(h).AddKind(k.cfg)
-	}
-	if err == nil {
-		err = h.kinds[k].Handle(m)
-	}
+	hosted.Kind, err = entities.HostOf(h).AddKind(cfg)
 	k.require(err == nil, "%v", err)
-	h.catalog.AddSchemas(m.Spec)
+	h.kinds[k] = hosted
+	return hosted
 }

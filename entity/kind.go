@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity/internal/statecodec"
+	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
@@ -20,7 +21,7 @@ type Kind[S any] struct{ kind *kind }
 
 // kind is a Kind without its type parameter.
 type kind struct {
-	cfg       runtime.KindConfig
+	cfg       entities.KindConfig
 	codec     *statecodec.Codec
 	eventType atomic.Value // the reflect.Type of NewEvents
 	indexes   []indexFunc
@@ -52,7 +53,7 @@ func New[S any](name string, opts ...Option) Kind[S] {
 }
 
 func newKind(name string, newCodec func(kind string) (*statecodec.Codec, error), opts []Option) *kind {
-	k := &kind{cfg: runtime.KindConfig{Name: name, Durable: true}}
+	k := &kind{cfg: entities.KindConfig{KindConfig: runtime.KindConfig{Name: name, Durable: true}}}
 	err := entityrpc.CheckKind(name)
 	if err == nil {
 		k.codec, err = newCodec(name)

@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities/realtime"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -115,7 +116,7 @@ func call[Req, Reply any](ctx context.Context, c rpc.Caller, m *method, typed rp
 func (m *method) callInRun(ctx context.Context, c rpc.Caller, key string, req any, opts []rpc.CallOption) (reply any, handled bool, err error) {
 	r, inHandler := ctx.Value(callid.ParentKey{}).(*runtime.Run)
 	switch {
-	case inHandler && m.isQuery && r.TracksQueries():
+	case inHandler && m.isQuery && realtime.TracksQueries(r):
 		return readTracked(ctx, c, m.spec, key, req, opts)
 	case inHandler && r.HasParticipant(store.EntityID{Kind: m.kind.cfg.Name, Key: key}):
 		reply, err = m.callParticipant(ctx, r, key, req, opts)
@@ -158,12 +159,9 @@ func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, r
 type handler interface {
 	// run never returns a nil reply.
 	run(ctx *Context, state, req any) (reply any, err error)
-	newReply() any
 }
 
 type handlerFunc[S, Req, Reply any] func(*Context, *S, *Req) (*Reply, error)
-
-func (handlerFunc[S, Req, Reply]) newReply() any { return new(Reply) }
 
 func (fn handlerFunc[S, Req, Reply]) run(ctx *Context, state, req any) (any, error) {
 	reply, err := fn(ctx, state.(*S), req.(*Req))
@@ -176,6 +174,9 @@ func (fn handlerFunc[S, Req, Reply]) run(ctx *Context, state, req any) (any, err
 // handle registers fn, which works on values, with the runtime, which has the encoded state.
 func (m *method) handle(h *Host, fn handler) {
 	m.kind.require(!reflect.ValueOf(fn).IsNil(), "the handler of %s is nil", m.spec.Name())
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	hosted := h.hostedLocked(m.kind)
 	codec := m.kind.codec
 	handle := func(r *runtime.Run, req any) (any, error) {
 		before := r.State()
@@ -186,7 +187,7 @@ func (m *method) handle(h *Host, fn handler) {
 		if raw, borrowed := req.(*[]byte); borrowed { // the handler may cache it
 			*raw = slices.Clone(*raw)
 		}
-		reply, err := fn.run(&Context{r, r}, state, req)
+		reply, err := fn.run(&Context{r, r, hosted.Realtime}, state, req)
 		r.NoteReturn()
 		if err != nil || r.Deleted() {
 			return reply, err
@@ -196,7 +197,6 @@ func (m *method) handle(h *Host, fn handler) {
 	served := &runtime.Method{
 		Spec:         m.spec,
 		Query:        m.isQuery,
-		NewReply:     fn.newReply,
 		Handle:       handle,
 		Internal:     m.options.internal,
 		CachedRead:   m.options.cachedRead,
@@ -204,9 +204,11 @@ func (m *method) handle(h *Host, fn handler) {
 		KeysOf:       keysOf,
 	}
 	if m.spec.Name() == m.kind.cfg.Name+"."+entityrpc.AuthorizeName {
-		served.Decide = decider(m.kind, fn)
+		hosted.authorize = fn
 	}
-	h.handle(m.kind, served)
+	err := hosted.Handle(served)
+	m.kind.require(err == nil, "%v", err)
+	h.catalog.AddSchemas(m.spec)
 }
 
 // save adds the state that a handler has left to the effects, if it differs from before.

@@ -1,6 +1,7 @@
 package entity
 
 import (
+	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
@@ -11,29 +12,33 @@ import (
 
 // This file is the only one in the entity layer that reaches inside a node.
 
-// envOf returns what the runtime needs from n.
-func envOf(n *node.Node) runtime.Env {
+// envOf returns what the entity layer needs from n.
+func envOf(n *node.Node) entities.Env {
 	inside := extension.Of(n)
-	return runtime.Env{
+	kernel := runtime.Env{
 		Lifetime:           inside.Lifetime,
 		MaxBody:            inside.MaxBody,
 		CallTimeout:        inside.Timeout,
 		Memory:             inside.Memory,
 		Metrics:            inside.Metrics,
-		Policy:             inside.Policy,
 		Storage:            inside.Storage,
 		Catalog:            extension.Attach(n, func() *entityrpc.Catalog { return entityrpc.NewCatalog(n) }),
-		Sinks:              sinksOf(n),
-		Disk:               inside.Hooks.FileSystem(),
-		Wall:               inside.Hooks.Wall,
-		InterceptStep:      inside.InterceptStep,
 		HandleService:      inside.HandleService,
 		SetConcurrency:     inside.SetConcurrency,
 		DeclareSchema:      inside.DeclareSchema,
 		RolloutOf:          inside.RolloutOf,
 		ResetService:       inside.ResetService,
 		ReportTransactions: inside.ReportTransactions,
-		ReportBacklog:      inside.ReportBacklog,
+	}
+	return entities.Env{
+		Env:           kernel,
+		Agreement:     inside.Storage,
+		Policy:        inside.Policy,
+		Sinks:         sinksOf(n),
+		Disk:          inside.Hooks.FileSystem(),
+		Wall:          inside.Hooks.Wall,
+		InterceptStep: inside.InterceptStep,
+		ReportBacklog: inside.ReportBacklog,
 	}
 }
 

@@ -42,7 +42,7 @@ type PresenceEntry struct {
 // If the kind has a method named PresenceChanged, the owner calls it after changes: at most ten times a second, and
 // without retrying a failure.
 func (c *Context) Presence() ([]PresenceEntry, error) {
-	set, err := c.run.Presence(c)
+	set, err := c.realtime.Presence(c, c.run)
 	entries := make([]PresenceEntry, len(set))
 	for i, e := range set {
 		entries[i] = PresenceEntry{e.Connection, e.User, bytes.Clone(e.Value)}

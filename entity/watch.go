@@ -8,6 +8,7 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities/realtime"
 	"github.com/meshnode/meshnode/internal/entities/realtime/live"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -92,14 +93,14 @@ func decodeReply(m *rpc.Spec, body []byte) (any, error) {
 // the handler's own node, and no options. Otherwise handled is false, and the watch runs again at each check.
 func readTracked(ctx context.Context, c rpc.Caller, m *rpc.Spec, key string, req any, opts []rpc.CallOption) (reply any, handled bool, err error) {
 	r, inHandler := ctx.Value(callid.ParentKey{}).(*runtime.Run)
-	if !inHandler || len(opts) > 0 || !r.TracksQueries() || !r.RunsOn(c) {
+	if !inHandler || len(opts) > 0 || !realtime.TracksQueries(r) || c != rpc.Caller(r.Node()) {
 		return nil, false, nil
 	}
 	target, err := targetOf(m, key, req)
 	if err != nil {
 		return nil, true, err
 	}
-	body, err := r.Query(ctx, live.Call{Target: target})
+	body, err := realtime.Query(ctx, r, live.Call{Target: target})
 	if err == nil {
 		reply, err = decodeReply(m, body)
 	}
@@ -110,7 +111,7 @@ func readTracked(ctx context.Context, c rpc.Caller, m *rpc.Spec, key string, req
 // watched query that reads one is not shared.
 func (c Context) Value(key any) any {
 	value := c.Context.Value(key)
-	if c.run.IsWatched() {
+	if realtime.IsWatched(c.run) {
 		if _, isParent := value.(context.Context); value != nil && !isParent {
 			c.run.UseCaller()
 		}

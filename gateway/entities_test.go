@@ -170,7 +170,7 @@ func TestOnlyAdminsSeeWhichEntityCannotBeIndexed(t *testing.T) {
 		l := newHarness(t, 2, Config{Access: Access{Tokens: testTokens()}})
 		kind := entityrpc.Kind{Name: "note", Indexes: []entityrpc.Index{{Name: "n", Missing: 1, Error: "secret"}}}
 		catalog := extension.Attach(l.nodes[1], func() *entityrpc.Catalog { return entityrpc.NewCatalog(l.nodes[1]) })
-		if err := catalog.Add("note", func() entityrpc.Kind { return kind }); err != nil {
+		if err := catalog.Add("note", func() entityrpc.Kind { return kind }, func(*entityrpc.Kind) {}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -100,7 +100,7 @@ func CallID(ctx context.Context) (id string, ok bool) {
 	if !ok {
 		return "", false
 	}
-	receipt, _ := queuerpc.ReceiptOf(info.Metadata) // nil after an error
+	receipt, _ := message.ReceiptOf(info.Metadata) // nil after an error
 	if receipt == nil {
 		return "", false
 	}

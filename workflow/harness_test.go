@@ -72,6 +72,7 @@ func runHarness(t *testing.T, test func(h *harness), opts ...workflow.Option) {
 				}
 				return count, nil
 			})
+			startChild.Handle(host, func(_ *entity.Context, _, n *int) (*int, error) { return n, nil })
 			h.job.Handle(host, func(run *workflow.Run, input int) (string, error) {
 				h.mu.Lock()
 				fn := h.fn

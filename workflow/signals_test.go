@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -197,5 +198,18 @@ func TestOnlyASignalThatNobodyHasGotReturnsToTheInbox(t *testing.T) {
 		if h.must(err); len(inbox.Signals) != 1 || inbox.Signals[0].Seq != 2 {
 			h.t.Errorf("the inbox has %v; want only the second signal", inbox.Signals)
 		}
+	})
+}
+
+// startChild is an entity's method with the name of one that only the engine calls.
+var startChild = entity.NewMethod[int, int](entity.New[int]("family"), "StartChild")
+
+func TestCallEndsWhateverItsMethodIsCalled(t *testing.T) {
+	runHarness(t, func(h *harness) {
+		h.deploy(func(run *workflow.Run, _ int) (string, error) {
+			n, err := workflow.Call(run, "call", startChild, "k", new(7))
+			return fmt.Sprint(n), err
+		}, "x")
+		h.wantResult("x", "7")
 	})
 }

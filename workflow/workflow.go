@@ -32,8 +32,8 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/internal/entities/workflows/engine"
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
@@ -100,7 +100,7 @@ func Replay() Option { return func(c *engine.Config) error { c.Replay = true; re
 //
 // Handle panics if h has no store or already serves the name, or if an option is invalid.
 func (w Workflow[In, Out]) Handle(h *entity.Host, fn func(run *Run, input In) (Out, error), opts ...Option) {
-	open := opener(ratelog.Limit(runtime.HostOf(h).Node().Logger(), 5), fn)
+	open := opener(ratelog.Limit(entities.HostOf(h).Node.Logger(), 5), fn)
 	serve(h, w.name, engine.Config{Open: open, Input: reflect.TypeFor[In]()}, w.types, opts)
 }
 
@@ -112,7 +112,7 @@ func serve(h *entity.Host, name string, cfg engine.Config, types *rpc.Spec, opts
 		err = cmp.Or(err, o(&cfg))
 	}
 	if err == nil {
-		_, err = engine.Serve(runtime.HostOf(h), name, cfg)
+		_, err = engine.Serve(entities.HostOf(h), name, cfg)
 	}
 	if err != nil {
 		panic(fmt.Sprintf("workflow: %s: %v", name, err))

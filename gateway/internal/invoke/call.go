@@ -39,15 +39,15 @@ func (v *Invoker) Call(ctx context.Context, who *auth.Principal, a Admitted) (Re
 	if err != nil {
 		return Result{}, err
 	}
-	awaitsRun := v.awaitsRun(ctx, a.req.Method)
-	if awaitsRun {
+	declared, _ := v.Catalog.CachedMethod(a.req.Method) // prepare has waited for it.
+	if declared.Waits {
 		err = v.invokeUntilClosing(ctx, call)
 	} else {
 		err = v.Node.Invoke(ctx, call)
 	}
 	result := v.resultOf(who, call, a.req)
 	result.took = time.Since(began)
-	result.Bytes = awaitsRun && wire.IsBin(result.Reply)
+	result.Bytes = declared.Waits && wire.IsBin(result.Reply)
 	return result, problem.FromCall(err)
 }
 
@@ -162,12 +162,8 @@ func expiresDuring(id callid.ID, timeout time.Duration) bool {
 
 // IsQuery reports whether a method changes nothing, so that it need not wait for the client's earlier calls.
 func (v *Invoker) IsQuery(ctx context.Context, method string) bool {
-	kind := v.Catalog.KindOf(ctx, method)
-	if m, _ := kind.Find(method); m.Query {
-		return true
-	}
-	isWorkflow := kind != nil && kind.Workflow
-	return isWorkflow && (method == kind.Name+".Result" || method == kind.Name+".Status")
+	m, _ := v.Catalog.KindOf(ctx, method).Find(method)
+	return m.Query
 }
 
 func (v *Invoker) resultOf(who *auth.Principal, call *rpc.Call, req *Request) Result {

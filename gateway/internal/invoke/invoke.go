@@ -37,6 +37,8 @@ type Routing interface {
 // Catalog returns the kind of a method, or nil if the method is not an entity's or its kind is unknown.
 type Catalog interface {
 	KindOf(ctx context.Context, method string) *entityrpc.Kind
+	MethodOf(ctx context.Context, method string) entityrpc.Method
+	CachedMethod(method string) (_ entityrpc.Method, ok bool)
 }
 
 // Policy returns the error of a call that the access policy denies, or nil.

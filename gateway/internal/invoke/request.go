@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/call/callid"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -63,7 +64,7 @@ func (r *Request) Validate() error {
 		return problem.BadRequest("a message goes to the owner of a key; give a key")
 	case r.CallID.Token != "" && !keyed:
 		return problem.BadRequest("call-id identifies a call to an entity; give a key")
-	case r.Wait && (r.Message || !keyed || !strings.HasSuffix(r.Method, startSuffix)):
+	case r.Wait && (r.Message || !keyed || r.Method != wf.StartOf(wire.ServiceOf(r.Method))):
 		return problem.BadRequest("wait applies to a call of a workflow's Start, with the run's id as the key, and without durable")
 	case r.Delay != 0 && !r.Message:
 		return problem.BadRequest("only a message can wait; add durable")

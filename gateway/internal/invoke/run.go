@@ -3,25 +3,18 @@ package invoke
 import (
 	"context"
 	"maps"
-	"strings"
 
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
-
-const (
-	startSuffix  = ".Start"
-	resultSuffix = ".Result"
-)
-
-// MayAwaitRun reports whether the request may wait for the end of a workflow's run. It needs no catalog.
-func (r *Request) MayAwaitRun() bool { return r.Wait || strings.HasSuffix(r.Method, resultSuffix) }
 
 // admitResult admits the call of Result that follows a Start with Wait, so that a user's refusal precedes the start.
 func (v *Invoker) admitResult(who *auth.Principal, start *Request) (*Admitted, error) {
 	a, err := v.Admit(who, &Request{
-		Method:      strings.TrimSuffix(start.Method, startSuffix) + resultSuffix,
+		Method:      wf.ResultOf(wire.ServiceOf(start.Method)),
 		Dest:        start.Dest,
 		Timeout:     start.Timeout,
 		Metadata:    maps.Clone(start.Metadata),
@@ -42,15 +35,6 @@ func (v *Invoker) AwaitRun(ctx context.Context, who *auth.Principal, a Admitted,
 		err = problem.FromCall(rpc.Errorf(rpc.Unavailable, "the run has started, but the wait for it has failed: %s", failed.Err.Message))
 	}
 	return result, err
-}
-
-// awaitsRun reports whether a method waits for the result of a workflow's run.
-func (v *Invoker) awaitsRun(ctx context.Context, method string) bool {
-	if !strings.HasSuffix(method, resultSuffix) {
-		return false
-	}
-	kind := v.Catalog.KindOf(ctx, method)
-	return kind != nil && kind.Workflow
 }
 
 // invokeUntilClosing ends a long wait when the listener shuts down, or it would use up the drain timeout.

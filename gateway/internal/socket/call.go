@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/gateway/internal/invoke"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -38,28 +39,42 @@ func (s *socket) startCall(op *operation, line *callLine, size int) error {
 	if err != nil {
 		return err
 	}
-	if err := s.reserveCall(op, who, req, size+callOverhead); err != nil {
+	if err := s.reserveBytes(op, who, req, size+callOverhead); err != nil {
 		return err
+	}
+	declared, isKnown := s.Invoker.Catalog.CachedMethod(req.Method)
+	if isKnown {
+		if err := s.reserveOperation(op, req, declared); err != nil {
+			return err
+		}
 	}
 	if req.Dest.Kind == rpc.ToKey && !s.unordered {
 		s.joinLane(op, lane{wire.ServiceOf(req.Method), req.Dest.Key})
 	}
 	s.workers.Go(func() {
-		s.run(op, func() ([]byte, error) { return s.call(op, line, req, admitted) })
+		s.run(op, func() ([]byte, error) {
+			if !isKnown { // The reader must not wait for the catalog. Meanwhile the calls' bytes bound their number.
+				if err := s.reserveOperation(op, req, s.Invoker.Catalog.MethodOf(op.ctx, req.Method)); err != nil {
+					return nil, err
+				}
+			}
+			return s.call(op, line, req, admitted)
+		})
 	})
 	return nil
 }
 
-// reserveCall charges a call's bytes to its client, and its bytes and its operation to its service.
-func (s *socket) reserveCall(op *operation, who *auth.Principal, req *invoke.Request, bytes int) error {
-	service := wire.ServiceOf(req.Method)
+// reserveBytes charges a call's bytes to its client and to its service.
+func (s *socket) reserveBytes(op *operation, who *auth.Principal, req *invoke.Request, bytes int) error {
 	if err := op.held.reserve(s.Quotas.Bodies, who, bytes); err != nil {
 		return err
 	}
-	if err := op.held.add(s.Quotas.ReserveCallBytes(who.Owner, service, int64(bytes))); err != nil {
-		return err
-	}
-	if req.MayAwaitRun() {
+	return op.held.add(s.Quotas.ReserveCallBytes(who.Owner, wire.ServiceOf(req.Method), int64(bytes)))
+}
+
+// reserveOperation counts a call among the socket's waits, or else among its calls and those of its service.
+func (s *socket) reserveOperation(op *operation, req *invoke.Request, declared entityrpc.Method) error {
+	if req.Wait || declared.Waits {
 		_, err := s.reserveSlot(op, forWaits)
 		return err
 	}
@@ -67,7 +82,7 @@ func (s *socket) reserveCall(op *operation, who *auth.Principal, req *invoke.Req
 	if err != nil {
 		return err
 	}
-	return op.held.add(s.opShares.Reserve(service, 1, int64(free)))
+	return op.held.add(s.opShares.Reserve(wire.ServiceOf(req.Method), 1, int64(free)))
 }
 
 // parse returns the line's request, without its body.

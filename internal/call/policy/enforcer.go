@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"sync"
@@ -137,6 +136,8 @@ func (e *Enforcer) CheckUse(caller rpc.Identity, use Use) error {
 
 	lacking := "the role user, because the method is not a query"
 	switch {
+	case use.Prefix:
+		lacking = "a key pattern that ends in *, and covers the prefix"
 	case use.Send:
 		lacking = "send: true"
 	case use.Signal != "":
@@ -163,16 +164,6 @@ func (e *Enforcer) Audit(info *rpc.Info) {
 		e.log.Info().Str("caller", info.Caller.Name).Str("method", info.Method).Str("key", key[:min(len(key), maxLoggedKey)]).Int("rule", i+1).
 			Msg("call allowed by the access policy")
 	}
-}
-
-// CheckCaller is Check for the caller of a handler whose request names a method or a key.
-func (e *Enforcer) CheckCaller(ctx context.Context, method, key string) error {
-	if info, ok := rpc.InfoFrom(ctx); ok {
-		if denied := e.Check(info.Caller, method, key); denied != nil {
-			return denied
-		}
-	}
-	return nil
 }
 
 // Watch calls revoke when the policy no longer allows an open stream. It may do so more than once,

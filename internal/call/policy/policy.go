@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Policy is a list of rules. It denies every call that no rule allows, unless it exempts the caller.
@@ -61,9 +62,11 @@ func (r *Rule) Validate() error {
 
 func (r *Rule) forUsers() bool { return r.Users || r.Anonymous }
 
-func maySignal(method string) bool {
-	return strings.HasSuffix(method, ".Signal") || strings.HasSuffix(method, "*")
-}
+// NamesSignal reports whether a method is spelled like the one to which Rule.Signals applies. It only helps to find
+// mistakes in a file, where no declaration is at hand. Match relies on Use.Signal instead.
+func NamesSignal(method string) bool { return method == wire.ServiceOf(method)+".Signal" }
+
+func maySignal(pattern string) bool { return NamesSignal(pattern) || strings.HasSuffix(pattern, "*") }
 
 // Exempts reports whether the caller is a member's app, and no rule names apps. So a rule for someone else never breaks
 // the app's own messages and transactions.
@@ -76,9 +79,9 @@ func (p *Policy) Exempts(caller rpc.Identity) bool {
 
 // Use is what a caller wants to do. One rule must allow all of it.
 type Use struct {
-	Method string
-	// Key is empty for a call without a key, and is the prefix for a listing or a find.
-	Key          string
+	Method       string
+	Key          string   // empty for a call without a key
+	Prefix       bool     // it covers all keys that start with Key, as a listing does
 	Participants []string // their keys
 	Writes       bool     // the method is known to be no query
 	Send         bool     // it is stored as a message
@@ -110,10 +113,9 @@ func (r *Rule) appliesTo(caller rpc.Identity) bool {
 
 // allows checks all of a use but its method.
 func (r *Rule) allows(c *claims, use *Use) bool {
-	isPrefix := strings.HasSuffix(use.Method, ".ListStates") || strings.HasSuffix(use.Method, ".FindStates")
 	lacksSend := use.Send && r.forUsers() && !r.Send
 	writesAnonymously := use.Writes && r.Anonymous
-	if lacksSend || writesAnonymously || !r.matchKey(r.Keys, c, use.Key, isPrefix) {
+	if lacksSend || writesAnonymously || !r.matchKey(r.Keys, c, use.Key, use.Prefix) {
 		return false
 	}
 	allowsAllSignals := r.Signals == nil && !r.forUsers()

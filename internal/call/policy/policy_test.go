@@ -53,12 +53,11 @@ func TestClaimsInKeys(t *testing.T) {
 }
 
 func TestListingsNeedAPrefixPattern(t *testing.T) {
-	rule := Rule{Keys: []string{"{sub}", "lobby", "{sub}/*"}}
-	for _, method := range []string{"doc.ListStates", "doc.FindStates"} {
-		for prefix, want := range map[string]bool{"": false, "al": false, "lobby": false, "al/": true, "al/x": true} {
-			if allows(t, rule, "al", "", method, prefix) != want {
-				t.Errorf("%s with %q: want allowed: %v", method, prefix, want)
-			}
+	p := Policy{Rules: []Rule{{Users: true, Methods: []string{"doc.List"}, Keys: []string{"{sub}", "lobby", "{sub}/*"}}}}
+	for prefix, want := range map[string]bool{"": false, "al": false, "lobby": false, "al/": true, "al/x": true} {
+		rule := p.Match(rpc.Identity{Name: "al", Role: rpc.RoleUser}, Use{Method: "doc.List", Key: prefix, Prefix: true})
+		if allowed := rule >= 0; allowed != want {
+			t.Errorf("the prefix %q: want allowed: %v", prefix, want)
 		}
 	}
 }

@@ -51,3 +51,8 @@ func (v Verdict) Err(method, key string) error {
 	}
 	return rpc.Errorf(rpc.Internal, "%s has failed for %s; see the log", AuthorizeName, method)
 }
+
+// ErrInternal returns the error for a caller who may not use an internal method.
+func ErrInternal(method string) error {
+	return visibility.Errorf(rpc.PermissionDenied, "%s is internal, so only the app's handlers, its timers and operators can call it", method)
+}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -23,71 +22,6 @@ const Service = "mesh.entity"
 // Kinds returns the kinds that one node hosts, sorted by name. Call it with rpc.Peer, on a member of
 // the table of Service. Other nodes answer Unimplemented.
 var Kinds = rpc.NewMethod[struct{}, []Kind](Service+".Kinds", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
-
-// Kind describes a kind on one node.
-type Kind struct {
-	Name     string   `json:"name"`
-	Durable  bool     `json:"durable"`
-	App      bool     `json:"app"`                // an app serves it over HTTP, rather than Go handlers
-	Workflow bool     `json:"workflow,omitempty"` // its entities are runs
-	Methods  []Method `json:"methods"`            // sorted; empty if an app has not announced them
-	Indexes  []Index  `json:"indexes,omitempty"`  // sorted by name
-	Active   int64    `json:"active"`             // entities in memory
-	Target
-	// Canary means that the node has the version of the kind's rollout.
-	Canary bool `json:"canary,omitempty"`
-	// Mixed means that the nodes declare different targets. Only ListKinds sets it.
-	Mixed bool `json:"mixed,omitempty"`
-
-	// Only the node that runs the kind's jobs sets these. Outstanding is counted about once a minute, and only for a
-	// durable kind. Migration is the latest one, without its keys and errors.
-	Outstanding Outstanding `json:"outstanding,omitzero"`
-	Migration   *Migration  `json:"migration,omitempty"`
-}
-
-// Method describes a method of a kind.
-type Method struct {
-	Name    string        `json:"name"`                 // without the kind, such as "Add"
-	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 if it declares none
-	Query   bool          `json:"query,omitempty"`
-	// Internal lets only the app and operators call it.
-	Internal bool `json:"internal,omitempty"`
-	// CachedRead lets a query read the state in memory; see entity.CachedRead.
-	CachedRead bool `json:"cached_read,omitempty"`
-	// Inline is set for an app's Authorize if the app runs it by itself before each handler.
-	Inline bool `json:"inline,omitempty"`
-	// Participants make it a transaction over several entities.
-	Participants []Participant `json:"participants,omitempty"`
-	// Attempts and Backoff are its retry policy for messages; see rpc.MessageRetries.
-	Attempts int           `json:"attempts,omitempty"`
-	Backoff  time.Duration `json:"backoff_ns,omitempty"`
-	// RequestSchema and ReplySchema are JSON Schemas (2020-12), or empty. Their content is not trusted.
-	RequestSchema json.RawMessage `json:"request_schema,omitempty"`
-	ReplySchema   json.RawMessage `json:"reply_schema,omitempty"`
-}
-
-// ParticipantsText returns a text such as "to: account, items: stock".
-func (m *Method) ParticipantsText() string {
-	all := make([]string, len(m.Participants))
-	for i, p := range m.Participants {
-		if p.Optional {
-			p.Field += "?"
-		}
-		all[i] = p.Field + ": " + p.Kind
-	}
-	return strings.Join(all, ", ")
-}
-
-// Find returns the method with a full name such as "cart.Add". k may be nil.
-func (k *Kind) Find(method string) (Method, bool) {
-	if k != nil && len(method) > len(k.Name) {
-		name := method[len(k.Name)+1:]
-		if i, ok := slices.BinarySearchFunc(k.Methods, name, func(m Method, name string) int { return cmp.Compare(m.Name, name) }); ok {
-			return k.Methods[i], true
-		}
-	}
-	return Method{}, false
-}
 
 // Node is the part of a node that a Catalog uses.
 type Node interface {
@@ -110,12 +44,18 @@ const (
 type Catalog struct {
 	node    Node
 	serve   sync.Once
-	local   sync.Map // kind name → func() Kind
+	local   sync.Map // kind name → hostedKind
 	schemas sync.Map // full name of a Go method → func() (request, reply json.RawMessage)
 	remote  sync.Map // service → *lookup
 
 	mu      sync.Mutex
 	surveys map[string]*survey // the latest of each local kind
+}
+
+// hostedKind has the arguments of Add.
+type hostedKind struct {
+	describe  func() Kind
+	addStatus func(*Kind)
 }
 
 // lookup is a request for another node's kind. kind is valid once done is closed.
@@ -128,9 +68,10 @@ type lookup struct {
 // NewCatalog returns an empty catalog for n. The hosts and gateways of a node must share one.
 func NewCatalog(n Node) *Catalog { return &Catalog{node: n, surveys: map[string]*survey{}} }
 
-// Add adds a kind that the node hosts. The first call makes the node serve Kinds.
-func (c *Catalog) Add(name string, describe func() Kind) (err error) {
-	c.local.Store(name, describe)
+// Add adds a kind that the node hosts. The first call makes the node serve Kinds. describe is on the path of calls,
+// and addStatus adds what only Kinds reports.
+func (c *Catalog) Add(name string, describe func() Kind, addStatus func(*Kind)) (err error) {
+	c.local.Store(name, hostedKind{describe, addStatus})
 	c.serve.Do(func() {
 		err = cmp.Or(
 			c.node.Register(&rpc.Handler{Spec: Kinds.Spec(), Serve: c.list}),
@@ -160,8 +101,10 @@ func SchemaOf(codec *rpc.Codec) json.RawMessage {
 func (c *Catalog) list(ctx context.Context, _ any) (any, error) {
 	info, _ := rpc.InfoFrom(ctx)
 	all := []Kind{}
-	for _, describe := range c.local.Range {
-		k := describe.(func() Kind)()
+	for _, entry := range c.local.Range {
+		hosted := entry.(hostedKind)
+		k := hosted.describe()
+		hosted.addStatus(&k)
 		k.Methods = slices.Clone(k.Methods)
 		k.Indexes = slices.Clone(k.Indexes)
 		for i, x := range k.Indexes {
@@ -183,8 +126,8 @@ func (c *Catalog) list(ctx context.Context, _ any) (any, error) {
 
 // hosted returns a kind that this node hosts, or nil.
 func (c *Catalog) hosted(name string) *Kind {
-	if describe, ok := c.local.Load(name); ok {
-		return new(describe.(func() Kind)())
+	if entry, ok := c.local.Load(name); ok {
+		return new(entry.(hostedKind).describe())
 	}
 	return nil
 }
@@ -192,28 +135,61 @@ func (c *Catalog) hosted(name string) *Kind {
 // KindOf returns the kind of a method such as "cart.Add". It returns nil if the method's service is
 // not a kind, or if no host has answered in time. The caller must not modify the result.
 func (c *Catalog) KindOf(ctx context.Context, method string) *Kind {
-	service := wire.ServiceOf(method)
-	if kind := c.hosted(service); kind != nil {
+	kind, pending := c.find(wire.ServiceOf(method))
+	if pending == nil {
 		return kind
+	}
+	select {
+	case <-pending.done:
+		return pending.kind
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// MethodOf returns the declaration of a method, or the zero Method where KindOf finds none. It uses at most a quarter of the
+// time that ctx has left, so that silent hosts do not fail a caller who needs nothing else from them.
+func (c *Catalog) MethodOf(ctx context.Context, method string) Method {
+	if m, ok := c.CachedMethod(method); ok {
+		return m
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/4)
+		defer cancel()
+	}
+	m, _ := c.KindOf(ctx, method).Find(method)
+	return m
+}
+
+// CachedMethod is MethodOf, but returns false instead of waiting for a host's first answer.
+func (c *Catalog) CachedMethod(method string) (_ Method, ok bool) {
+	kind, pending := c.find(wire.ServiceOf(method))
+	m, _ := kind.Find(method)
+	return m, pending == nil
+}
+
+// find returns a service's kind, which is nil if it has none, or else the lookup that will tell.
+func (c *Catalog) find(service string) (_ *Kind, pending *lookup) {
+	if kind := c.hosted(service); kind != nil {
+		return kind, nil
 	}
 	hosts := c.node.TableOf(Service)
 	if hosts.Len() == 0 {
-		return nil
+		return nil, nil
 	}
-	var l *lookup
-	if cached, ok := c.remote.Load(service); ok {
-		l = cached.(*lookup)
-	}
+	cached, _ := c.remote.Load(service)
+	l, _ := cached.(*lookup)
 	if l == nil || time.Since(l.started) > remoteTTL {
 		if l = c.refresh(service, hosts, l); l == nil {
-			return nil
+			return nil, nil
 		}
 	}
 	select {
 	case <-l.done:
-		return l.kind
-	case <-ctx.Done():
-		return nil
+		return l.kind, nil
+	default:
+		return nil, l
 	}
 }
 
@@ -295,12 +271,4 @@ func mergeIndexes(a, b []Index) []Index {
 			cmp.Compare(y.Missing, x.Missing), cmp.Compare(y.Error, x.Error), cmp.Compare(y.Filled, x.Filled))
 	})
 	return slices.CompactFunc(all, func(x, y Index) bool { return x.Name == y.Name })
-}
-
-// Participant declares that a field of a method's request holds one or more keys of a kind.
-type Participant struct {
-	Field string `json:"field"`
-	Kind  string `json:"kind"`
-	// Optional lets the field be absent, null or the empty string. It then names no participant.
-	Optional bool `json:"optional,omitempty"`
 }

@@ -1,5 +1,5 @@
-// Package entityrpc declares the methods that the entity runtime serves for every kind. Package
-// runtime implements them, and the gateway and the command line call them without knowing the types
+// Package entityrpc declares the methods that a host serves for every kind, and the catalog of kinds. The kernel
+// and the features implement them, and the gateway and the command line call them without knowing the types
 // of a kind.
 package entityrpc
 
@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // The names of the built-in methods of a kind, without the kind's name and the dot.
@@ -61,6 +62,12 @@ func Reserved(name string) bool {
 		return true
 	}
 	return false
+}
+
+// TakesPrefix reports whether a full name is that of List or Find, whose key is a prefix of the keys that they read.
+func TakesPrefix(method string) bool {
+	kind := wire.ServiceOf(method)
+	return method == kind+"."+listName || method == kind+"."+findName
 }
 
 // maxKindName is the maximum length of a kind's name in bytes.
@@ -142,3 +149,11 @@ type EditRequest struct {
 // MemoryFull is the rpc.Error.Detail of a call that would grow an in-memory entity on a node without room for it.
 // It is {"reason": "MemoryFull"} in MessagePack.
 const MemoryFull = "\x81\xa6reason\xaaMemoryFull"
+
+// PageLimit returns the length of a page, given the Limit of its request.
+func PageLimit(requested int) int {
+	if requested <= 0 {
+		return PageSize
+	}
+	return min(requested, PageSize)
+}

@@ -132,3 +132,9 @@ func (r *Rows) Printable() PrintableRows {
 	}
 	return p
 }
+
+// ValueOf describes a state or a row as it is stored.
+func ValueOf(stored []byte) (v Value) {
+	v.Data, v.JSON = CutDocument(stored)
+	return v
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/config"
 	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -44,6 +45,7 @@ tells: Authorize, internal methods, and that anonymous callers may only read.`,
 				}
 			}
 			use.Method = args[1]
+			use.Prefix = entityrpc.TakesPrefix(use.Method)
 			use.Key = cmp.Or(args[2:]...)
 			return testPolicy(a, path, caller, use)
 		}),
@@ -82,7 +84,7 @@ type verdict struct {
 }
 
 func testPolicy(a *cli.App, path string, caller rpc.Identity, use policy.Use) error {
-	if caller.Role == rpc.RoleUser && use.Signal == "" && strings.HasSuffix(use.Method, ".Signal") {
+	if caller.Role == rpc.RoleUser && use.Signal == "" && policy.NamesSignal(use.Method) {
 		return cli.Usagef("a user may send only the signals that a rule names, so give --signal NAME")
 	}
 	if path == "" {

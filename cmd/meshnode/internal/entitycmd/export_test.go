@@ -12,8 +12,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/store"
 )
@@ -71,7 +70,7 @@ func TestDropNotifiesSendersAndLeavesNoData(t *testing.T) {
 	reply := store.Result{Call: "c", Value: secret, Expires: time.Now().Add(time.Hour)}
 	txn := store.Txn{Changes: []store.Change{{Entity: old, Op: store.Put, State: secret, Results: []store.Result{reply}}}}
 	for _, sender := range []string{"served", "waiting", "cart"} {
-		header := delivery.Header{ReplyTo: &queuerpc.ReplyTo{Method: sender + ".Done", Key: "k", Limit: 1 << 20}}
+		header := message.Header{ReplyTo: &message.ReplyTo{Method: sender + ".Done", Key: "k", Limit: 1 << 20}}
 		txn.Send = append(txn.Send, store.Message{ID: sender, Target: old, Method: "cart.Get", Body: secret, Header: header.Encode()})
 	}
 	f.must(s.Commit(ctx, []store.Txn{txn}))

@@ -18,8 +18,8 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/filewatch"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/base/freeport"
+	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/internal/entities/apps/app"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -40,7 +40,7 @@ type appRunner struct {
 
 // openApp validates the flags and registers the app's services on n, without starting the app. It
 // returns nil if there is no app.
-func openApp(ctx context.Context, f *AppFlags, a *cli.App, n *node.Node, host *runtime.Host, cfg *node.Config) (*appRunner, error) {
+func openApp(ctx context.Context, f *AppFlags, a *cli.App, n *node.Node, host *entities.Host, cfg *node.Config) (*appRunner, error) {
 	if err := f.check(); err != nil || f.url == "" && f.socket == "" && len(f.command) == 0 {
 		return nil, err
 	}

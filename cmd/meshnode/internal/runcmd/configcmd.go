@@ -15,7 +15,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/provision"
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -84,7 +84,7 @@ func checkConfig(ctx context.Context, a *cli.App, f *runFlags) error {
 		return badConfig(err)
 	}
 	defer n.Close()
-	_, appErr := openApp(ctx, &f.app, a, n, runtime.HostOf(entity.NewHost(n)), &cfg)
+	_, appErr := openApp(ctx, &f.app, a, n, entities.HostOf(entity.NewHost(n)), &cfg)
 	_, policyErr := f.openPolicy(n, &cfg)
 	if err := cmp.Or(f.store.check(), f.http.check(ctx, a, cfg.TLS), appErr, policyErr); err != nil {
 		return err

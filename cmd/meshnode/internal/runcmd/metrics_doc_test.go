@@ -23,9 +23,9 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/internal/entities/apps/app"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
@@ -79,7 +79,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	// An empty histogram is not exported.
 	extension.Of(a).ReportTransactions = func(_, _ *metrics.Counter, wait *metrics.Histogram) { wait.Observe(0) }
 	durable := entity.NewHost(a, entity.WithStore(s))
-	host := app.NewHost(runtime.HostOf(durable))
+	host := app.NewHost(entities.HostOf(durable))
 	count.Handle(entity.NewHost(a), addSlowly)
 	app, err := sidecar.New(sidecar.Config{URL: "http://127.0.0.1:1"})
 	if err != nil {

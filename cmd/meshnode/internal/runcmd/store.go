@@ -23,7 +23,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/duration"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store"
@@ -113,7 +113,7 @@ func (f *storeFlags) check() error {
 
 // open attaches the store to n, without waiting for it, and returns the node's entity host. Call
 // closeStore after n has stopped.
-func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, dataDir string) (host *runtime.Host, closeStore func(), err error) {
+func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, dataDir string) (host *entities.Host, closeStore func(), err error) {
 	if err := f.check(); err != nil {
 		return nil, nil, err
 	}
@@ -128,7 +128,7 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 		if _, err := os.Stat(idFile); err == nil {
 			return nil, nil, cli.Usagef("the data directory belongs to a node with a store, but --store is not set; set it, or to run without a store, delete %s", idFile)
 		}
-		return runtime.HostOf(entity.NewHost(n)), func() {}, nil
+		return entities.HostOf(entity.NewHost(n)), func() {}, nil
 	case builtinStore:
 		s, closeBackend, err = f.openBuiltin(ctx, n, cfg, dataDir)
 	default:
@@ -143,7 +143,7 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 		options = append(options, entity.Faults())
 	}
 	stopBackups := scheduleBackups(ctx, n, s, f.backups.config)
-	return runtime.HostOf(entity.NewHost(n, options...)), func() {
+	return entities.HostOf(entity.NewHost(n, options...)), func() {
 		stopBackups()
 		closeBackend()
 	}, nil

@@ -22,7 +22,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -217,7 +217,7 @@ func setInfoHeaders(ctx context.Context, h http.Header) {
 		h.Set("Mesh-Caller", Escaped(info.Caller.Name))
 		h.Set("Mesh-Caller-Verified", strconv.FormatBool(info.Caller.Verified))
 	}
-	if receipt, _ := queuerpc.ReceiptOf(info.Metadata); receipt != nil {
+	if receipt, _ := message.ReceiptOf(info.Metadata); receipt != nil {
 		h.Set("Mesh-Durable", Escaped(receipt.ID))
 		h.Set("Mesh-Call-Id", receipt.CallID())
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -293,7 +293,7 @@ func TestMessageHasItsIDAndNoInternalMetadata(t *testing.T) {
 	t.Parallel()
 	got := make(chan http.Header, 1)
 	n, _, _ := startWithApp(t, func(_ http.ResponseWriter, r *http.Request) { got <- r.Header })
-	receipt := queuerpc.Receipt{ID: "order-17"}
+	receipt := message.Receipt{ID: "order-17"}
 	if _, err := add.Call(t.Context(), n, nil, rpc.Key("k"), rpc.Timeout(testTimeout), rpc.WithMetadata(messages.ReceiptKey, receipt.Encode())); err != nil {
 		t.Fatal(err)
 	}

@@ -19,10 +19,10 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	entitylayer "github.com/meshnode/meshnode/internal/entities"
 	apphost "github.com/meshnode/meshnode/internal/entities/apps/app"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -88,7 +88,7 @@ func (e *entityTest) start(name string) *node.Node {
 	if child.App, err = New(Config{URL: "http://" + host + ":3000", Network: child.Gate(network), Logger: n.Logger()}); err != nil {
 		e.Fatal(err)
 	}
-	entities := EntityConfig{Host: apphost.NewHost(runtime.HostOf(entity.NewHost(n, entity.WithStore(e.store)))), Kinds: e.kinds}
+	entities := EntityConfig{Host: apphost.NewHost(entitylayer.HostOf(entity.NewHost(n, entity.WithStore(e.store)))), Kinds: e.kinds}
 	if err := errors.Join(child.App.ServeEntities(n, extension.Of(n).Metrics, entities), e.cluster.Launch(n)); err != nil {
 		e.Fatal(err)
 	}

@@ -14,9 +14,9 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	entitylayer "github.com/meshnode/meshnode/internal/entities"
 	apphost "github.com/meshnode/meshnode/internal/entities/apps/app"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 )
@@ -47,7 +47,7 @@ func (e *entityTest) startSDKWith(name string, workers int, kinds string) *sdkNo
 	app, _ := New(Config{Logger: n.Logger()})
 	l, err := e.cluster.Network(name).Listen(e.Context(), n.socket)
 	e.must(err)
-	e.must(app.ServeEntities(n.Node, extension.Of(n.Node).Metrics, EntityConfig{Host: apphost.NewHost(runtime.HostOf(entity.NewHost(n.Node, entity.WithStore(e.store)))), Listener: l, Secret: "right", ExpectSDK: true}))
+	e.must(app.ServeEntities(n.Node, extension.Of(n.Node).Metrics, EntityConfig{Host: apphost.NewHost(entitylayer.HostOf(entity.NewHost(n.Node, entity.WithStore(e.store)))), Listener: l, Secret: "right", ExpectSDK: true}))
 	e.must(e.cluster.Launch(n.Node))
 	for i := range workers {
 		n.workers = append(n.workers, &Child{Worker: i + 1, App: app, Logger: n.Logger(), start: n.startProcess})

@@ -2,9 +2,9 @@ package testnode
 
 import (
 	"context"
-	"strings"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/internal/entities/apps/app"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -19,7 +19,7 @@ const setStateName = "HarnessSetState"
 // testApp stands between the entity runtime and the app, to see its kinds and its running handlers. It implements
 // appproto.Host.
 type testApp struct {
-	runtime  *runtime.Host
+	entities *entities.Host
 	host     *app.Host
 	timeline *timeline
 	records  *records
@@ -29,8 +29,8 @@ type testApp struct {
 	states sync.Map
 }
 
-func newTestApp(host *runtime.Host, timeline *timeline, records *records) *testApp {
-	return &testApp{runtime: host, host: app.NewHost(host), timeline: timeline, records: records}
+func newTestApp(host *entities.Host, timeline *timeline, records *records) *testApp {
+	return &testApp{entities: host, host: app.NewHost(host), timeline: timeline, records: records}
 }
 
 // Serve implements appproto.Host. The app connects only once, so it is called once for each kind.
@@ -38,11 +38,11 @@ func (a *testApp) Serve(kind appproto.Kind, handlers appproto.App) error {
 	if err := a.host.Serve(kind, watchedKind{App: handlers, app: a, kind: kind}); err != nil {
 		return err
 	}
-	a.runtime.ObserveEvents(kind.Name, a.records.observerOf(kind.Name))
+	a.entities.Kernel.ObserveEvents(kind.Name, a.records.observerOf(kind.Name))
 	if kind.Workflow != nil {
 		a.workflows.Store(kind.Name, wf.Of(kind.Name))
 	} else if kind.Memory {
-		a.timeline.addBackend(runtime.MemoryBackend(a.runtime, kind.Name))
+		a.timeline.addBackend(runtime.MemoryBackend(a.entities.Kernel, kind.Name))
 	}
 	return nil
 }
@@ -64,7 +64,7 @@ func (k watchedKind) Invoke(ctx context.Context, req *appproto.Request) (*apppro
 	clock := k.app.timeline.clock
 	clock.beginWork()
 	defer clock.endWork()
-	if strings.HasSuffix(req.Method, "."+setStateName) {
+	if req.Method == k.kind.Name+"."+setStateName {
 		return k.setState(ctx, *req)
 	}
 	return k.App.Invoke(ctx, req)

@@ -155,7 +155,7 @@ func (t *testNode) messages(ctx context.Context) ([]message, error) {
 }
 
 func (t *testNode) isInternal(ctx context.Context, method string) bool {
-	kind := t.app.runtime.Env().Catalog.KindOf(ctx, method)
+	kind := t.app.entities.Env.Catalog.KindOf(ctx, method)
 	_, declared := kind.Find(method)
 	return kind != nil && kind.Workflow && !declared
 }

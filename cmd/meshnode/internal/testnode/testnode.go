@@ -27,7 +27,7 @@ import (
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/internal/call/policy"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -162,9 +162,9 @@ func start(cfg Config, clock *clock) (t *testNode, appConn net.Conn, err error) 
 	if err != nil {
 		return nil, nil, err
 	}
-	host := runtime.HostOf(entity.NewHost(t.node, entity.WithStore(t.records), entity.MaxDowntime(entity.UnlimitedDowntime)))
+	host := entities.HostOf(entity.NewHost(t.node, entity.WithStore(t.records), entity.MaxDowntime(entity.UnlimitedDowntime)))
 	if cfg.Policy != nil {
-		host.Env().Policy.Set(cfg.Policy)
+		host.Env.Policy.Set(cfg.Policy)
 	}
 	t.app = newTestApp(host, t.timeline, t.records)
 
@@ -174,7 +174,7 @@ func start(cfg Config, clock *clock) (t *testNode, appConn net.Conn, err error) 
 	}
 	listener := newPipeListener(nil)
 	entities := sidecar.EntityConfig{Host: t.app, Listener: listener, Secret: secret, ExpectSDK: true}
-	if err := monitor.ServeEntities(t.node, host.Env().Metrics, entities); err != nil {
+	if err := monitor.ServeEntities(t.node, host.Env.Metrics, entities); err != nil {
 		return nil, nil, err
 	}
 

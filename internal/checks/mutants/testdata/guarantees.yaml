@@ -528,7 +528,7 @@
   reports: want FailedPrecondition with "would miss
   edits:
     - file: internal/entities/kernel/runtime/isolation.go
-      old: t := transactionOf(r.Info())
+      old: t := CallingTransaction(r.Info())
       new: var t callid.Transaction
 
 - name: txn-trusts-loan
@@ -835,7 +835,7 @@
   test: TestWhatIsStoredForAUserStaysWithinTheQuota
   reports: usage_test.go
   edits:
-    - file: internal/entities/kernel/runtime/usage.go
+    - file: internal/entities/kernel/runtime/checks.go
       old: len(c.Key) + len(outcome.Reply)
       new: len(c.Key)
 
@@ -845,7 +845,7 @@
   test: TestPresenceDoesNotFlickerWhenTheOwnerChanges
   reports: '\[alice=1 bob=2\] \[alice=1\]'
   edits:
-    - file: internal/entities/kernel/feed/presence.go
+    - file: internal/entities/realtime/presence/presence.go
       old: if !p.started && r.settlingLocked() {
       new: if false {
 
@@ -915,7 +915,7 @@
   test: TestJobsDoNotExtendLife
   reports: 'want \[\]'
   edits:
-    - file: internal/entities/kernel/runtime/visit.go
+    - file: internal/entities/kernel/runtime/system.go
       old: state.Idle = age.Idle
       new: state.Idle = 0
 
@@ -945,9 +945,9 @@
   test: TestViewersConvergeAfterFaults
   reports: got the result of
   edits:
-    - file: internal/entities/kernel/runtime/evaluate.go
-      old: if r.IsWatched() && !r.IsAuthorizing() {
-      new: if r.IsWatched() && r.IsAuthorizing() {
+    - file: internal/entities/kernel/runtime/query.go
+      old: if r.reads != nil && !r.IsChecking() {
+      new: if r.reads != nil && r.IsChecking() {
 
 - name: watch-has-no-periodic-check
   why: Hints arrive on a reliable stream.

@@ -41,7 +41,7 @@
   tags: long
   reports: broke tenants
   edits:
-    - file: internal/entities/kernel/runtime/access.go
+    - file: internal/entities/access/guard.go
       old: 'case m.Internal && !dispatch.IsApp(*caller):'
       new: 'case m.Internal && m.Query && !dispatch.IsApp(*caller):'
 
@@ -52,9 +52,9 @@
   tags: long
   reports: broke tenants
   edits:
-    - file: internal/entities/kernel/runtime/evaluate.go
-      old: 'if r.IsWatched() && !r.IsAuthorizing() {'
-      new: 'if r.IsWatched() && r.IsAuthorizing() {'
+    - file: internal/entities/kernel/runtime/query.go
+      old: 'if r.reads != nil && !r.IsChecking() {'
+      new: 'if r.reads != nil && r.IsChecking() {'
 
 - name: shop-cancellation-ends-a-compensation
   why: A cancellation applies to whatever the run is doing.

@@ -21,11 +21,14 @@ import (
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/entities"
+	"github.com/meshnode/meshnode/internal/entities/access"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/memory"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities/realtime"
 	"github.com/meshnode/meshnode/internal/entities/workflows/engine"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
@@ -44,7 +47,7 @@ const (
 // Host implements appproto.Host.
 type Host struct {
 	node     *node.Node
-	runtime  *runtime.Host
+	entities *entities.Host
 	lifetime context.Context // done when the node closes
 	maxBody  int             // of a request or reply, in bytes
 	policy   *policy.Enforcer
@@ -58,24 +61,25 @@ type Host struct {
 
 // kind serves one kind through an app.
 type kind struct {
-	*runtime.Kind
+	*entities.Kind
 	name   string
 	host   *Host
 	app    appproto.App
 	faults map[appproto.Cause]*atomic.Uint64
+	added  sync.WaitGroup // done once Kind is set; the first calls may arrive before that
 }
 
-// NewHost returns a host for the kinds of the app of rt's node.
-func NewHost(rt *runtime.Host) *Host {
-	env := rt.Env()
+// NewHost returns a host for the kinds of the app of the given host's node.
+func NewHost(host *entities.Host) *Host {
+	env := host.Env
 	h := &Host{
-		node:      rt.Node(),
-		runtime:   rt,
+		node:      host.Node,
+		entities:  host,
 		lifetime:  env.Lifetime,
 		maxBody:   env.MaxBody,
 		policy:    env.Policy,
 		catalog:   env.Catalog,
-		log:       ratelog.Limit(rt.Node().Logger(), 5),
+		log:       ratelog.Limit(host.Node.Logger(), 5),
 		kinds:     map[string]*kind{},
 		workflows: map[string]engine.Served{},
 	}
@@ -108,13 +112,23 @@ func (h *Host) Serve(declared appproto.Kind, app appproto.App) (err error) {
 		return nil
 	}
 	k := &kind{name: declared.Name, host: h, app: app, faults: map[appproto.Cause]*atomic.Uint64{appproto.Invalid: {}, appproto.Timeout: {}, appproto.Crash: {}}}
-	k.Kind, err = h.runtime.AddKind(runtime.KindConfig{
-		Name: k.name, Durable: !declared.Memory, Memory: memory.Options{InterruptAfter: interruptAfter}, Declaration: declaration,
-		NewState: func() (backend.State, *rpc.Error) {
-			return backend.State{Data: appproto.NewDocument([]byte("null"), 0)}, nil
+	k.added.Add(1)
+	defer k.added.Done()
+	k.Kind, err = h.entities.AddKind(entities.KindConfig{
+		KindConfig: runtime.KindConfig{
+			Name:        k.name,
+			Durable:     !declared.Memory,
+			Memory:      memory.Options{InterruptAfter: interruptAfter},
+			Declaration: declaration,
+			NewState: func() (backend.State, *rpc.Error) {
+				return backend.State{Data: entityrpc.NewDocument([]byte("null"), 0)}, nil
+			},
+			IndexState: k.indexState,
+			AnyMethod:  k.method,
 		},
-		IndexState: k.indexState, AnyMethod: k.method,
-		ProcessOf: func(key string) uint64 { return app.ProcessOf(key) },
+		Access:   access.Config{Decide: k.decide},
+		Realtime: realtime.Config{ProcessOf: func(key string) uint64 { return app.ProcessOf(key) }},
+		App:      true,
 	})
 	if err == nil {
 		h.kinds[k.name] = k
@@ -142,19 +156,12 @@ func (h *Host) collect(s *metrics.Sink) {
 }
 
 func (k *kind) method(spec *rpc.Spec) *runtime.Method {
-	k.host.mu.Lock() // waits for Serve to set k.Kind
-	defer k.host.mu.Unlock()
+	k.added.Wait()
 	declared := k.find(spec.Name())
-	m := &runtime.Method{Spec: spec, Query: declared.Query, NewReply: func() any { return new([]byte) }, Handle: k.handle, Participants: declared.Participants, KeysOf: keysOf}
+	m := &runtime.Method{Spec: spec, Query: declared.Query, Handle: k.handle, Participants: declared.Participants, KeysOf: keysOf}
 	name := strings.TrimPrefix(spec.Name()[len(k.name):], ".") // A caller may have given only the kind.
 	m.CachedRead = declared.CachedRead
 	m.Internal = declared.Internal || entityrpc.IsHook(name)
-	if name == entityrpc.AuthorizeName {
-		m.Decide = k.decideEach
-		if m.Inline = declared.Inline; m.Inline {
-			m.Decide = k.decideTogether
-		}
-	}
 	if err := appproto.CheckMethod(k.name, name); err != nil {
 		m.Handle = func(*runtime.Run, any) (any, error) { return nil, rpc.Errorf(rpc.Unimplemented, "%v", err) }
 	}
@@ -162,7 +169,7 @@ func (k *kind) method(spec *rpc.Spec) *runtime.Method {
 }
 
 func (k *kind) find(method string) entityrpc.Method {
-	m, _ := new(k.Describe()).Find(method)
+	m, _ := k.Find(method)
 	return m
 }
 
@@ -175,14 +182,14 @@ func (k *kind) handleIn(process appproto.Process, r *runtime.Run, request any) (
 		return nil, err
 	}
 	req.Process = process
-	req.Authorize = questionOf(r.Access(request))
-	req.Watched = r.IsWatched()
+	req.Authorize = questionOf(access.QuestionFor(r, request))
+	req.Watched = realtime.IsWatched(r)
 	resp, err := k.invoke(r, req)
 	if err != nil || !resp.Shareable {
 		r.UseCaller()
 	}
 	if err == nil && resp.Denied {
-		return nil, r.Deny()
+		return nil, k.Guard.Deny(r)
 	} else if err == nil {
 		err = k.apply(r, req, resp)
 	}
@@ -199,7 +206,7 @@ func (k *kind) newRequest(r *runtime.Run, body []byte) (_ *appproto.Request, err
 	info := r.Info()
 	req := &appproto.Request{
 		Method: info.Method, Key: r.Key(), CallID: r.CallID(), Caller: info.Caller, Metadata: info.Metadata,
-		Schema: r.State().Schema, Cache: r.Cache(), Run: run{r, k.host},
+		Schema: r.State().Schema, Cache: r.Cache(), Run: run{r, k},
 		Lane: inbound.Of(info).Lane(info.Priority),
 	}
 	if !utf8.ValidString(req.Key) {
@@ -218,7 +225,7 @@ func (k *kind) newRequest(r *runtime.Run, body []byte) (_ *appproto.Request, err
 
 // jsonOf also converts a state that a Go kind of the same name has written.
 func jsonOf(state []byte) ([]byte, error) {
-	if json, ok := appproto.CutDocument(state); ok {
+	if json, ok := entityrpc.CutDocument(state); ok {
 		return json, nil
 	} else if state == nil {
 		return []byte("null"), nil

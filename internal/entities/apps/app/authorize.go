@@ -3,23 +3,24 @@ package app
 import (
 	"errors"
 
+	"github.com/meshnode/meshnode/internal/entities/access"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// questionOf converts access for the app protocol. It returns nil for nil.
-func questionOf(access *runtime.Access) *appproto.Authorize {
-	if access == nil {
+// questionOf converts q for the app protocol. It returns nil for nil.
+func questionOf(q *access.Question) *appproto.Authorize {
+	if q == nil {
 		return nil
 	}
-	return &appproto.Authorize{Method: access.Method, Exists: access.Exists, Via: access.Via}
+	return &appproto.Authorize{Method: q.Method, Exists: q.Exists, Via: q.Via}
 }
 
 // authorizeRequest returns a call of Authorize, with the request of the method in question.
-func (k *kind) authorizeRequest(r *runtime.Run, access *runtime.Access) (*appproto.Request, error) {
-	body, _ := access.Request.(*[]byte)
+func (k *kind) authorizeRequest(r *runtime.Run, q *access.Question) (*appproto.Request, error) {
+	body, _ := q.Request.(*[]byte)
 	if body == nil {
 		body = new([]byte)
 	}
@@ -31,14 +32,23 @@ func (k *kind) authorizeRequest(r *runtime.Run, access *runtime.Access) (*apppro
 	return req, err
 }
 
-// decideTogether implements runtime.Method.Decide for an Authorize that is inline, with one call.
-func (k *kind) decideTogether(r *runtime.Run, access *runtime.Access) (verdicts []entityrpc.Verdict, _ error) {
-	req, err := k.authorizeRequest(r, access)
+// decide implements access.Config.Decide.
+func (k *kind) decide(r *runtime.Run, q *access.Question) ([]entityrpc.Verdict, error) {
+	k.added.Wait()
+	if k.find(k.fullName(entityrpc.AuthorizeName)).Inline {
+		return k.decideTogether(r, q)
+	}
+	return k.decideEach(r, q)
+}
+
+// decideTogether is decide for an Authorize that is inline, with one call.
+func (k *kind) decideTogether(r *runtime.Run, q *access.Question) (verdicts []entityrpc.Verdict, _ error) {
+	req, err := k.authorizeRequest(r, q)
 	if err != nil {
 		return nil, err
 	}
-	req.Authorize = questionOf(access)
-	req.Authorize.Callers = access.Users
+	req.Authorize = questionOf(q)
+	req.Authorize.Callers = q.Users
 	reply, err := k.ask(r, req)
 	answers, _ := reply.([]any)
 	for _, answer := range answers {
@@ -54,17 +64,17 @@ func (k *kind) decideTogether(r *runtime.Run, access *runtime.Access) (verdicts 
 	return verdicts, err
 }
 
-// decideEach implements runtime.Method.Decide for any other Authorize, with one call per user.
-func (k *kind) decideEach(r *runtime.Run, access *runtime.Access) (verdicts []entityrpc.Verdict, _ error) {
-	req, err := k.authorizeRequest(r, access)
+// decideEach is decide for any other Authorize, with one call per user.
+func (k *kind) decideEach(r *runtime.Run, q *access.Question) (verdicts []entityrpc.Verdict, _ error) {
+	req, err := k.authorizeRequest(r, q)
 	if err != nil {
 		return nil, err
 	}
-	req.Request = questionOf(access).Question(req.Request)
-	for _, req.Caller = range access.Users {
+	req.Request = questionOf(q).Question(req.Request)
+	for _, req.Caller = range q.Users {
 		reply, err := k.ask(r, req)
 		admitted, _ := reply.(bool)
-		verdict, err := r.VerdictOf(admitted, err)
+		verdict, err := k.Guard.VerdictOf(r, admitted, err)
 		if err != nil {
 			return nil, err
 		}
@@ -90,7 +100,7 @@ func (h *Host) senderOf(r *runtime.Run, m *appproto.Message) (*rpc.Identity, err
 	if !m.AsCaller {
 		return h.identity(), nil
 	}
-	caller, err := r.Delegator()
+	caller, err := access.Delegator(r)
 	if caller.Role == rpc.RoleAdmin { // The app gains no authority from its caller.
 		return h.identity(), nil
 	}

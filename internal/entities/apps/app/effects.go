@@ -12,9 +12,9 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -55,7 +55,7 @@ func (k *kind) apply(r *runtime.Run, req *appproto.Request, resp *appproto.Respo
 	if resp.State == nil || schema == req.Schema && bytes.Equal(resp.State, req.State) {
 		return nil
 	}
-	return r.SetState(backend.State{Data: appproto.NewDocument(resp.State, schema), Schema: schema}, resp.Indexes)
+	return r.SetState(backend.State{Data: entityrpc.NewDocument(resp.State, schema), Schema: schema}, resp.Indexes)
 }
 
 // invalid returns the fault of an effect. It is permanent if the effect's own content is wrong. A target that is
@@ -110,7 +110,7 @@ func (k *kind) send(r *runtime.Run, m *appproto.Message) (member string, err err
 	if err != nil {
 		return "as_caller", err
 	}
-	var replyTo *queuerpc.ReplyTo
+	var replyTo *message.ReplyTo
 	if m.ReplyTo != "" {
 		method := k.fullName(m.ReplyTo)
 		if err := k.checkMethod(r, method); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities/maintenance"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -37,13 +37,13 @@ func (k *kind) indexState(ctx context.Context, lane admission.Lane, key string, 
 	case busy, err == appproto.ErrRetry:
 		return s.State, nil, rpc.Errorf(rpc.Unavailable, "the app that serves %s on node %s is busy or not running", k.name, k.host.node.Name())
 	case faulty && fault.Cause == appproto.Crash:
-		return s.State, nil, errors.Join(k.report(req, fault), runtime.ErrAppCrashes)
+		return s.State, nil, errors.Join(k.report(req, fault), maintenance.ErrAppCrashes)
 	case faulty:
 		return s.State, nil, k.report(req, fault)
 	case err != nil:
 		return s.State, nil, err
 	case resp.State != nil && s.Schema != 0 && resp.Schema > s.Schema:
-		return backend.State{Data: appproto.NewDocument(resp.State, resp.Schema), Schema: resp.Schema}, resp.Indexes, nil
+		return backend.State{Data: entityrpc.NewDocument(resp.State, resp.Schema), Schema: resp.Schema}, resp.Indexes, nil
 	}
 	return s.State, resp.Indexes, nil
 }

@@ -53,7 +53,7 @@ func keysOf(request any, p entityrpc.Participant) (keys []string, ok bool) {
 
 // Call implements appproto.Run. The access policy checks the call like a message from the app.
 func (r run) Call(ctx context.Context, call *appproto.Message, process appproto.Process) ([]byte, error) {
-	h := r.host
+	h := r.kind.host
 	h.mu.Lock()
 	k := h.kinds[wire.ServiceOf(call.Method)]
 	h.mu.Unlock()

@@ -6,8 +6,10 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities/realtime"
 	"github.com/meshnode/meshnode/internal/entities/realtime/live"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -15,7 +17,11 @@ import (
 // run implements appproto.Run.
 type run struct {
 	*runtime.Run
-	host *Host
+	kind *kind
+}
+
+func (r run) Presence(ctx context.Context) ([]entityrpc.PresenceEntry, error) {
+	return r.kind.Realtime.Presence(ctx, r.Run)
 }
 
 // Query calls a query, or searches an index. ctx must derive from the run, so that the call waits for its commits.
@@ -24,7 +30,7 @@ func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Unimplemented, "%v", err)
 	}
-	kind := r.host.catalog.KindOf(ctx, query.Method)
+	kind := r.kind.host.catalog.KindOf(ctx, query.Method)
 	method, _ := kind.Find(query.Method)
 	switch {
 	case kind == nil:
@@ -32,17 +38,17 @@ func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error)
 	case !method.Query && query.Method != kind.Name+".FindStates":
 		return nil, rpc.Errorf(rpc.Unimplemented, "%s is not a query; to change another entity, send it a message or declare it as a participant", query.Method)
 	}
-	sender, err := r.host.senderOf(r.Run, query)
+	sender, err := r.kind.host.senderOf(r.Run, query)
 	if err != nil {
 		return nil, err
 	}
-	if r.TracksQueries() {
+	if realtime.TracksQueries(r.Run) {
 		target := live.Target{Method: query.Method, Key: query.Key, Request: string(query.Request)}
-		return r.Run.Query(ctx, live.Call{Target: target, Caller: *sender})
+		return realtime.Query(ctx, r.Run, live.Call{Target: target, Caller: *sender})
 	}
 	call := &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: query.Key}, Req: &query.Request, Timeout: method.Timeout, For: sender}
 	outbound.SetIndependent(call, query.Independent)
-	if err := r.host.node.Invoke(ctx, call); err != nil {
+	if err := r.kind.host.node.Invoke(ctx, call); err != nil {
 		return nil, err
 	}
 	if reply, _ := call.Reply.(*[]byte); reply != nil { // an interceptor may return none

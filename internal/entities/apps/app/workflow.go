@@ -40,7 +40,7 @@ func (h *Host) serveWorkflowLocked(declared appproto.Kind, app appproto.App) err
 		w.Configure(cfg)
 		return nil
 	}
-	w, err := engine.Serve(h.runtime, declared.Name, cfg)
+	w, err := engine.Serve(h.entities, declared.Name, cfg)
 	if err == nil {
 		h.workflows[declared.Name] = w
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -81,8 +80,8 @@ func (r *Response) defaultReply() {
 
 func parseMessage(o *object) Message {
 	method := o.text("method", true)
-	isFind := strings.HasSuffix(method, ".FindStates") // Its key is a prefix, and may be empty.
-	return Message{Method: method, Key: o.text("key", !isFind), Request: o.value("request")}
+	needsKey := !entityrpc.TakesPrefix(method) // A prefix may be empty.
+	return Message{Method: method, Key: o.text("key", needsKey), Request: o.value("request")}
 }
 
 func parseEffects(o *object) *Response {

@@ -11,6 +11,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -154,7 +155,7 @@ func appendRow(b, key, value []byte) ([]byte, error) {
 
 // valueText returns the JSON text of a row's value.
 func valueText(value []byte) ([]byte, error) {
-	text, isDocument := CutDocument(value)
+	text, isDocument := entityrpc.CutDocument(value)
 	if !isDocument {
 		return jsonpack.ToJSON(value)
 	}
@@ -168,7 +169,7 @@ func valueText(value []byte) ([]byte, error) {
 // rowValue returns the stored form of the member "value" or "bytes".
 func (o *object) rowValue() []byte {
 	if text := o.take("value"); text != nil {
-		return NewDocument(text, 0)
+		return entityrpc.NewDocument(text, 0)
 	}
 	var raw []byte
 	o.decode(o.pathOf("bytes"), o.take("bytes"), &raw, "base64")

@@ -8,16 +8,20 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/internal/entities/kernel/txntrace"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -115,8 +119,8 @@ type Call struct {
 // Dedup tells a call to a durable entity from others, and from its own retries.
 type Dedup struct {
 	ID      callid.ID
-	Request []byte            // encoded deterministically
-	Receipt *queuerpc.Receipt // of the message that the call delivers, or nil
+	Request []byte           // encoded deterministically
+	Receipt *message.Receipt // of the message that the call delivers, or nil
 	// Followed means that the next message of a batch waits to share the call's commit.
 	Followed bool
 }
@@ -147,7 +151,7 @@ type Age struct {
 type Snapshot struct {
 	State
 	Version store.Version      // the latest committed one, which is also its time in Unix microseconds; in memory, only Read sets it
-	Indexes []store.IndexEntry // with the marks of package index
+	Indexes []store.IndexEntry // with those of package marks
 	Rows    rows.Source        // of Collections, or nil if that is; for one goroutine at a time, until the run ends
 	Cache   any                // the Effects.Cache of the run that directly precedes this one, or nil
 	Tick    *Timer             // the timer that makes the call, with At set to when it was due; or nil
@@ -189,9 +193,23 @@ type Timer struct {
 	schedule.Schedule
 }
 
+// Node is the part of a node.Node that the kernel uses.
+type Node interface {
+	rpc.Caller
+	rpc.Registrar
+	Name() string
+	Logger() zerolog.Logger
+	Members() *membership.Snapshot
+	TableOf(service string) *router.Table
+	ClusterTable() *router.Table
+	Changed() <-chan struct{}
+	Done() <-chan struct{}
+	OnHandoff(service string, h node.Handoff) error
+}
+
 // Config is what both backends need.
 type Config struct {
-	Node     *node.Node
+	Node     Node
 	Lifetime context.Context // done when the node closes
 	Catalog  *entityrpc.Catalog
 	Kind     string

@@ -1,6 +1,6 @@
 // Package feed buffers the recent events of entities for their subscribers. Publishing only appends
 // to a bounded buffer, and each subscriber reads it at its own pace. So a slow subscriber never
-// delays an entity; it gets a gap notice instead. The changes of presence sets reach subscribers in the same way.
+// delays an entity; it gets a gap notice instead.
 package feed
 
 import (

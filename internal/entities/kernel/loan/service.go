@@ -22,11 +22,11 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/durable"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -34,7 +34,7 @@ import (
 // Service lends the entities of one node, and borrows for its transactions. It is safe for concurrent use.
 type Service struct {
 	ctx       context.Context // the node's lifetime
-	node      *node.Node
+	node      backend.Node
 	store     *storeclient.Client
 	backendOf func(kind string) *durable.Backend
 	maxBody   int // of a request or reply, in bytes
@@ -66,7 +66,7 @@ type Config struct {
 }
 
 // Serve registers the lender's methods with n. ctx is done when n closes.
-func Serve(ctx context.Context, n *node.Node, cfg Config) *Service {
+func Serve(ctx context.Context, n backend.Node, cfg Config) *Service {
 	s := &Service{
 		ctx:       ctx,
 		node:      n,

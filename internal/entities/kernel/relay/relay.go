@@ -18,8 +18,8 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/outbound"
+	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -56,7 +56,7 @@ var (
 
 // Service relays the calls of one node, and serves those of the others. It is safe for concurrent use.
 type Service struct {
-	node *node.Node
+	node backend.Node
 
 	mu sync.Mutex
 	// survey is the latest one, or nil before the first.
@@ -66,7 +66,7 @@ type Service struct {
 }
 
 // Serve registers a reader's methods with n. schemas returns those of the durable kinds that n can serve.
-func Serve(n *node.Node, schemas func() Schemas) *Service {
+func Serve(n backend.Node, schemas func() Schemas) *Service {
 	s := &Service{node: n, queues: map[store.EntityID]*queue{}}
 	schemasMethod.Handle(n, func(context.Context, *struct{}) (*Schemas, error) { return new(schemas()), nil })
 	relayMethod.Handle(n, s.serve)

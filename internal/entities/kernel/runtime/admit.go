@@ -9,9 +9,8 @@ import (
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/txntrace"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
-	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -34,7 +33,7 @@ func (k *Kind) admit(ctx context.Context, c *backend.Call) error {
 	c.Context = ctx
 	c.Info = info
 	c.Key = info.Key()
-	c.Streamed = chunks.Wanted(info)
+	c.Streamed = k.hooks.Streams != nil && k.hooks.Streams.WantsChunks(info)
 	if k.cfg.Durable {
 		c.Trace = txntrace.From(ctx)
 	}
@@ -52,7 +51,7 @@ func (k *Kind) admit(ctx context.Context, c *backend.Call) error {
 // identify reads the id or the receipt of a call to a durable entity.
 func (c *call) identify() (err error) {
 	c.Dedup = new(backend.Dedup)
-	if c.Receipt, err = queuerpc.ReceiptOf(c.Info.Metadata); err != nil {
+	if c.Receipt, err = message.ReceiptOf(c.Info.Metadata); err != nil {
 		return err
 	}
 	switch text, identified := c.Info.Metadata[callid.Metadata]; {
@@ -62,9 +61,9 @@ func (c *call) identify() (err error) {
 			c.Receipt.Index = 0
 			c.Receipt.More = false
 		}
-	case c.method.isVisit:
+	case c.method.Repeatable:
 		c.machine = machine{repeatable: true}
-		c.Uncached = true
+		c.Uncached = c.method.Background
 		c.ensureID()
 	case identified:
 		if c.ID, err = callid.Parse(text); err != nil {

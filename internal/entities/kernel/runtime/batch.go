@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// batchPlace orders a call among the others that deliver a batch of messages (see queuerpc.Receipt). A message
+// batchPlace orders a call among the others that deliver a batch of messages (see message.Receipt). A message
 // enters the mailbox once its predecessor has run. So they share commits, and yet a direct call waits for
 // at most one of them.
 //
@@ -22,7 +22,7 @@ type batchPlace struct {
 
 // batchLinks connects the calls of consecutive messages, which arrive in any order. The zero value is empty.
 //
-// Invariant: a link is in open from the arrival of one call to that of the other, for at most queuerpc.BatchWait.
+// Invariant: a link is in open from the arrival of one call to that of the other, for at most message.BatchWait.
 type batchLinks struct {
 	mu   sync.Mutex
 	open map[linkID]batchLink
@@ -51,7 +51,7 @@ func (b *batchLinks) join(id linkID) chan *backend.Pending {
 	if b.open == nil {
 		b.open = map[linkID]batchLink{}
 	}
-	b.open[id] = batchLink{make(chan *backend.Pending, 1), time.AfterFunc(queuerpc.BatchWait, func() {
+	b.open[id] = batchLink{make(chan *backend.Pending, 1), time.AfterFunc(message.BatchWait, func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		delete(b.open, id)
@@ -71,7 +71,7 @@ func (c *call) awaitPredecessor() error {
 		return nil
 	}
 	c.reportOrdered()
-	timeout := time.NewTimer(queuerpc.BatchWait)
+	timeout := time.NewTimer(message.BatchWait)
 	defer timeout.Stop()
 	select {
 	case c.batch.predecessor = <-c.kind.batches.join(linkID{c.Key, c.Receipt.Batch, int(c.Receipt.Index)}):

@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
+	"github.com/meshnode/meshnode/internal/entities/kernel/txntrace"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -23,15 +24,15 @@ type call struct {
 	req          any            // nil once a run has consumed it
 	entity       backend.Entity // nil before the first turn, in a query, and with participants
 	run          *Run           // the latest one
-	finishStream func()         // see chunks.Running.Begin; may be nil
+	finishStream func()         // see Streams.BeginStream; may be nil
 	serial       atomic.Uint64  // identifies a call without an id; 0 until Run.CallID needs it
 	charged      int32          // the bytes that chargeResult has counted
 	batch        batchPlace
 	first        Run // saves an allocation
 }
 
-// serve serves a call of a method or a query.
-func (k *Kind) serve(ctx context.Context, m *Method, req any) (any, error) {
+// Serve serves a call of a method or a query. ctx has its rpc.Info.
+func (k *Kind) Serve(ctx context.Context, m *Method, req any) (any, error) {
 	c := &call{kind: k, method: m, req: req}
 	c.run = &c.first
 	if err := k.admit(ctx, &c.Call); err != nil {
@@ -45,8 +46,10 @@ func (k *Kind) serve(ctx context.Context, m *Method, req any) (any, error) {
 			return nil, err
 		}
 	}
-	if err := k.checkCaller(m, &c.Info.Caller, c.Key, req, c.machine.message); err != nil {
-		return nil, err
+	if guard := k.hooks.Guard; guard != nil {
+		if err := guard.CheckCaller(m, &c.Info.Caller, c.Key, req, c.machine.message); err != nil {
+			return nil, err
+		}
 	}
 	if m.Query {
 		return c.query()
@@ -78,7 +81,7 @@ func (c *call) transact() (_ any, err error) {
 	}
 	switch {
 	case out.Reply == nil:
-		return c.method.NewReply(), nil
+		return c.method.Spec.Reply().Decode(nil) // the zero value
 	case !relayed && !c.Deduplicated && !c.run.usedCache: // a reply may alias the cache, which the next run can modify
 		return c.run.reply, nil
 	}
@@ -150,8 +153,10 @@ func (c *call) takeTurn() (step, *backend.Outcome, error) {
 	if err := c.checkPredecessor(); err != nil {
 		return 0, nil, err
 	}
-	if err := c.checkPause(); err != nil {
-		return 0, nil, err
+	if holds := c.kind.hooks.Holds; holds != nil {
+		if err := holds.CheckTurn(Turn{c}); err != nil {
+			return 0, nil, err
+		}
 	}
 	if c.machine.oneWay {
 		c.ensureID()
@@ -218,7 +223,7 @@ func (c *call) enter() (err error) {
 // beginStream waits for a streamed call at the key's previous owner, if this one is streamed too.
 func (c *call) beginStream() (err error) {
 	if k := c.kind; c.Streamed && k.cfg.Durable && !c.Info.Failover && !c.servesAsReader() {
-		c.finishStream, err = k.host.streams.Begin(c, k.cfg.Name, c.Key)
+		c.finishStream, err = k.hooks.Streams.BeginStream(&c.Call)
 	}
 	return err
 }
@@ -325,4 +330,21 @@ func (c *call) leave(err *error) {
 			Msg("entity handler panicked in a call that may have been applied")
 		*err = c.failure(rpc.Errorf(rpc.Internal, "the handler panicked; the log of node %s has the stack", k.node.Name()))
 	}
+}
+
+// traceCommit records a wait for a commit, which the call may have given up. pending is nil for a backoff.
+func (c *call) traceCommit(pending *backend.Pending, began time.Time) {
+	c.Trace.AddCommitWait(began)
+	if c.Trace.Steps() == nil || pending == nil {
+		return
+	}
+	s := txntrace.Step{Name: txntrace.StepCommit, Began: began}
+	select {
+	case <-pending.Done:
+		s.Conflict = pending.Err == backend.ErrRolledBack
+		s.Err = pending.Err
+	default:
+		s.Err = c.Err()
+	}
+	c.Trace.Steps().Add(s)
 }

@@ -4,14 +4,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/call/messages"
-	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
+	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
-	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -36,7 +32,7 @@ func (r *Run) update(change func(*backend.Effects) error) error {
 	if r.returned {
 		return r.errReturned()
 	}
-	if r.call.method.Query || r.authorizing {
+	if r.call.method.Query || r.checking {
 		r.effectInQuery = true
 		return r.errQuery()
 	}
@@ -78,7 +74,7 @@ func (r *Run) Deleted() bool {
 func (r *Run) Cache() any {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.returned || r.authorizing {
+	if r.returned || r.checking {
 		return nil
 	}
 	return r.input.Cache
@@ -88,7 +84,7 @@ func (r *Run) Cache() any {
 func (r *Run) SetCache(v any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.returned && !r.authorizing {
+	if !r.returned && !r.checking {
 		r.input.Cache = v
 		r.usedCache = true
 	}
@@ -126,77 +122,6 @@ func named(name string) func(backend.Timer) bool {
 	return func(t backend.Timer) bool { return t.Name == name }
 }
 
-// Send adds a message, and returns its id. sender and replyTo may be nil.
-func (r *Run) Send(m messages.Message, sender *rpc.Identity, replyTo *queuerpc.ReplyTo) (id string, err error) {
-	k := r.call.kind
-	switch {
-	case len(m.Body) > k.maxBody:
-		return "", errTooLarge("a request", len(m.Body), k.maxBody)
-	case k.cfg.Durable:
-	case len(m.Body) > maxOneWay:
-		return "", errTooLarge("from an in-memory kind, a request", len(m.Body), maxOneWay)
-	case m.Delay > 0 || m.Timeout > 0:
-		return "", rpc.Errorf(rpc.FailedPrecondition, "an in-memory kind cannot delay a message or retry it; set a timer that sends it, or make the kind durable")
-	}
-	m.Unordered = m.Unordered || delivery.Overtakes(r, k.host.env.Catalog, m.Method)
-	delivery.ContinueTrace(&m, r.Info().Metadata)
-	message, err := delivery.NewMessage(m, delivery.Header{Caller: sender, ReplyTo: replyTo, Nonce: r.nonceOf(&m)})
-	if err == nil && sender != nil {
-		err = r.checkSender(sender, &message)
-	}
-	if err == nil {
-		err = r.update(func(e *backend.Effects) error {
-			e.Messages = append(e.Messages, message)
-			id = message.ID
-			return nil
-		})
-	}
-	return id, err
-}
-
-// StableID returns an unguessable id that is unique to this call, and the same if a restore repeats it. Only the delivery
-// of a stored message has one.
-func (r *Run) StableID() (id string, ok bool) {
-	root := r
-	if r.isParticipant() {
-		root = r.txn.parent
-	}
-	receipt, _ := queuerpc.ReceiptOf(root.Info().Metadata)
-	if receipt == nil || receipt.Nonce == nil {
-		return "", false
-	}
-	return callid.Digest(string(receipt.Nonce), r.CallID()), true
-}
-
-// nonceOf derives a nonce that survives a restore, for the messages that start a run or come from one. It returns nil
-// for the others: such a message may be the next round of a loop, which has new work after a restore.
-func (r *Run) nonceOf(m *messages.Message) []byte {
-	if m.ID != "" { // A workflow has derived it from its journal.
-		return queuerpc.DeriveNonce(m.ID, m.Method, m.Key, string(m.Body))
-	}
-	if !strings.HasSuffix(m.Method, ".Start") && !strings.HasSuffix(m.Method, ".Signal") {
-		return nil
-	}
-	id, ok := r.StableID()
-	if !ok {
-		return nil
-	}
-	if target := r.call.kind.host.env.Catalog.KindOf(r, m.Method); target == nil || !target.Workflow {
-		return nil
-	}
-	return queuerpc.DeriveNonce(id, m.Method, m.Key, m.Delay.String(), string(m.Body))
-}
-
-// checkSender applies the policy and a user's limits to a message. Its target checks the rest at the delivery.
-func (r *Run) checkSender(sender *rpc.Identity, m *store.Message) error {
-	k := r.call.kind
-	err := k.host.env.Policy.CheckUse(*sender, policy.Use{Method: m.Method, Key: m.Target.Key, Send: true})
-	if err == nil && sender.Role == rpc.RoleUser && k.cfg.Durable {
-		err = r.withoutRedelivery(delivery.ChargeUser(r, k.host.usage, k.host.store, sender.Name, m))
-	}
-	return err
-}
-
 // Publish adds an event, which the subscribers get after the commit. Here and in Emit, it comes from entityrpc.Address.
 func (r *Run) Publish(event []byte) error {
 	if len(event) > maxEventSize {
@@ -221,7 +146,7 @@ func (r *Run) Emit(event []byte) error {
 	if len(event) > maxEventSize {
 		return errTooLarge("an event", len(event), maxEventSize)
 	}
-	if r.isParticipant() {
+	if r.IsParticipant() {
 		return r.emitLater(event)
 	}
 	if err := r.AwaitCommits(r); err != nil {
@@ -280,7 +205,7 @@ func (r *Run) complete() error {
 		return err
 	}
 	e.State.Position = before.Position
-	if !r.call.method.isImport {
+	if !r.replaced {
 		e.State.Collections = before.Collections
 	}
 	if r.wroteRows {
@@ -316,8 +241,25 @@ func (r *Run) completeState() (err error) {
 			return r.StateError(invalid)
 		}
 		if e.Op, e.State = store.Put, state; len(k.declared.Load().Indexes) > 0 {
-			_, e.Indexes, err = r.indexState(backend.Snapshot{State: state})
+			_, e.Indexes, err = SystemRun{r}.IndexState(backend.Snapshot{State: state})
 		}
 	}
 	return err
+}
+
+// markEntries adds the marks to a handler's write. It turns a Patch into a Put if the stored ones differ.
+func (r *Run) markEntries(d *declared) {
+	e := &r.effects
+	if !r.call.kind.cfg.Durable {
+		return
+	}
+	wanted := d.marksOf(e.State.Schema, d.timerExpire)
+	if e.Op == store.Patch {
+		if marks.Equal(r.input.Indexes, wanted) {
+			return
+		}
+		e.Op = store.Put
+		e.Indexes = r.input.Indexes
+	}
+	e.Indexes = marks.Replace(e.Indexes, wanted)
 }

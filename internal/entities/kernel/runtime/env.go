@@ -5,13 +5,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/membudget"
-	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
-	"github.com/meshnode/meshnode/internal/storage/disk"
-	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -23,16 +18,8 @@ type Env struct {
 	CallTimeout time.Duration   // of a call for which neither the caller nor the method sets one
 	Memory      *membudget.Budget
 	Metrics     *metrics.Registry
-	Policy      *policy.Enforcer
 	Storage     Storage
 	Catalog     *entityrpc.Catalog
-	Sinks       *chunks.Sinks
-
-	Disk disk.FS          // holds HostConfig.IDFile
-	Wall func() time.Time // reads the node's wall clock
-
-	// InterceptStep is node.Interceptors.Step, and may be nil.
-	InterceptStep rpc.ServerInterceptor
 	// HandleService serves the methods of a service that have no handler of their own. create returns
 	// the handler for a new untyped spec.
 	HandleService func(service string, create func(*rpc.Spec) *rpc.Handler) error
@@ -46,13 +33,12 @@ type Env struct {
 	RolloutOf func(service uint64) (rollout placement.Rollout, canary bool)
 	// ReportTransactions adds the metrics of calls with participants to the node's activity.
 	ReportTransactions func(runs, conflicts *metrics.Counter, wait *metrics.Histogram)
-	// ReportBacklog adds the store's backlog to the node's activity.
-	ReportBacklog func(read func() *adminrpc.Backlog)
 }
 
 // Storage tells the cluster where this node keeps state, and compares that with the other members.
 type Storage interface {
-	monitor.Storage
+	// Refusal returns why the node must not serve a declared kind, or "" if it may.
+	Refusal(kind string) string
 	// DeclareStorage says where a kind keeps its state. Call it before the kind has handlers.
 	DeclareStorage(kind string, durable bool) error
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
-	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -23,7 +22,7 @@ const retryAfter = 100 * time.Millisecond
 func (c *call) failure(err error) error {
 	k := c.kind
 	switch {
-	case err == mailbox.ErrInterrupted, err == chunks.ErrMoved:
+	case err == mailbox.ErrInterrupted, err == ErrMoved:
 		return k.redirect(&c.Call)
 	case inbound.Of(c.Info).Refused():
 		return err

@@ -7,8 +7,8 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/memory"
+	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
-	"github.com/meshnode/meshnode/internal/entities/search/index"
 )
 
 // Each change of an entity sets its expiry timer. The kind's expire may have changed by the time that fires, so the timer
@@ -27,18 +27,18 @@ const (
 func (r *Run) renewExpiry(expire time.Duration) {
 	if expire > 0 {
 		r.setExpiryTimer(schedule.After(expire))
-	} else if index.ExpireOf(r.input.Indexes) > 0 { // The in-memory backend does this by itself.
+	} else if marks.ExpireOf(r.input.Indexes) > 0 { // The in-memory backend does this by itself.
 		r.effects.Timers = append(r.effects.Timers, backend.Timer{Name: backend.ExpiryTimer})
 	}
 }
 
 func (r *Run) setExpiryTimer(s schedule.Schedule) {
-	timer := backend.Timer{Name: backend.ExpiryTimer, Method: r.call.kind.builtin.delete.Name(), Body: []byte{emptyMap}, Schedule: s}
+	timer := backend.Timer{Name: backend.ExpiryTimer, Method: r.call.kind.deleteSpec.Name(), Body: []byte{emptyMap}, Schedule: s}
 	r.effects.Timers = append(r.effects.Timers, timer)
 }
 
-// expireAt sets the expiry timer to when the entity will have been idle for age.Expire.
-func (r *Run) expireAt(age backend.Age) {
+// ExpireAt sets the expiry timer to when the entity will have been idle for age.Expire.
+func (r SystemRun) ExpireAt(age backend.Age) {
 	k := r.call.kind
 	left := age.Expire - age.Idle
 	if k.cfg.Durable {
@@ -48,21 +48,21 @@ func (r *Run) expireAt(age backend.Age) {
 	}
 }
 
-// age returns that of the run's entity, which must exist. It waits for the entity's earlier commits.
-func (r *Run) age() (backend.Age, error) {
+// Age returns that of the run's entity, which must exist. It waits for the entity's earlier commits.
+func (r SystemRun) Age() (backend.Age, error) {
 	k := r.call.kind
 	if b, ok := k.backend.(*memory.Backend); ok {
 		return b.Age(&r.call.Call), nil
 	}
 	version, err := r.Version(r)
 	sinceWrite := k.backend.Now().Sub(time.UnixMicro(int64(version)))
-	return backend.Age{Idle: max(r.input.Idle+sinceWrite, 0), Expire: index.ExpireOf(r.input.Indexes)}, err
+	return backend.Age{Idle: max(r.input.Idle+sinceWrite, 0), Expire: marks.ExpireOf(r.input.Indexes)}, err
 }
 
 // expire handles the expiry timer.
-func (r *Run) expire() error {
+func (r SystemRun) expire() error {
 	k := r.call.kind
-	age, err := r.age()
+	age, err := r.Age()
 	if err != nil || r.input.Data == nil {
 		return err
 	}
@@ -78,22 +78,22 @@ func (r *Run) expire() error {
 		return nil
 	}
 	r.recordExpire(age, max(age.Expire, declared))
-	r.expireAt(backend.Age{Idle: age.Idle, Expire: age.Idle + left})
+	r.ExpireAt(backend.Age{Idle: age.Idle, Expire: age.Idle + left})
 	return nil
 }
 
-// recordExpire keeps the entity's index.ExpireMark true, so that a later change of the option shows as outstanding.
-func (r *Run) recordExpire(age backend.Age, expire time.Duration) {
+// recordExpire keeps the entity's marks.Expire true, so that a later change of the option shows as outstanding.
+func (r SystemRun) recordExpire(age backend.Age, expire time.Duration) {
 	r.effects.KeepsAge = true
 	if r.call.kind.cfg.Durable && expire != age.Expire {
-		r.rewrite(r.input.State, r.input.Indexes, backend.Age{Idle: age.Idle, Expire: expire})
+		r.Rewrite(r.input.State, r.input.Indexes, backend.Age{Idle: age.Idle, Expire: expire})
 	}
 }
 
-// UntilExpiry returns 0 if a workflow may delete the run's entity by its Declaration.Expire, or else when to ask again.
-func (r *Run) UntilExpiry() (time.Duration, error) {
+// UntilExpiry returns 0 if a kind with ExpiresItself may delete the run's entity by its Declaration.Expire, or else when to ask again.
+func (r SystemRun) UntilExpiry() (time.Duration, error) {
 	k := r.call.kind
-	age, err := r.age()
+	age, err := r.Age()
 	if err != nil {
 		return 0, err
 	}
@@ -108,7 +108,7 @@ func (k *Kind) untilExpiry(idle, expire time.Duration) time.Duration {
 	mayKeep := func(m entityrpc.MemberTarget) bool {
 		return m.Silent || m.Target.Expire == 0 || m.Target.Expire > idle
 	}
-	if slices.ContainsFunc(k.otherTargets(targetsTTL), mayKeep) {
+	if slices.ContainsFunc(k.OtherTargets(targetsTTL), mayKeep) {
 		return min(max(idle-expire, minExpiryRetry), maxExpiryRetry)
 	}
 	return 0

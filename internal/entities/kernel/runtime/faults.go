@@ -10,15 +10,15 @@ import (
 // This file has what only tests and local development use.
 
 // InjectsFaults returns HostConfig.Faults.
-func (h *Host) InjectsFaults() bool { return h.faults }
+func (k *Kind) InjectsFaults() bool { return k.host.faults }
 
 // CountFault counts a handler or a step whose outcome is discarded because of HostConfig.Faults.
 func (k *Kind) CountFault() { k.stats.faults.Add(1) }
 
-// runsTwice reports whether HostConfig.Faults applies to the kind's handlers. Those of a workflow are the engine's
-// own. A crash cannot repeat those of an in-memory kind in Go, because the entity is lost with them.
+// runsTwice reports whether HostConfig.Faults applies to the kind's handlers. A crash cannot repeat those of an
+// in-memory kind in Go, because the entity is lost with them.
 func (k *Kind) runsTwice() bool {
-	return k.host.faults && !k.cfg.Workflow && (k.cfg.Durable || k.cfg.AnyMethod != nil)
+	return k.host.faults && !k.cfg.Trusted && (k.cfg.Durable || k.cfg.AnyMethod != nil)
 }
 
 // twice calls run with r, discards the effects as a crash before the commit would, and calls it again with a new Run
@@ -47,12 +47,12 @@ func (r *Run) twice(run func(*Run) (succeeded bool)) *Run {
 
 // ObserveEvents passes all events of a kind that the host serves to observe.
 func (h *Host) ObserveEvents(kind string, observe feed.Observer) {
-	h.kindOf(kind).feeds.Observe(observe)
+	h.KindOf(kind).feeds.Observe(observe)
 }
 
 // MemoryBackend returns the backend of a kind that the host serves, or nil if the kind is durable.
 // It is no method, because all users of a Host would then compile the generic types behind its result.
 func MemoryBackend(h *Host, kind string) *memory.Backend {
-	b, _ := h.kindOf(kind).backend.(*memory.Backend)
+	b, _ := h.KindOf(kind).backend.(*memory.Backend)
 	return b
 }

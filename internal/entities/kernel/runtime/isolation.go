@@ -1,8 +1,6 @@
 package runtime
 
 import (
-	"context"
-
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -13,14 +11,14 @@ import (
 
 // Transaction implements callid.Parent.
 func (r *Run) Transaction() callid.Transaction {
-	if r.IsAuthorizing() { // It has no handles, and decides by what is committed.
+	if r.IsChecking() { // A check has no handles, and decides by what is committed.
 		return ""
 	}
-	if r.isParticipant() {
+	if r.IsParticipant() {
 		return r.txn.parent.Transaction()
 	}
-	t := transactionOf(r.Info())
-	if r.call.method.Query || r.call.kind.cfg.Workflow {
+	t := CallingTransaction(r.Info())
+	if r.call.method.Query || r.call.kind.cfg.Trusted {
 		return t
 	}
 	if r.txn != nil {
@@ -31,27 +29,17 @@ func (r *Run) Transaction() callid.Transaction {
 	return t.With(r.Kind(), r.Key())
 }
 
-func transactionOf(info *rpc.Info) callid.Transaction {
+// CallingTransaction returns the entities of the transaction that waits for a call. It is empty if there is none.
+func CallingTransaction(info *rpc.Info) callid.Transaction {
 	return callid.Transaction(info.Metadata[callid.TransactionKey])
 }
 
 // checkOutsideTransaction fails if a call uses an entity of a transaction that waits for this call.
 func checkOutsideTransaction(info *rpc.Info, id store.EntityID) error {
-	if !transactionOf(info).Has(id.Kind, id.Key) {
+	if !CallingTransaction(info).Has(id.Kind, id.Key) {
 		return nil
 	}
 	return rpc.Errorf(rpc.FailedPrecondition, "%s would miss the calling transaction's writes to %s %.128q: "+
 		"use the handler's own state or the participant's handle, and pass the values that other handlers need in their requests",
 		info.Method, id.Kind, id.Key)
-}
-
-// checkSearch is checkOutsideTransaction for a call that reads all entities of the kind.
-func (k *Kind) checkSearch(ctx context.Context) error {
-	info, ok := rpc.InfoFrom(ctx)
-	if !ok || !transactionOf(info).HasKind(k.cfg.Name) {
-		return nil
-	}
-	return rpc.Errorf(rpc.FailedPrecondition, "%s would miss the calling transaction's writes to the kind %s: "+
-		"search before the call, or give find the option independent to see only committed states; "+
-		"to keep a value unique, make it the key of a participant", info.Method, k.cfg.Name)
 }

@@ -10,28 +10,11 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
 // This file is for a layer that also acts outside its kind's calls, as the workflow engine does.
-
-// Holder is embedded, under an unexported name, by entity.Host.
-type Holder struct{ host *Host }
-
-func (h *Holder) runtimeHost() *Host { return h.host }
-
-// Holder returns a Holder of h.
-func (h *Host) Holder() Holder { return Holder{h} }
-
-// HostOf returns the host of a type that embeds a Holder.
-func HostOf(h interface{ runtimeHost() *Host }) *Host { return h.runtimeHost() }
-
-func (h *Host) Node() *node.Node { return h.node }
-
-// Env returns the argument of NewHost.
-func (h *Host) Env() Env { return h.env }
 
 // Clock returns the clock of a durable kind's layer. It tells data time instead of store time, so the layer may
 // record any of its readings. See storeclient.Client.DataTime.
@@ -57,10 +40,6 @@ func (k *Kind) Emit(key string, event []byte) error {
 	return nil
 }
 
-// Deduplicated reports whether the run's call was answered with the stored outcome of an earlier
-// attempt, so that the run has had no effect. Call it after the call has been served.
-func (r *Run) Deduplicated() bool { return r.call.Deduplicated }
-
 // Serve serves a call with the given handler.
 type Serve func(handle func(*Run, any) (any, error)) (any, error)
 
@@ -73,7 +52,7 @@ func (k *Kind) Intercept(m Method, around func(ctx context.Context, serve Serve)
 		return around(ctx, func(handle func(*Run, any) (any, error)) (any, error) {
 			one := m
 			one.Handle = handle
-			return k.serve(ctx, &one, req)
+			return k.Serve(ctx, &one, req)
 		})
 	}
 	return visibility.Hiding(k.node).Register(h)
@@ -88,7 +67,7 @@ func (k *Kind) Local(ctx context.Context, key string, query bool, handle func(*R
 	c.Key = key
 	c.Dedup = &backend.Dedup{ID: callid.New(k.backend.Now().Add(TimeLeft(ctx)))}
 	c.Info = inbound.Describe(rpc.Info{Method: k.cfg.Name, Keyed: true, Partition: k.node.ClusterTable().Partition(key), Failover: true}, key)
-	c.method = &Method{Spec: k.builtin.delete, Query: query, NewReply: func() any { return nil }} // only for its empty types
+	c.method = &Method{Spec: k.deleteSpec, Query: query} // only for its empty types
 	c.method.Handle = func(r *Run, empty any) (any, error) { return empty, handle(r) }
 	if query {
 		_, err = c.query()

@@ -20,7 +20,8 @@ import (
 
 const (
 	maxParticipants = 100
-	maxListed       = 1000 // keys in one field, with repetitions
+	// MaxListedKeys limits the keys in one field of participants, with repetitions.
+	MaxListedKeys = 1000
 	// optimisticReads is how often a query with participants tries without loans, before it borrows them.
 	optimisticReads = 2
 	// handlerReads replaces it for a query that a handler makes, which fails instead of borrowing.
@@ -48,7 +49,7 @@ type transaction struct {
 
 // borrows reports whether the call runs on loans, rather than in its entity's mailbox.
 func (c *call) borrows() bool {
-	return len(c.method.Participants) > 0 || c.method.borrows || c.servesAsReader()
+	return len(c.method.Participants) > 0 || c.method.Borrows || c.servesAsReader()
 }
 
 func (c *call) entityID() store.EntityID { return store.EntityID{Kind: c.kind.cfg.Name, Key: c.Key} }
@@ -65,8 +66,8 @@ func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error
 			return nil, nil, err
 		}
 		keys, ok := c.method.KeysOf(req, p)
-		if len(keys) > maxListed {
-			return nil, nil, visibility.Errorf(rpc.InvalidArgument, "%s: the field %q lists %d keys; want at most %d keys, and %d participants", c.Info.Method, p.Field, len(keys), maxListed, maxParticipants)
+		if len(keys) > MaxListedKeys {
+			return nil, nil, visibility.Errorf(rpc.InvalidArgument, "%s: the field %q lists %d keys; want at most %d keys, and %d participants", c.Info.Method, p.Field, len(keys), MaxListedKeys, maxParticipants)
 		} else if !ok || slices.ContainsFunc(keys, func(key string) bool { return key == "" || len(key) > store.MaxKey }) {
 			return nil, nil, visibility.Errorf(rpc.InvalidArgument, "%s: the field %q must hold the key of a participant, or a list of keys; a key is a string of 1 to %d bytes", c.Info.Method, p.Field, store.MaxKey)
 		}
@@ -96,7 +97,7 @@ func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error
 // checkKind returns an error unless this node can run participants of the kind.
 func (c *call) checkKind(name string) error {
 	n := c.kind.node
-	switch k, why := c.kind.host.kindOf(name), c.kind.host.env.Storage.Refusal(name); {
+	switch k, why := c.kind.host.KindOf(name), c.kind.host.env.Storage.Refusal(name); {
 	case k == nil:
 		return rpc.Errorf(rpc.Unimplemented, "%s has participants of the kind %s, which node %s does not serve; serve both kinds in one app", c.Info.Method, name, n.Name())
 	case !k.cfg.Durable:
@@ -269,7 +270,7 @@ func (r *Run) CallParticipant(ctx context.Context, m *Method, key string, reques
 
 // participantCall returns a call with the caller and the metadata of r's.
 func (r *Run) participantCall(ctx context.Context, m *Method, id store.EntityID, request []byte) *call {
-	c := &call{kind: r.call.kind.host.kindOf(id.Kind), method: m}
+	c := &call{kind: r.call.kind.host.KindOf(id.Kind), method: m}
 	of := r.Info()
 	c.Context, c.Info = rpc.WithInfo(ctx, rpc.Info{
 		Method: m.Spec.Name(), Caller: of.Caller, Peer: of.Peer, Metadata: of.Metadata, Attempt: of.Attempt, Priority: of.Priority,
@@ -279,6 +280,7 @@ func (r *Run) participantCall(ctx context.Context, m *Method, id store.EntityID,
 	c.Dedup = &backend.Dedup{Request: request}
 	c.run = &c.first
 	c.first.call = c
+	c.first.reads = r.reads
 	return c
 }
 
@@ -314,7 +316,22 @@ func (r *Run) participate() (err error) {
 	return r.txn.Stage(c.entityID(), &c.Call, &r.effects, r.txn.emitted)
 }
 
-func (r *Run) isParticipant() bool { return r.txn != nil && r.txn.parent != nil }
+// IsParticipant reports whether another run has called this one within its transaction.
+func (r *Run) IsParticipant() bool { return r.txn != nil && r.txn.parent != nil }
+
+// Root returns the run of the called entity, which is r unless that is a participant's.
+func (r *Run) Root() *Run {
+	if r.IsParticipant() {
+		return r.txn.parent
+	}
+	return r
+}
+
+// HasLoans reports whether the run works on loans, as all runs of a transaction with participants do.
+func (r *Run) HasLoans() bool { return r.txn != nil }
+
+// IsBorrowed reports whether the run may be on another node than the one to which its key is routed.
+func (r *Run) IsBorrowed() bool { return r.IsParticipant() || r.call.servesAsReader() }
 
 func (r *Run) participantCallID() string {
 	return callid.Digest(r.Kind(), r.Key(), r.txn.parent.CallID(), strconv.Itoa(r.txn.number))
@@ -322,7 +339,7 @@ func (r *Run) participantCallID() string {
 
 // awaitParticipants waits for the call of a participant that outlasts the handler.
 func (r *Run) awaitParticipants() {
-	if r.txn != nil && !r.isParticipant() {
+	if r.txn != nil && !r.IsParticipant() {
 		r.txn.turn <- struct{}{}
 		<-r.txn.turn
 	}

@@ -55,16 +55,16 @@ func (r *Run) finish(err error) error {
 		return err
 	}
 	k := r.call.kind
-	if inGo := k.cfg.AnyMethod == nil && !k.cfg.Workflow; inGo && k.host.faults {
+	if inGo := k.cfg.AnyMethod == nil && !k.cfg.Trusted; inGo && k.host.faults {
 		time.Sleep(strayWait)
 	}
 	return r.checkAbandoned()
 }
 
-// checkAbandoned fails if the effects may lack a part of the handler's work. A workflow's handlers are the engine's own.
+// checkAbandoned fails if the effects may lack a part of the handler's work.
 func (r *Run) checkAbandoned() error {
 	c := r.call
-	if !r.operations.abandoned.Load() || c.kind.cfg.Workflow {
+	if !r.operations.abandoned.Load() || c.kind.cfg.Trusted {
 		return nil
 	}
 	c.kind.log.Error().Str("method", c.Info.Method).Str("key", c.Key[:min(len(c.Key), 128)]).

@@ -19,7 +19,10 @@ func (c *call) query() (reply any, err error) {
 	}
 	r := c.run
 	c.machine = machine{}
-	watch := c.kind.evaluationOf(c.Info)
+	var observer QueryObserver
+	if o := c.kind.hooks.Observer; o != nil {
+		observer = o.ObserveQuery(c.Info)
+	}
 	var needed *relay.Needs
 	use := func(s backend.Snapshot, t *transaction) {
 		if r.call != nil { // a commit has overtaken the previous run
@@ -29,11 +32,11 @@ func (c *call) query() (reply any, err error) {
 		r.input = s
 		r.txn = t
 		switch needed = r.readerNeeded(); {
-		case needed != nil && watch != nil:
-			watch.last.Store(nil)
+		case needed != nil && observer != nil:
+			observer.Relayed()
 		case needed != nil:
-		case watch != nil:
-			err = r.invokeFor(watch)
+		case observer != nil:
+			r.reply, err = observer.Run(Query{r})
 		case c.kind.runsTwice():
 			r = r.twice(func(r *Run) bool {
 				err = r.invoke()
@@ -47,8 +50,7 @@ func (c *call) query() (reply any, err error) {
 	if c.borrows() {
 		failure = c.readWithParticipants(use)
 	} else {
-		_, watched := c.Info.Metadata[evaluationKey] // A cached read could take a viewer back in time.
-		failure = c.kind.backend.Read(&c.Call, c.method.CachedRead && !watched, func(s backend.Snapshot) { use(s, nil) })
+		failure = c.kind.backend.Read(&c.Call, c.method.CachedRead && observer == nil, func(s backend.Snapshot) { use(s, nil) })
 	}
 	switch {
 	case failure != nil:
@@ -61,4 +63,46 @@ func (c *call) query() (reply any, err error) {
 		return nil, r.errQuery()
 	}
 	return r.reply, err
+}
+
+// Query is the run of an observed query, before its handler.
+type Query struct{ *Run }
+
+// Method returns the query's declaration.
+func (q Query) Method() *Method { return q.call.method }
+
+// Precheck calls check in place of Guard.CheckRun, with a run of its own on the same state. reads learns what that reads.
+func (q Query) Precheck(reads Reads, check func(r *Run, req any) error) error {
+	req, err := q.call.request()
+	if err != nil {
+		return err
+	}
+	r := &Run{call: q.call, input: q.input, reads: reads}
+	err = r.finish(check(r, req))
+	q.prechecked = err == nil
+	return err
+}
+
+// Invoke runs the handler. Call it at most once. reads may be nil.
+func (q Query) Invoke(reads Reads) (reply any, err error) {
+	q.reads = reads
+	err = q.invoke()
+	return q.reply, err
+}
+
+// Reads returns nil unless the run belongs to an observed query.
+func (r *Run) Reads() Reads { return r.reads }
+
+// UseCaller records that the handler may know who calls it, so that its result is for that caller alone.
+func (r *Run) UseCaller() {
+	if r.reads != nil && !r.IsChecking() {
+		r.reads.MarkPersonal()
+	}
+}
+
+// UseUntracked records that the handler's result can change without a commit.
+func (r *Run) UseUntracked() {
+	if r.reads != nil {
+		r.reads.MarkUntracked()
+	}
 }

@@ -39,14 +39,14 @@ func (c *call) servesAsReader() bool { return inbound.Of(c.Info).Relayed() }
 // nil once the call has found no reader: the run then fails if it cannot read a state, or would migrate one.
 func (r *Run) readerNeeded() *relay.Needs {
 	c := r.call
-	if !c.kind.cfg.Durable || c.RelayAttempted || c.method.isVisit || c.method.isImport {
+	if !c.kind.cfg.Durable || c.RelayAttempted || c.method.NeverRelayed {
 		return nil
 	}
 	var newer, held bool
 	r.eachSchema(func(k *Kind, schema uint32) {
 		known := k.declared.Load().Schema
 		newer = newer || known != 0 && schema > known
-		held = held || schema < known && k.isHeld(known)
+		held = held || schema < known && k.IsHeld(known)
 	})
 	if !newer && (!held || c.servesAsReader()) {
 		return nil
@@ -74,7 +74,7 @@ func (r *Run) eachSchema(visit func(k *Kind, schema uint32)) {
 	visit(r.call.kind, r.input.Schema)
 	if r.txn != nil {
 		for _, id := range r.txn.participants {
-			visit(r.call.kind.host.kindOf(id.Kind), r.txn.Schema(id))
+			visit(r.call.kind.host.KindOf(id.Kind), r.txn.Schema(id))
 		}
 	}
 }

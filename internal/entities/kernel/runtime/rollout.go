@@ -14,9 +14,9 @@ import (
 // and as participants. So the rollout's limit on schemas is checked where every write passes, in Run.complete. To keep
 // calls from failing there, the node first tries to relay them to a member with older code.
 
-// rollout is Env.RolloutOf for the kind.
-func (k *Kind) rollout() (_ placement.Rollout, canary bool) {
-	return k.host.env.RolloutOf(k.builtin.visit.ServiceID())
+// Rollout is Env.RolloutOf for the kind.
+func (k *Kind) Rollout() (_ placement.Rollout, canary bool) {
+	return k.host.env.RolloutOf(k.deleteSpec.ServiceID())
 }
 
 // schemaLimit returns the newest schema that this node may give to an entity now, if that is older than wanted. Otherwise
@@ -25,7 +25,7 @@ func (k *Kind) schemaLimit(wanted uint32) uint32 {
 	if wanted <= 1 {
 		return 0
 	}
-	rollout, canary := k.rollout()
+	rollout, canary := k.Rollout()
 	limit := rollout.SchemaLimit()
 	if !canary {
 		limit = rollout.Schema // The permission to migrate is only for the rollout's version.
@@ -43,14 +43,14 @@ func (k *Kind) schemaLimit(wanted uint32) uint32 {
 		return 0
 	}
 	mayBeOlder := func(m entityrpc.MemberTarget) bool { return m.Target.Schema <= limit }
-	if slices.ContainsFunc(k.otherTargets(targetsTTL), mayBeOlder) {
+	if slices.ContainsFunc(k.OtherTargets(targetsTTL), mayBeOlder) {
 		return limit
 	}
 	return 0
 }
 
-// isHeld reports whether a rollout forbids this node to give an entity this schema.
-func (k *Kind) isHeld(schema uint32) bool {
+// IsHeld reports whether a rollout forbids this node to give an entity this schema.
+func (k *Kind) IsHeld(schema uint32) bool {
 	return k.schemaLimit(schema) != 0
 }
 
@@ -59,23 +59,24 @@ func (k *Kind) isHeld(schema uint32) bool {
 func (r *Run) checkRollout() error {
 	k := r.call.kind
 	schema := r.effects.State.Schema
-	if schema <= r.input.Schema || !k.isHeld(schema) {
+	if schema <= r.input.Schema || !k.IsHeld(schema) {
 		return nil
 	}
 
 	k.stats.held.Add(1)
 	k.log.Warn().Str("method", r.Info().Method).Msg("a call failed, because a rollout forbids the migration that it needs")
-	err := rpc.Errorf(rpc.Unavailable, "migration held: the call would give %s the schema %d, but %s", r.call, schema, k.whyHeld())
+	err := rpc.Errorf(rpc.Unavailable, "migration held: the call would give %s the schema %d, but %s", r.call, schema, k.WhyHeld())
 	err.Detail = []byte(entityrpc.MigrationHeld)
 	err.RetryAfter = time.Second
-	if r.isParticipant() {
+	if r.IsParticipant() {
 		r.txn.parent.txn.fatal = err
 	}
 	return err
 }
 
-func (k *Kind) whyHeld() string {
-	rollout, _ := k.rollout()
+// WhyHeld explains IsHeld to an operator.
+func (k *Kind) WhyHeld() string {
+	rollout, _ := k.Rollout()
 	return fmt.Sprintf("the rollout of %s keeps %s at schema %d, until an operator rolls out a version with --migrate",
 		rollout.Version, k.cfg.Name, rollout.Schema)
 }

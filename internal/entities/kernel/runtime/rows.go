@@ -68,7 +68,7 @@ func (r *Run) WroteRows() bool {
 // DiscardStaged discards the run's writes of rows and its calls to participants, before its handler starts over. Nothing
 // may use them meanwhile.
 func (r *Run) DiscardStaged() {
-	if r.txn != nil && !r.isParticipant() {
+	if r.txn != nil && !r.IsParticipant() {
 		r.txn.Discard()
 		clear(r.txn.calls)
 	}

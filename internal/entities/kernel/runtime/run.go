@@ -13,9 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/memory"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
-	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
-	"github.com/meshnode/meshnode/internal/entities/realtime/live"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -25,26 +23,28 @@ import (
 //
 // Invariant: the effects do not change once the handler has returned. A later attempt to add one fails.
 type Run struct {
-	call          *call
-	input         backend.Snapshot
-	chunks        *chunks.Writer // nil unless the caller wants chunks
-	txn           *transaction   // nil without participants
-	recorder      *live.Recorder // nil unless a watch needs its result
-	reply         any
-	replyBuffer   [16]byte // saves an allocation
-	operations    operations
-	madeCalls     atomic.Bool // the handler has asked to call another entity
-	preauthorized bool        // admitViewers has asked Authorize
+	call        *call
+	input       backend.Snapshot
+	chunks      ChunkWriter  // nil unless the caller wants chunks
+	txn         *transaction // nil without participants
+	reads       Reads        // nil unless its query is observed
+	reply       any
+	replyBuffer [16]byte // saves an allocation
+	operations  operations
+	madeCalls   atomic.Bool // the handler has asked to call another entity
 
 	mu            sync.Mutex
+	effects       backend.Effects
+	collections   *collections // nil until the handler uses one
 	returned      bool
-	authorizing   bool // Authorize runs, so the run is a query's for now
-	refused       bool // see refuse
+	checking      bool // see Check
+	refused       bool // see Reject
 	usedCache     bool
 	wroteRows     bool
 	effectInQuery bool // fails the query, even if its handler ignores the error
-	effects       backend.Effects
-	collections   *collections // nil until the handler uses one
+
+	prechecked bool // see Query.Precheck
+	replaced   bool // see SystemRun.Replace
 }
 
 func (r *Run) Deadline() (time.Time, bool) { return r.call.Deadline() }
@@ -67,13 +67,36 @@ func (r *Run) Info() *rpc.Info { return r.call.Info }
 // State returns the state that the run begins with.
 func (r *Run) State() backend.State { return r.input.State }
 
+// Input is State with the version and the index entries. Do not modify it.
+func (r *Run) Input() *backend.Snapshot { return &r.input }
+
+// Call returns the run's call. Calls that are made with it as their context do not count as the handler's.
+func (r *Run) Call() *backend.Call { return &r.call.Call }
+
+// Node returns the node that runs the handler.
+func (r *Run) Node() backend.Node { return r.call.kind.node }
+
+// String names the run's entity, for errors.
+func (r *Run) String() string { return r.call.String() }
+
+// Receipt returns that of the message which the call delivers to a durable entity's method, or nil.
+func (r *Run) Receipt() *message.Receipt {
+	if !r.call.machine.message {
+		return nil
+	}
+	return r.call.Receipt
+}
+
+// MadeCalls reports whether the handler has asked to call another entity.
+func (r *Run) MadeCalls() bool { return r.madeCalls.Load() }
+
 // CallID is the same in each run of a call, and in each delivery of a message.
 func (r *Run) CallID() string {
 	c := r.call
-	if r.isParticipant() {
+	if r.IsParticipant() {
 		return r.participantCallID()
 	}
-	if receipt, _ := queuerpc.ReceiptOf(c.Info.Metadata); receipt != nil {
+	if receipt, _ := message.ReceiptOf(c.Info.Metadata); receipt != nil {
 		return receipt.CallID()
 	}
 	var id string
@@ -130,6 +153,14 @@ func (r *Run) Returned() bool {
 	return r.returned
 }
 
+// CheckRunning fails once the handler has returned.
+func (r *Run) CheckRunning() error {
+	if r.Returned() {
+		return r.errReturned()
+	}
+	return nil
+}
+
 // SendChunk sends a part of a streamed reply, if the caller wants them.
 func (r *Run) SendChunk(chunk []byte) error {
 	r.BeginOperation()
@@ -141,7 +172,7 @@ func (r *Run) SendChunk(chunk []byte) error {
 }
 
 // Streamed reports whether the caller may have received a chunk.
-func (r *Run) Streamed() bool { return r.chunks.Used() }
+func (r *Run) Streamed() bool { return r.chunks != nil && r.chunks.Used() }
 
 // execute runs the handler. It may replace c.run.
 func (c *call) execute() (last result) {
@@ -226,12 +257,15 @@ func (r *Run) invoke() (err error) {
 	if r.call.kind.host.faults {
 		r.input.Cache = nil
 	}
-	if r.isParticipant() {
-		r.recordParticipant()
+	hooks := &r.call.kind.hooks
+	if r.IsParticipant() && r.reads != nil {
+		hooks.Observer.ObserveParticipant(r)
 	}
 	defer func() { err = r.finish(err) }()
-	if err := r.authorize(req); err != nil {
-		return err
+	if hooks.Guard != nil && !r.prechecked {
+		if err := hooks.Guard.CheckRun(r, req); err != nil {
+			return err
+		}
 	}
 	r.reply, err = r.call.method.Handle(r, req)
 	return visibility.Show(err)
@@ -252,7 +286,7 @@ func (r *Run) invokeStreamed() (err error) {
 			return rpc.Errorf(rpc.Unavailable, "%s: another attempt has been applied", c)
 		}
 	}
-	r.chunks, err = chunks.Open(c, c.kind.node, c.Info)
+	r.chunks, err = c.kind.hooks.Streams.OpenStream(&c.Call)
 	if errors.Is(err, rpc.Unavailable) && c.machine.storesOutcome(failedTransiently) {
 		// An earlier run may be committing. This error is committed under the same id, so the caller
 		// gets it only if that run has failed for good.

@@ -17,7 +17,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
@@ -160,7 +159,7 @@ func (e *Entity) checkType(req *Request) error {
 
 // jsonType returns "" unless the state is an app's document.
 func jsonType(state []byte) string {
-	document, ok := appproto.CutDocument(state)
+	document, ok := entityrpc.CutDocument(state)
 	if document = bytes.TrimSpace(document); !ok || len(document) == 0 {
 		return ""
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
 	"github.com/meshnode/meshnode/internal/entities/search/index"
 )
 
@@ -113,7 +114,7 @@ func (r *Runner) backfill(ctx context.Context, kind *entityrpc.Kind) (stuck bool
 	}
 	if len(kind.Indexes) > 0 && kind.Schema > 1 {
 		// A state of the current schema lacks its mark if version 0.2 has written it.
-		stuck = r.fill(ctx, kind, index.SchemaMark(kind.Schema)) || stuck
+		stuck = r.fill(ctx, kind, marks.Schema(kind.Schema)) || stuck
 	}
 	return stuck
 }

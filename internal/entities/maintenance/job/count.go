@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
 	"github.com/meshnode/meshnode/internal/entities/search/index"
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -42,7 +43,7 @@ func unavailable(err error) error { return rpc.Errorf(rpc.Unavailable, "%s", rpc
 // countOutstanding is a cheaper Count for a durable kind. It does not list the entities that are up to date.
 func (r *Runner) countOutstanding(ctx context.Context, target entityrpc.Target) (o entityrpc.Outstanding, err error) {
 	if target.Schema > 1 {
-		unmarked, err := countBySchema(r.lacking(ctx, index.SchemaMark(target.Schema)))
+		unmarked, err := countBySchema(r.lacking(ctx, marks.Schema(target.Schema)))
 		if err != nil {
 			return o, err
 		}
@@ -62,11 +63,11 @@ func (r *Runner) countExpiringLater(ctx context.Context, expire time.Duration) (
 		return later.total(), err
 	}
 
-	never, err := countBySchema(r.lacking(ctx, index.ExpireMark))
+	never, err := countBySchema(r.lacking(ctx, marks.Expire))
 	if err != nil {
 		return never.total(), err
 	}
-	later, err := r.countMatches(ctx, index.ExpiringLater(r.cfg.Name, expire, entityrpc.PageSize))
+	later, err := r.countMatches(ctx, marks.ExpiringLater(r.cfg.Name, expire, entityrpc.PageSize))
 	return never.total() + later, err
 }
 
@@ -101,7 +102,7 @@ func (r *Runner) mayExpireLater(expire time.Duration) bool {
 	if expire == 0 || r.cfg.Store == nil {
 		return expire > 0
 	}
-	found, err := r.cfg.Store.Find(index.ExpiringLater(r.cfg.Name, expire, 1))
+	found, err := r.cfg.Store.Find(marks.ExpiringLater(r.cfg.Name, expire, 1))
 	return err != nil || found.Incomplete || len(found.Page) > 0
 }
 

@@ -15,11 +15,12 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
+
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
-	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
 // Apply returns the stored form of text, which is the edited JSON form of stored. check, if set, can reject a Go kind's
@@ -28,12 +29,12 @@ func Apply(stored []byte, schema uint32, text []byte, check func([]byte) ([]byte
 	if !utf8.Valid(text) {
 		return nil, errors.New("the state is not UTF-8")
 	}
-	if _, isApp := appproto.CutDocument(stored); isApp {
+	if _, isApp := entityrpc.CutDocument(stored); isApp {
 		var compact bytes.Buffer
 		if err := json.Compact(&compact, text); err != nil {
 			return nil, err
 		}
-		return appproto.NewDocument(compact.Bytes(), schema), nil
+		return entityrpc.NewDocument(compact.Bytes(), schema), nil
 	}
 	edited, err := jsonpack.FromJSON(text)
 	if err != nil {

@@ -17,10 +17,10 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/exactjson"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/durable"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/importer"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/stored"
-	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -160,7 +160,7 @@ func (s *spool) addTimer(e *spooled, kind string, m *store.Message) error {
 	if m.Timer == "" || m.Timer == backend.ExpiryTimer || m.Status == store.Done {
 		return nil
 	}
-	var header delivery.Header
+	var header message.Header
 	if err := rpc.Decode(m.Header, &header); err != nil {
 		return fmt.Errorf("timer %q is damaged: %w", m.Timer, err)
 	}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/exactjson"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -78,7 +77,7 @@ func (t *text) UnmarshalJSON(b []byte) error {
 
 // printValue converts a stored state or row.
 func printValue(data []byte) (value json.RawMessage, encoding string) {
-	if document, ok := appproto.CutDocument(data); ok && json.Valid(document) && utf8.Valid(document) {
+	if document, ok := entityrpc.CutDocument(data); ok && json.Valid(document) && utf8.Valid(document) {
 		return document, ""
 	}
 	return exactjson.ToJSON(data), packedEncoding
@@ -92,7 +91,7 @@ func parseValue(k *entityrpc.Kind, value json.RawMessage, encoding string, schem
 	case encoding != "":
 		return nil, fmt.Errorf("unknown encoding %.32q", encoding)
 	case k.App:
-		return appproto.NewDocument(value, schema), nil
+		return entityrpc.NewDocument(value, schema), nil
 	}
 	return jsonpack.FromJSON(value)
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/codec/exactjson"
-	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/importer"
@@ -196,11 +195,11 @@ func TestOverdueTimersKeepDueTimesAndOrder(t *testing.T) {
 func TestReplacementKeepsJSONType(t *testing.T) {
 	e := importer.Entity{
 		Kind:   entityrpc.Kind{Durable: true, App: true},
-		Stored: backend.State{Data: appproto.NewDocument([]byte("{}"), 1), Schema: 1},
+		Stored: backend.State{Data: entityrpc.NewDocument([]byte("{}"), 1), Schema: 1},
 		Index:  func(s backend.Snapshot) (backend.State, []store.IndexEntry, error) { return s.State, nil, nil },
 	}
 	for state, accepted := range map[string]bool{"null": false, "[1]": false, `{"n":1}`: true} {
-		req := &importer.Request{Stage: 1, First: true, Replace: true, Schema: 1, State: appproto.NewDocument([]byte(state), 1)}
+		req := &importer.Request{Stage: 1, First: true, Replace: true, Schema: 1, State: entityrpc.NewDocument([]byte(state), 1)}
 		if _, _, err := e.Apply(t.Context(), req); (err == nil) != accepted {
 			t.Errorf("%s: %v", state, err)
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/messages/pauses"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -48,7 +48,7 @@ type attempt struct {
 // run takes the message from its claim to its recorded outcome.
 func (a *attempt) run() {
 	m := &a.message
-	header, err := headerOf(m)
+	header, err := message.HeaderOf(m)
 	switch {
 	case err != nil:
 		a.record(a.deadLetter(rpc.Internal, "malformed header: "+err.Error()), outcomeDead)
@@ -67,12 +67,12 @@ func (a *attempt) run() {
 }
 
 // isEarly reports whether the message is a timer that Retime has yet to move to its wall time.
-func (a *attempt) isEarly(header *Header) bool {
+func (a *attempt) isEarly(header *message.Header) bool {
 	return header.At != 0 && a.store.Wall().Add(earlyTolerance).UnixMicro() < header.At
 }
 
 // deliverWhenAccepted sends the message until its owner has a slot for it, or the throttle postpones it.
-func (a *attempt) deliverWhenAccepted(header *Header) {
+func (a *attempt) deliverWhenAccepted(header *message.Header) {
 	m := &a.message
 	for {
 		if v := a.awaitVerdict(); !v.send {
@@ -123,7 +123,7 @@ func (a *attempt) awaitVerdict() (v verdict) {
 
 // deliver calls the target, and records the outcome. If the owner has no slot for the call, it records nothing, and
 // returns the rejection. A follower is postponed instead.
-func (a *attempt) deliver(header *Header) (rejection *rpc.Error) {
+func (a *attempt) deliver(header *message.Header) (rejection *rpc.Error) {
 	m := &a.message
 	spec, err := dispatch.Untyped(m.Method)
 	if err != nil {
@@ -178,18 +178,18 @@ func isRejection(err error) bool {
 	return errors.Is(err, rpc.ResourceExhausted) && rpc.NotExecuted(err) && rpc.AsError(err).RetryAfter > 0
 }
 
-func (a *attempt) receipt(header *Header) queuerpc.Receipt {
+func (a *attempt) receipt(header *message.Header) message.Receipt {
 	m := &a.message
-	return queuerpc.Receipt{
+	return message.Receipt{
 		ID:        m.ID,
 		Seq:       m.Seq,
 		Timer:     m.Timer,
 		Due:       m.Due,
 		Retention: header.Retention,
-		MaxReply:  header.maxReply(),
+		MaxReply:  maxReply(header),
 		Schedule:  header.Schedule,
 		Nonce:     header.Nonce,
-		At:        header.wallTime(m),
+		At:        header.WallTime(m),
 		ReplyTo:   header.ReplyTo,
 		Batch:     a.batch,
 		Index:     int32(a.index),
@@ -207,7 +207,7 @@ func callTimeout(policy entityrpc.Method) time.Duration {
 	return handlerTimeout(policy) + admission.BackgroundWait
 }
 
-func (a *attempt) newCall(spec *rpc.Spec, header *Header, policy entityrpc.Method, receipt *queuerpc.Receipt) *rpc.Call {
+func (a *attempt) newCall(spec *rpc.Spec, header *message.Header, policy entityrpc.Method, receipt *message.Receipt) *rpc.Call {
 	m := &a.message
 	call := &rpc.Call{
 		Spec:     spec,
@@ -217,7 +217,7 @@ func (a *attempt) newCall(spec *rpc.Spec, header *Header, policy entityrpc.Metho
 		For:      header.Caller,
 	}
 	if a.isFollower() { // it runs in the slot of its batch's head
-		call.Timeout = handlerTimeout(policy) + queuerpc.BatchWait
+		call.Timeout = handlerTimeout(policy) + message.BatchWait
 		outbound.Follower(call)
 	} else {
 		call.Timeout = callTimeout(policy)
@@ -229,7 +229,7 @@ func (a *attempt) newCall(spec *rpc.Spec, header *Header, policy entityrpc.Metho
 }
 
 // succeed records a successful call, unless its handler has done so.
-func (a *attempt) succeed(call *rpc.Call, header *Header, receipt *queuerpc.Receipt) {
+func (a *attempt) succeed(call *rpc.Call, header *message.Header, receipt *message.Receipt) {
 	if outbound.Consumed(call) {
 		a.stats.outcomes[outcomeDelivered].Add(1)
 		return

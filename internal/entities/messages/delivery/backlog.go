@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -13,7 +13,7 @@ const (
 	maxBatch    = 256
 	batchGrowth = 4
 	// batchTime is how long a batch should take at most.
-	batchTime = queuerpc.BatchWait / 2
+	batchTime = message.BatchWait / 2
 	// maxTargets bounds the memory of backlogs.
 	maxTargets = 8192
 )

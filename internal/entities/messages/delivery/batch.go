@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -23,7 +24,7 @@ const (
 
 // batchPlace is the place of an attempt in a batch: a claimed message to a durable entity, and its followers,
 // which are blocked behind it. Each is a call of its own. They are sent concurrently, and the entity restores
-// their order (see queuerpc.Receipt). Followers are leased and marked as Claimed, so a crash makes suspects of
+// their order (see message.Receipt). Followers are leased and marked as Claimed, so a crash makes suspects of
 // them all, which are then delivered one by one.
 //
 // Invariant: a failure counts against a follower only if its predecessor was consumed.
@@ -42,7 +43,7 @@ func (p *batchPlace) isFollower() bool { return p.previous != nil }
 
 // deliverBatch is deliver for an ordered message. It adds followers if the target has a backlog. If the message is
 // rejected, they are postponed.
-func (a *attempt) deliverBatch(header *Header) (rejection *rpc.Error) {
+func (a *attempt) deliverBatch(header *message.Header) (rejection *rpc.Error) {
 	size := a.backlogs.batchSize(&a.message)
 	a.batchPlace = batchPlace{hasBacklog: size > 0}
 	if size > 1 {
@@ -61,8 +62,8 @@ func (a *attempt) deliverBatch(header *Header) (rejection *rpc.Error) {
 	for f := a.next; f != nil; f = f.next {
 		followers.Go(func() {
 			defer f.cancel()
-			header, _ := headerOf(&f.message) // listFollowers has checked it
-			_ = f.deliver(header)             // a follower returns no rejection
+			header, _ := message.HeaderOf(&f.message) // listFollowers has checked it
+			_ = f.deliver(header)                     // a follower returns no rejection
 		})
 	}
 	rejection = a.deliver(header)
@@ -107,7 +108,7 @@ func (a *attempt) listFollowers(ctx context.Context, limit int) (followers []*at
 		if !m.Ordered {
 			continue
 		}
-		header, err := headerOf(m)
+		header, err := message.HeaderOf(m)
 		size := callOverhead + len(m.Header) + header.Size
 		sizeIsKnown := err == nil && header.Size > 0
 		if !sizeIsKnown || !isBatchable(m, kind) {

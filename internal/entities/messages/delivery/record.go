@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -84,14 +85,14 @@ func (a *attempt) renewUntil(done <-chan struct{}, gone func()) {
 // nextTick returns the message that replaces a periodic timer whose tick is given up, or nil.
 func (a *attempt) nextTick() []store.Message {
 	m := a.message
-	header, err := headerOf(&m)
+	header, err := message.HeaderOf(&m)
 	if err != nil || header.Schedule == "" {
 		return nil
 	}
 	if schedule.IsCron(header.Schedule) {
 		var at time.Time
-		at, err = schedule.Next(header.Schedule, header.wallTime(&m), a.store.Wall())
-		m.Due = DueAt(at, a.store.Offset())
+		at, err = schedule.Next(header.Schedule, header.WallTime(&m), a.store.Wall())
+		m.Due = message.DueAt(at, a.store.Offset())
 		header.At = at.UnixMicro()
 	} else {
 		m.Due, err = schedule.Next(header.Schedule, m.Due, a.store.Now())

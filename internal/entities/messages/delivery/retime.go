@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/store"
@@ -17,15 +18,6 @@ const (
 	// cronSlack is the largest backward step of wall time that does not repeat the ticks of a cron timer.
 	cronSlack = 10 * time.Second
 )
-
-// DueAt returns the store time at which wall time reaches at.
-func DueAt(at time.Time, offset time.Duration) time.Time {
-	due := at.Add(-offset).Truncate(time.Microsecond)
-	if due.Unix() <= 0 {
-		return time.Unix(1, 0) // the earliest that a store accepts
-	}
-	return due
-}
 
 // Retime moves the timers that have a wall time to the current offset. It handles a page of those whose
 // Seq exceeds cursor, and returns the next cursor, or 0 after the last page.
@@ -67,11 +59,11 @@ func retime(ctx context.Context, c *storeclient.Client, target store.EntityID, i
 // retimed returns the replacement for a timer, and whether it needs one. It is pure. A timer whose delivery
 // has begun stays as it is.
 func retimed(old *store.Message, now time.Time, offset time.Duration) (m store.Message, moved bool) {
-	header, err := headerOf(old)
+	header, err := message.HeaderOf(old)
 	if err != nil || old.Status != store.Pending || old.Claimed || old.Code != 0 {
 		return m, false
 	}
-	at := header.wallTime(old)
+	at := header.WallTime(old)
 	if at.IsZero() {
 		return m, false
 	}
@@ -83,17 +75,6 @@ func retimed(old *store.Message, now time.Time, offset time.Duration) (m store.M
 	}
 	m = *old
 	header.At = at.UnixMicro()
-	m.Due, m.Header = DueAt(at, offset), header.Encode()
+	m.Due, m.Header = message.DueAt(at, offset), header.Encode()
 	return m, !m.Due.Equal(old.NextAttempt)
-}
-
-// wallTime returns the wall time at which a timer fires, or the zero time if it follows store time.
-func (h *Header) wallTime(m *store.Message) time.Time {
-	switch {
-	case h.At != 0:
-		return time.UnixMicro(h.At)
-	case schedule.IsCron(h.Schedule): // from version 0.1, whose store time was wall time
-		return m.Due
-	}
-	return time.Time{}
 }

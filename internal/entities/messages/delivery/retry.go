@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -23,7 +24,7 @@ const (
 	maxBackoff = time.Minute
 	// defaultAttempts gives up on a handler's own errors after about two minutes.
 	defaultAttempts = 12
-	// defaultTimeout is the default of Header.Timeout.
+	// defaultTimeout is the default of message.Header.Timeout.
 	defaultTimeout = 24 * time.Hour
 	// rolloutTimeout is how long a message is retried while no node serves its method. It is also how
 	// long any message is still retried after an outage.
@@ -33,7 +34,7 @@ const (
 // failure is a failed attempt to deliver a message. Its times are in data time, because its history is stored.
 type failure struct {
 	message *store.Message // as claimed
-	header  *Header
+	header  *message.Header
 	policy  entityrpc.Method
 	err     *rpc.Error
 	ran     bool // the handler has returned err, or has run until the deadline
@@ -124,7 +125,7 @@ func (f *failure) changeTo(status store.Status, text string) store.Update {
 // giveUp returns the update that makes the message a dead letter.
 func (f *failure) giveUp(text string) store.Update {
 	u := f.changeTo(store.Dead, text)
-	if limit := f.header.maxReply(); limit == 0 || len(f.err.Detail) <= limit {
+	if limit := maxReply(f.header); limit == 0 || len(f.err.Detail) <= limit {
 		u.Reply = f.err.Detail
 	}
 	if status := httpstatus.Exact(f.err); status != 0 {

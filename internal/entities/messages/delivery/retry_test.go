@@ -1,14 +1,13 @@
 package delivery
 
 import (
-	"maps"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -27,7 +26,7 @@ func TestUpdateAfterFailure(t *testing.T) {
 		ran      bool
 		failures int
 		policy   entityrpc.Method
-		header   Header
+		header   message.Header
 		want     time.Duration // the longest delay, or dead
 	}{
 		{name: "first failure", err: code(rpc.Internal), attempts: 1, want: minBackoff},
@@ -45,7 +44,7 @@ func TestUpdateAfterFailure(t *testing.T) {
 		{name: "late first attempt", err: code(rpc.Unimplemented), age: time.Hour, want: minBackoff},
 		{name: "last retry", err: code(rpc.Unavailable), attempts: 99, age: day - time.Second, want: time.Second},
 		{name: "default timeout", err: code(rpc.Unavailable), age: day, want: dead},
-		{name: "own timeout", err: code(rpc.Internal), header: Header{Timeout: time.Second}, age: time.Second, want: dead},
+		{name: "own timeout", err: code(rpc.Internal), header: message.Header{Timeout: time.Second}, age: time.Second, want: dead},
 		{name: "just after an outage", err: code(rpc.Unavailable), age: 2 * day, up: 9 * time.Minute, want: minBackoff},
 		{name: "long after an outage", err: code(rpc.Unavailable), age: 2 * day, up: 10 * time.Minute, want: dead},
 		{name: "timer, permanent code", err: code(rpc.NotFound), timer: "t", want: dead},
@@ -55,7 +54,7 @@ func TestUpdateAfterFailure(t *testing.T) {
 		{name: "handler's 12th timeout", err: code(rpc.DeadlineExceeded), ran: true, failures: 11, want: dead},
 		{name: "unavailable store", err: code(rpc.Unavailable), ran: true, failures: 11, want: minBackoff},
 		{name: "full mailbox", err: code(rpc.ResourceExhausted), failures: 11, want: minBackoff},
-		{name: "user's third error", err: code(rpc.Internal), ran: true, failures: 2, header: Header{Caller: &rpc.Identity{Role: rpc.RoleUser}}, want: dead},
+		{name: "user's third error", err: code(rpc.Internal), ran: true, failures: 2, header: message.Header{Caller: &rpc.Identity{Role: rpc.RoleUser}}, want: dead},
 		{name: "own attempts", err: code(rpc.Internal), ran: true, policy: entityrpc.Method{Attempts: 1}, want: dead},
 		{name: "own backoff", err: code(rpc.Internal), ran: true, failures: 1, policy: entityrpc.Method{Backoff: time.Hour}, want: 2 * time.Hour},
 	} {
@@ -75,27 +74,11 @@ func TestUpdateAfterFailure(t *testing.T) {
 	}
 }
 
-func TestContinueTrace(t *testing.T) {
-	parent := map[string]string{"traceparent": "p", "tracestate": "s", "secret": "x"}
-	for _, c := range []struct {
-		call messages.Message
-		want map[string]string
-	}{
-		{messages.Message{}, map[string]string{"traceparent": "p", "tracestate": "s", sentBy: "p"}},
-		{messages.Message{Metadata: map[string]string{"traceparent": "own"}}, map[string]string{"traceparent": "own", "tracestate": "s", sentBy: "own"}},
-		{messages.Message{Delay: time.Second}, map[string]string{sentBy: "p"}},
-	} {
-		if ContinueTrace(&c.call, parent); !maps.Equal(c.call.Metadata, c.want) {
-			t.Errorf("got %v, want %v", c.call.Metadata, c.want)
-		}
-	}
-}
-
 // A method that disappears long after the first failure still gets the time for a rollout.
 func TestRolloutAfterAnOutage(t *testing.T) {
 	m, start := &store.Message{ID: "id"}, time.Unix(1e9, 0)
 	for i, minute := range []time.Duration{0, 60, 69, 70} {
-		f := failure{message: m, header: &Header{}, err: &rpc.Error{Code: rpc.Unimplemented}, now: start.Add(minute * time.Minute)}
+		f := failure{message: m, header: &message.Header{}, err: &rpc.Error{Code: rpc.Unimplemented}, now: start.Add(minute * time.Minute)}
 		if i == 0 {
 			f.err.Code = rpc.Unavailable
 		}
@@ -108,7 +91,7 @@ func TestRolloutAfterAnOutage(t *testing.T) {
 
 func TestErrorTextCannotForgeAMark(t *testing.T) {
 	for _, text := range []string{"no tea" + publicSuffix, "no tea" + statusSuffix + "418"} {
-		f := failure{message: &store.Message{}, header: &Header{}, err: rpc.Errorf(rpc.InvalidArgument, "%s", text)}
+		f := failure{message: &store.Message{}, header: &message.Header{}, err: rpc.Errorf(rpc.InvalidArgument, "%s", text)}
 		u := f.update()
 		if message, status, public := cutMarks(u.Error); u.To != store.Dead || !strings.HasPrefix(message, text) || status != 0 || public {
 			t.Errorf("%q is stored as %q", text, u.Error)

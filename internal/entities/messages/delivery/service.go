@@ -18,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/access/usage"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/queue"
@@ -84,10 +85,10 @@ func (s *service) add(ctx context.Context, req *messages.Message) (*struct{}, er
 	var sender *rpc.Identity
 	if info, ok := rpc.InfoFrom(ctx); ok {
 		sender = new(info.Caller)
-		ContinueTrace(req, info.Metadata)
+		message.ContinueTrace(req, info.Metadata)
 	}
-	req.Unordered = Overtakes(ctx, s.catalog, req.Method)
-	m, err := NewMessage(*req, Header{Caller: sender, Retention: s.retention})
+	req.Unordered = s.catalog.MethodOf(ctx, req.Method).Overtakes
+	m, err := message.New(*req, message.Header{Caller: sender, Retention: s.retention})
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +120,7 @@ func (s *service) add(ctx context.Context, req *messages.Message) (*struct{}, er
 
 // isSentBy reports whether caller has sent m. nil stands for a member.
 func isSentBy(m *store.Message, caller *rpc.Identity) bool {
-	header, _ := headerOf(m) // a malformed one is a member's
+	header, _ := message.HeaderOf(m) // a malformed one is a member's
 	member := &rpc.Identity{Member: true}
 	a, b := *cmp.Or(header.Caller, member), *cmp.Or(caller, member)
 	// A node that has just joined has its name, but may not count as a member yet.
@@ -166,7 +167,7 @@ func (s *service) describe(m *store.Message) *queue.Message {
 			call.NextAttempt = s.store.ToWall(m.NextAttempt)
 		}
 	}
-	header, err := headerOf(m)
+	header, err := message.HeaderOf(m)
 	if err == nil && header.Caller != nil {
 		call.Caller = header.Caller.String()
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/visibility"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -17,9 +18,6 @@ import (
 // The limits on the messages of callers with rpc.RoleUser.
 const (
 	maxUserMessages = 100 // pending or dead, per user and accepting node
-	maxUserBody     = 64 << 10
-	maxUserReply    = 64 << 10 // a larger one is not kept
-	maxUserDelay    = 30 * 24 * time.Hour
 	// userAttempts replaces defaultAttempts, or each request that makes a handler throw would block a shared key for minutes.
 	userAttempts = 3
 	// recountInterval keeps a user at the limit from causing maxUserMessages reads with each attempt.
@@ -28,13 +26,10 @@ const (
 	quotaGeneration = 100_000
 )
 
-// userPrefix starts the stored id of a user's message. No caller can choose such an id.
-const userPrefix = "mesh-user-"
-
 // storedID returns the id in the store of the message that the handler's caller knows by id.
 func storedID(ctx context.Context, id string) string {
 	if info, ok := rpc.InfoFrom(ctx); ok && info.Caller.Role == rpc.RoleUser {
-		return userPrefix + callid.Digest(info.Caller.Name, id)
+		return message.UserPrefix + callid.Digest(info.Caller.Name, id)
 	}
 	return id
 }
@@ -80,7 +75,7 @@ func (s *service) commit(ctx context.Context, m *store.Message, sender *rpc.Iden
 		if err := s.reserve(ctx, q, m.ID); err != nil {
 			return false, err
 		}
-		if err := ChargeUser(ctx, s.usage, s.store, sender.Name, m); err != nil {
+		if err := s.usage.ChargeMessage(ctx, s.store, sender.Name, m); err != nil {
 			s.usersLimited.Add(1)
 			return false, err
 		}

@@ -1,5 +1,4 @@
-// Package queuerpc declares the methods that packages rpc and queue call and package delivery serves,
-// and the receipt of a delivery.
+// Package queuerpc declares the methods that packages rpc and queue call and package delivery serves.
 package queuerpc
 
 import (
@@ -73,3 +72,6 @@ func Send(ctx context.Context, c rpc.Caller, m messages.Message) (id string, err
 func Await(ctx context.Context, c rpc.Caller, id string) (*[]byte, error) {
 	return rpc.NewMethod[[]byte, []byte]("message").Await(ctx, c, id)
 }
+
+// MaxDone is the count at which queue.Status.Done saturates.
+const MaxDone = 1000

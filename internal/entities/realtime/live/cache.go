@@ -23,7 +23,6 @@ type Cache struct {
 	older   map[Call]cached
 	bytes   int                    // of recent
 	running map[Call]chan struct{} // closed when the turn ends
-	swept   time.Time              // by Expire
 }
 
 type cached struct {
@@ -58,18 +57,11 @@ func (c *Cache) Put(of Call, outcomes Outcomes, keepFor time.Duration) {
 	delete(c.older, of)
 }
 
-// sweepInterval is long because a sweep visits every entry.
-const sweepInterval = time.Minute
-
-// Expire frees the expired outcomes, unless it has done so within sweepInterval.
+// Expire frees the expired outcomes.
 func (c *Cache) Expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	if now.Sub(c.swept) < sweepInterval {
-		return
-	}
-	c.swept = now
 	maps.DeleteFunc(c.older, func(_ Call, entry cached) bool { return now.After(entry.expires) })
 	for call, entry := range c.recent {
 		if now.After(entry.expires) {

@@ -13,7 +13,7 @@ func TestCacheFreesExpiredOutcomes(t *testing.T) {
 		lasting := Call{Target: Target{Key: "lasting"}}
 		c.Put(lasting, nil, time.Hour)
 		c.Put(Call{Target: Target{Key: "brief"}}, nil, time.Second)
-		time.Sleep(sweepInterval)
+		time.Sleep(time.Minute)
 		c.Expire()
 		if len(c.recent) != 1 || c.bytes != lasting.size() {
 			t.Errorf("it holds %v in %d bytes", c.recent, c.bytes)

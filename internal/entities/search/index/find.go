@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -87,7 +88,7 @@ func checkSchema(ctx context.Context, s *storeclient.Client, kind string, schema
 	if schema <= 1 {
 		return "", nil
 	}
-	others, err := s.Scan(ctx, store.ScanQuery{Kind: kind, Without: SchemaMark(schema), Limit: 1})
+	others, err := s.Scan(ctx, store.ScanQuery{Kind: kind, Without: marks.Schema(schema), Limit: 1})
 	switch {
 	case len(others) == 0:
 		return "", err

@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -88,7 +89,7 @@ func Add(entries []store.IndexEntry, name string, version uint32, value any) ([]
 // Covers reports whether there is an entry for each of the indexes.
 func Covers(entries []store.IndexEntry, indexes []entityrpc.Index) bool {
 	for _, x := range indexes {
-		if _, found := search(entries, StoredName(x.Name, x.Version)); !found {
+		if _, found := marks.Search(entries, StoredName(x.Name, x.Version)); !found {
 			return false
 		}
 	}
@@ -97,18 +98,11 @@ func Covers(entries []store.IndexEntry, indexes []entityrpc.Index) bool {
 
 // insert adds an entry, unless there is one for its index, or no room.
 func insert(entries []store.IndexEntry, entry store.IndexEntry) []store.IndexEntry {
-	i, exists := search(entries, entry.Index)
-	if exists || len(entries) >= store.MaxIndexes-maxMarks {
+	i, exists := marks.Search(entries, entry.Index)
+	if exists || len(entries) >= store.MaxIndexes-marks.Max {
 		return entries
 	}
 	return slices.Insert(entries, i, entry)
-}
-
-// search returns the position that the entry of a stored name has in entries, or at which it would be inserted.
-func search(entries []store.IndexEntry, name string) (i int, exists bool) {
-	return slices.BinarySearchFunc(entries, name, func(e store.IndexEntry, name string) int {
-		return strings.Compare(e.Index, name)
-	})
 }
 
 // encode returns the stored form of a value. That of nil is empty, which leaves the entity out of the index.
@@ -159,4 +153,16 @@ func decode(value string) any {
 // NameOf returns the name in a result of StoredName.
 func NameOf(storedName string) string {
 	return storedName[:max(strings.LastIndexAny(storedName, "@#"), 0)]
+}
+
+// Merge adds the stored entries of a state to those that were just computed from it, as far as there is room. Another
+// version of the app may still use them. The result has no marks.
+func Merge(computed, stored []store.IndexEntry) []store.IndexEntry {
+	declared, _ := marks.Split(stored)
+	for _, entry := range declared {
+		if !isAmbiguous(entry.Index) {
+			computed = insert(computed, entry)
+		}
+	}
+	return computed
 }

@@ -174,7 +174,7 @@ func (x *execution) runAttempt(ctx context.Context, a *attempt, step machine.Ste
 		return
 	}
 	defer release()
-	if x.w.kind.IsPaused() { // The attempt was queued before the pause, and does not count.
+	if x.w.kind.Pauses.Active() { // The attempt was queued before the pause, and does not count.
 		a.result.Store(&attemptResult{err: ErrBusy})
 		pause.Wake(x.wake)
 		return

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/messages"
@@ -51,10 +50,17 @@ func originOf(req *childRequest) string {
 // callOutcome is a part of entity.Outcome.
 type callOutcome struct {
 	ID        string      `json:"id"`
+	Request   wf.Value    `json:"request,omitempty"`
 	Method    string      `json:"method,omitempty"`
 	Reply     wf.Value    `json:"reply,omitempty"`
 	Error     *wf.Failure `json:"error,omitempty"`
 	Truncated bool        `json:"truncated,omitempty"`
+}
+
+// startsChild reports whether the message was the start of a child, whose request has the message's own id.
+func (o *callOutcome) startsChild() bool {
+	var req childRequest
+	return rpc.Decode(o.Request, &req) == nil && req.Parent.ID == o.ID
 }
 
 // call sends the message of a call. Its outcome, or for a child workflow its end, comes to the inbox.
@@ -63,8 +69,8 @@ func (t *txn) call(c *machine.Change) error {
 	m := messages.Message{ID: e.ID, Method: e.Target.Method, Key: e.Target.Key, Body: e.Value}
 	sender := t.w.cfg.Load().Caller
 	if sender != nil {
-		for _, ofChild := range []string{".Start", ".Result"} {
-			if denied := t.w.policy.Check(*sender, cmp.Or(e.Target.Method, e.Target.Workflow+ofChild), m.Key); denied != nil {
+		for _, ofChild := range []string{wf.StartOf(e.Target.Workflow), wf.ResultOf(e.Target.Workflow)} {
+			if denied := t.w.policy.Check(*sender, cmp.Or(e.Target.Method, ofChild), m.Key); denied != nil {
 				return denied
 			}
 		}
@@ -85,7 +91,7 @@ func (t *txn) call(c *machine.Change) error {
 }
 
 func (t *txn) resolve(out *callOutcome) (*struct{}, error) {
-	childStarted := out.Error == nil && strings.HasSuffix(out.Method, startChildName) // Its end follows.
+	childStarted := out.Error == nil && out.startsChild() // Its end follows.
 	if !t.exists() || t.final() || childStarted {
 		return nil, nil
 	}

@@ -25,6 +25,8 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/entities"
+	"github.com/meshnode/meshnode/internal/entities/access"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
@@ -78,7 +80,7 @@ type Workflow struct {
 	policy        *policy.Enforcer
 	catalog       *entityrpc.Catalog
 	interceptStep rpc.ServerInterceptor // may be nil
-	kind          *runtime.Kind
+	kind          *entities.Kind
 	limiter       *limiter.Limiter
 	methods       wf.Methods
 	internal      internalMethods
@@ -89,7 +91,6 @@ type Workflow struct {
 	endedAttempts atomic.Uint64 // see attemptResult.order
 	draining      atomic.Bool
 	shutdown      context.Context    // done, with ErrShutdown, when running steps must stop
-	injectsFaults bool               // see entity.Faults
 	journals      *membudget.Account // counts those that are being replayed
 	overShare     chan struct{}      // has an element while a replay may exceed the share of journals
 
@@ -112,9 +113,9 @@ type Workflow struct {
 type Served interface{ Configure(Config) }
 
 // Serve makes a host serve a workflow.
-func Serve(h *runtime.Host, name string, cfg Config) (_ Served, err error) {
-	n := h.Node()
-	env := h.Env()
+func Serve(h *entities.Host, name string, cfg Config) (_ Served, err error) {
+	n := h.Node
+	env := h.Env
 	w := &Workflow{
 		name:          name,
 		node:          n,
@@ -131,22 +132,14 @@ func Serve(h *runtime.Host, name string, cfg Config) (_ Served, err error) {
 		waiters:       map[string][]chan *wf.Entry{},
 		reached:       map[string]*atomic.Uint64{wf.Queued: {}, wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
 	}
-	w.injectsFaults = h.InjectsFaults()
 	w.journals = env.Memory.Account(membudget.Workflows)
 	w.overShare = make(chan struct{}, 1)
-	w.kind, err = h.AddKind(runtime.KindConfig{
-		Name: name, Durable: true, Workflow: true, CheckDelete: w.checkDelete, CheckRequest: w.checkRequest, Limits: backend.Limits{Idle: 2 * checkInterval},
-		AppWorkflow: cfg.App,
-		IndexState: func(_ context.Context, _ admission.Lane, _ string, s backend.Snapshot) (backend.State, []store.IndexEntry, error) {
-			entries, err := index.Add(nil, wf.StatusIndex, 1, nil) // Only an entity that is no run lacks its entry.
-			return s.State, entries, err
-		},
-	})
+	w.kind, err = h.AddKind(w.kindConfig(cfg.App))
 	if err != nil {
 		return nil, err
 	}
 	w.Configure(cfg)
-	if w.limiter, err = limiter.Serve(w.kind, name, func() limit.Limit { return w.cfg.Load().Limit }); err != nil {
+	if w.limiter, err = limiter.Serve(w.kind.Kind, name, func() limit.Limit { return w.cfg.Load().Limit }); err != nil {
 		return nil, err
 	}
 	context.AfterFunc(w.ctx, w.workers.Close)
@@ -158,6 +151,26 @@ func Serve(h *runtime.Host, name string, cfg Config) (_ Served, err error) {
 		go w.syncCron()
 	}
 	return w, err
+}
+
+func (w *Workflow) kindConfig(inApp bool) entities.KindConfig {
+	return entities.KindConfig{
+		KindConfig: runtime.KindConfig{
+			Name:          w.name,
+			Durable:       true,
+			ExpiresItself: true, // Only a run that has ended expires.
+			Trusted:       true,
+			Limits:        backend.Limits{Idle: 2 * checkInterval},
+			CheckDelete:   w.checkDelete,
+			IndexState: func(_ context.Context, _ admission.Lane, _ string, s backend.Snapshot) (backend.State, []store.IndexEntry, error) {
+				entries, err := index.Add(nil, wf.StatusIndex, 1, nil) // Only an entity that is no run lacks its entry.
+				return s.State, entries, err
+			},
+		},
+		Access:   access.Config{CheckRequest: w.checkRequest},
+		App:      inApp,
+		Workflow: true,
+	}
 }
 
 // drain waits until all runs have left this node. Running steps get two thirds of the time to finish, and are then told
@@ -178,13 +191,13 @@ func (w *Workflow) Configure(cfg Config) {
 	}
 	indexes := []entityrpc.Index{{Name: wf.StatusIndex, Version: 1}}
 	w.kind.Declare(runtime.Declaration{Expire: cmp.Or(cfg.Expire, defaultExpire), Indexes: indexes, Methods: []entityrpc.Method{
-		{Name: "Cancel"},
+		{Name: "Cancel", Overtakes: true}, // A run's signals must not delay its cancellation.
 		{Name: "Inbox", Query: true},
 		{Name: "Journal", Query: true},
-		{Name: "Result", Query: true, Timeout: w.methods.Result.Spec().Policy().Timeout, ReplySchema: cfg.ResultSchema},
+		{Name: "Result", Query: true, Waits: true, Timeout: w.methods.Result.Spec().Policy().Timeout, ReplySchema: cfg.ResultSchema},
 		{Name: "Retry"},
-		{Name: "Signal"},
-		{Name: "Start", RequestSchema: cfg.InputSchema, ReplySchema: entityrpc.SchemaOf(w.methods.Start.Spec().Reply())},
+		{Name: "Signal", StableID: true}, // It may start the run.
+		{Name: "Start", StableID: true, RequestSchema: cfg.InputSchema, ReplySchema: entityrpc.SchemaOf(w.methods.Start.Spec().Reply())},
 		{Name: "Status", Query: true},
 	}})
 }

@@ -115,8 +115,8 @@ func (x *execution) run() {
 // a wait could time out before a signal that was sent in time.
 func (x *execution) updateHeld() {
 	k := x.w.kind
-	total := k.PausedFor()
-	x.held = k.IsPaused() || total != x.caughtUp && k.HoldsTimer(x.ctx, x.key, 0)
+	total := k.Pauses.Total()
+	x.held = k.Pauses.Active() || total != x.caughtUp && k.Pauses.HoldsTimer(x.ctx, x.key, 0)
 	if !x.held {
 		x.caughtUp = total
 	}

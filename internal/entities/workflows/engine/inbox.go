@@ -40,7 +40,7 @@ func signalSize(v wf.Value) int { return max(len(v), maxBuffered/maxSignals) }
 
 // receive adds a new item to the inbox.
 func (t *txn) receive(it machine.Item) {
-	it.Arrived = t.run.Arrived().UnixMilli()
+	it.Arrived = t.w.kind.Pauses.Arrived(t.run).UnixMilli()
 	it.Error = machine.Bounded(it.Error)
 	t.putItem(it)
 }

@@ -89,7 +89,7 @@ func (w *Workflow) register() error {
 
 // handle serves a method of a run's entity, or a query if m is idempotent.
 func handle[Req, Reply any](w *Workflow, m rpc.Method[Req, Reply], fn func(*txn, *Req) (*Reply, error)) error {
-	method := runtime.Method{Spec: m.Spec(), Query: m.Spec().Idempotent(), NewReply: func() any { return new(Reply) }}
+	method := runtime.Method{Spec: m.Spec(), Query: m.Spec().Idempotent()}
 	needsRun := method.Query || slices.Contains([]string{w.methods.Signal.Name(), w.methods.Cancel.Name(), w.methods.Retry.Name()}, m.Name())
 	return w.kind.Intercept(method, func(ctx context.Context, serve runtime.Serve) (any, error) {
 		t := &txn{w: w}
@@ -114,7 +114,7 @@ func handle[Req, Reply any](w *Workflow, m rpc.Method[Req, Reply], fn func(*txn,
 			return cmp.Or(reply, new(Reply)), cmp.Or(t.err, err)
 		})
 		if t.run != nil && !method.Query {
-			w.afterCall(t, err == nil && !t.run.Deduplicated())
+			w.afterCall(t, err == nil && !t.run.Call().Deduplicated)
 		}
 		return reply, err
 	})
@@ -270,7 +270,7 @@ func (t *txn) wake(*struct{}) (*struct{}, error) {
 
 // expire deletes a run that has ended, unless a deploy has lengthened Config.Expire since.
 func (t *txn) expire() error {
-	left, err := t.run.UntilExpiry()
+	left, err := runtime.SystemRun{Run: t.run}.UntilExpiry()
 	if err == nil && left == 0 {
 		t.run.Delete()
 	} else {

@@ -9,10 +9,10 @@ import (
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
 	"github.com/meshnode/meshnode/internal/entities/search/index"
 	"github.com/meshnode/meshnode/internal/entities/workflows/limiter"
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
@@ -214,7 +214,7 @@ func (t *txn) beginOperation(c *machine.Change) {
 	}
 }
 
-func (t *txn) send(m messages.Message, sender *rpc.Identity, replyTo *queuerpc.ReplyTo) error {
+func (t *txn) send(m messages.Message, sender *rpc.Identity, replyTo *message.ReplyTo) error {
 	m.Metadata = t.Trace
 	_, err := t.run.Send(m, sender, replyTo)
 	return err

@@ -59,7 +59,7 @@ func (t *txn) charge(value wf.Value) error {
 		return counted, nil
 	}
 	bytes := entryOverhead + len(value) + len(caller.Name) + len(caller.Claims)
-	return t.run.Charge(bytes, usage.Holding{ID: fmt.Sprintf("%s %q %d %d", w.name, key, started, journal), Grows: true, Measure: measure})
+	return w.kind.Guard.Charge(t.run, bytes, usage.Holding{ID: fmt.Sprintf("%s %q %d %d", w.name, key, started, journal), Grows: true, Measure: measure})
 }
 
 // countSignal adds a signal to the inbox's counts, or with the sign -1 removes it.

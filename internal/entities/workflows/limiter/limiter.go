@@ -78,7 +78,7 @@ func Serve(kind *runtime.Kind, workflow string, current func() limit.Limit) (*Li
 }
 
 func handle[Req, Reply any](l *Limiter, m rpc.Method[Req, Reply], fn func(*semaphore, *Req) Reply) error {
-	method := runtime.Method{Spec: m.Spec(), Query: m.Spec().Idempotent(), NewReply: func() any { return new(Reply) }}
+	method := runtime.Method{Spec: m.Spec(), Query: m.Spec().Idempotent()}
 	return l.kind.Intercept(method, func(_ context.Context, serve runtime.Serve) (any, error) {
 		return serve(func(r *runtime.Run, req any) (any, error) {
 			s, err := l.open(r)

@@ -178,3 +178,9 @@ type Step struct {
 	Attempt int   `json:"attempt"`         // from 1
 	Began   int64 `json:"began,omitempty"` // 0 while it waits because of the limit on concurrent steps
 }
+
+// StartOf returns the full name of a workflow's Methods.Start.
+func StartOf(workflow string) string { return workflow + ".Start" }
+
+// ResultOf returns the full name of a workflow's Methods.Result.
+func ResultOf(workflow string) string { return workflow + ".Result" }

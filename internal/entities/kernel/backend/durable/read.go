@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
-	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -120,7 +120,7 @@ func (b *Backend) Timers(c *backend.Call) (timers []entityrpc.Timer, err error) 
 	query := store.MessageQuery{Target: new(b.idOf(c.Key)), Timers: true, Limit: entityrpc.PageSize}
 	messages, err := b.store.Messages(c, query)
 	for _, m := range messages {
-		var header delivery.Header
+		var header message.Header
 		_ = rpc.Decode(m.Header, &header) // The rest of a damaged timer is still worth showing.
 		timers = append(timers, entityrpc.Timer{
 			ID:       m.ID,

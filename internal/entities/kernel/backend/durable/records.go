@@ -13,9 +13,9 @@ import (
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
-	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -41,7 +41,7 @@ func (b *Backend) transaction(c *backend.Call, effects *backend.Effects) store.T
 	}
 
 	for _, t := range effects.Timers {
-		id := store.MessageID{Target: change.Entity, ID: delivery.TimerID(change.Entity, t.Name)}
+		id := store.MessageID{Target: change.Entity, ID: message.TimerID(change.Entity, t.Name)}
 		cancels := t.Method == ""
 		if cancels {
 			txn.Remove = append(txn.Remove, id)
@@ -54,7 +54,7 @@ func (b *Backend) transaction(c *backend.Call, effects *backend.Effects) store.T
 
 // replyMessage returns the message that carries a reply to the sender of the message that the call delivers.
 func replyMessage(c *backend.Call, reply []byte) store.Message {
-	outcome := delivery.Outcome{
+	outcome := message.Outcome{
 		To:      c.Receipt.ReplyTo,
 		ID:      c.Receipt.ID,
 		Method:  c.Info.Method,
@@ -67,12 +67,12 @@ func replyMessage(c *backend.Call, reply []byte) store.Message {
 
 // timerMessage returns the stored form of a timer.
 func (b *Backend) timerMessage(id store.MessageID, t backend.Timer) store.Message {
-	header := delivery.Header{Schedule: t.Periodic}
+	header := message.Header{Schedule: t.Periodic}
 	due := t.At
 	if t.FollowsWall() {
 		// The header keeps the wall time, because its offset to store time may change before the timer is due.
 		header.At = t.At.UnixMicro()
-		due = delivery.DueAt(t.At, b.store.Offset())
+		due = message.DueAt(t.At, b.store.Offset())
 	}
 	return store.Message{
 		ID:     id.ID,

@@ -17,8 +17,8 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
-	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -305,8 +305,8 @@ func (e *entity) deleteLocked() {
 // notify makes a one-way call. The node counts and logs one that it drops. A client interceptor that
 // panics must not fail the call that has committed the message.
 func (b *Backend) notify(ctx context.Context, m *store.Message) {
-	var header delivery.Header
-	_ = rpc.Decode(m.Header, &header) // delivery.NewMessage has encoded it, and checked the method's name
+	var header message.Header
+	_ = rpc.Decode(m.Header, &header) // message.New has encoded it, and checked the method's name
 	spec, _ := dispatch.Untyped(m.Method)
 	_ = dispatch.IsolatedCaller{Caller: b.cfg.Node}.Invoke(context.WithoutCancel(ctx), &rpc.Call{
 		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Metadata: header.Metadata, For: header.Caller, OneWay: true,

@@ -1,0 +1,64 @@
+package runtime
+
+// This file has the kernel's side of Guard.
+
+// Check calls check, during which the run is a query's, and has no cache. It reports whether check has tried to add effects.
+func (r *Run) Check(check func()) (triedEffects bool) {
+	r.mu.Lock()
+	r.checking = true
+	r.mu.Unlock()
+	check()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.checking = false
+	return r.effectInQuery
+}
+
+// IsChecking reports whether Check is in progress.
+func (r *Run) IsChecking() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.checking
+}
+
+// IsPrechecked reports whether Query.Precheck has taken the place of Guard.CheckRun.
+func (r *Run) IsPrechecked() bool { return r.prechecked }
+
+// Reject makes err the outcome of the run's whole call, and keeps that from being stored.
+func (r *Run) Reject(err error) error {
+	if r.IsParticipant() {
+		r = r.txn.parent
+		r.txn.fatal = err
+	}
+	r.refused = true
+	return err
+}
+
+// resultOverhead is about what the store needs for a call's result beside its key and its reply, in bytes.
+const resultOverhead = 128
+
+// chargeResult tells the guard about the outcome that the call is about to store.
+func (c *call) chargeResult() error {
+	k := c.kind
+	if k.hooks.Guard == nil || !c.machine.record || !k.cfg.Durable {
+		return nil
+	}
+	outcome := &c.run.effects.Outcome
+	bytes := resultOverhead + len(c.Key) + len(outcome.Reply)
+	if outcome.Err != nil {
+		bytes += len(outcome.Err.Message) + len(outcome.Err.Detail)
+	}
+	if bytes <= int(c.charged) {
+		return nil
+	}
+
+	lifetime := k.host.retention
+	if !c.ID.Explicit() {
+		lifetime = c.ID.Expires.Sub(k.backend.Now())
+	}
+	if err := k.hooks.Guard.ChargeOutcome(&c.Call, bytes-int(c.charged), lifetime); err != nil {
+		return c.run.Reject(err)
+	}
+	c.charged = int32(bytes)
+	return nil
+}

@@ -1,0 +1,253 @@
+package realtime
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/outbound"
+	"github.com/meshnode/meshnode/internal/call/visibility"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities/realtime/live"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// This file is the owner's side of package live. It evaluates a query by calling it, so that interceptors, the policy and
+// admission control treat it like any call. That call finds its evaluation by a random token in its metadata.
+
+const (
+	evaluationKey = "mesh-evaluation"
+	// sharedFor is how long the hubs of other nodes can reuse a shared result.
+	sharedFor = 2 * time.Second
+)
+
+// evaluation is a call of live.Methods.Evaluate in progress.
+type evaluation struct {
+	*live.Evaluation
+	realtime *Kind
+	// last is nil unless the query has run on this node.
+	last atomic.Pointer[recordedRun]
+}
+
+// recordedRun is what one run of a query leaves for its evaluation.
+type recordedRun struct {
+	*live.Recorder
+	admitted []bool // see live.Outcome
+	epoch    uint64 // of a shared result; otherwise 0
+}
+
+// evaluationOf returns nil for an ordinary call.
+func (rt *Kind) evaluationOf(info *rpc.Info) *evaluation {
+	token, ok := info.Metadata[evaluationKey]
+	if !ok {
+		return nil
+	}
+	found, _ := rt.evaluations.Load(token)
+	if e, ok := found.(*evaluation); ok && e.Target.Method == info.Method && e.Target.Key == info.Key() {
+		return e
+	}
+	return nil
+}
+
+// sharedCall identifies the result that a Shared evaluation can take from another.
+func (e *evaluation) sharedCall() live.Call {
+	return live.Call{Target: e.Target, Caller: rpc.Identity{Role: e.Viewers[0].Role}}
+}
+
+// evaluate serves live.Methods.Evaluate.
+func (rt *Kind) evaluate(ctx context.Context, req *live.Evaluation) (*live.Outcome, error) {
+	e := &evaluation{Evaluation: req, realtime: rt}
+	call, err := rt.callOf(e)
+	if err != nil {
+		return rt.outcomeOf(e, nil, err), nil
+	}
+	token := rand.Text()
+	call.SetMetadata(evaluationKey, token)
+	rt.evaluations.Store(token, e)
+	defer rt.evaluations.Delete(token)
+
+	rt.evaluated.Add(1)
+	var reply []byte
+	if err = rt.kind.Node().Invoke(ctx, call); err == nil {
+		if call.Peer != rt.kind.Node().Name() { // A run on this node was interrupted by a handoff.
+			e.last.Store(nil)
+		}
+		if body, _ := call.Reply.(*[]byte); body != nil { // An interceptor may return none.
+			reply = *body
+		}
+	}
+	if limit := rt.kind.Env().MaxBody / 2; len(reply) > limit || err != nil && dispatch.TooLarge(rpc.AsError(err)) {
+		err = visibility.Errorf(rpc.FailedPrecondition, "%s has returned more than the %d bytes that a watch takes; return a page", e.Target.Method, limit)
+	}
+	if err != nil {
+		rt.evaluationsFailed.Add(1)
+	}
+	if code := rpc.CodeOf(err); dispatch.IsTransient(code) && e.Purpose == live.Shared { // The text may be meant for one viewer.
+		err = rpc.Errorf(code, "%s cannot be served at the moment", e.Target.Method)
+	}
+	return rt.outcomeOf(e, reply, err), nil
+}
+
+// callOf returns the call of an evaluation, unless that could have effects.
+func (rt *Kind) callOf(e *evaluation) (*rpc.Call, error) {
+	name := e.Target.Method
+	declared, _ := rt.kind.Find(name)
+	isBuiltin := name == rt.findName || name == rt.checkAccessName
+	switch {
+	case !declared.Query && !isBuiltin, wire.ServiceOf(name) != rt.kind.Name(), e.Purpose == live.Shared && len(e.Viewers) == 0:
+		return nil, visibility.Errorf(rpc.InvalidArgument, "%s has no query %.128q; only queries can be watched", rt.kind.Name(), strings.TrimPrefix(name, rt.kind.Name()+"."))
+	case declared.Waits && e.Purpose != live.Nested:
+		return nil, visibility.Errorf(rpc.InvalidArgument, "%s waits for the run's end; call it, or watch Status", name)
+	}
+	priority := dispatch.NormalPriority
+	if e.Purpose == live.Rerun || e.Purpose == live.Shared {
+		priority = rpc.Sheddable
+	}
+	spec, err := dispatch.Untyped(name, rpc.Idempotent(), rpc.MethodPriority(priority))
+	call := &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: e.Target.Key}, Req: new([]byte(e.Target.Request)), Timeout: rt.kind.TimeoutOf(name)}
+	if len(e.Viewers) > 0 {
+		call.For = &e.Viewers[0]
+	}
+	if e.Purpose == live.Nested {
+		outbound.Nested(call)
+		call.SetMetadata(callid.FromHandlerKey, "")
+	}
+	return call, err
+}
+
+func (rt *Kind) outcomeOf(e *evaluation, reply []byte, err error) *live.Outcome {
+	run := e.last.Load()
+	if run == nil { // It was refused, or has run on another node.
+		run = &recordedRun{Recorder: live.NewRecorder()}
+		run.Add(rt.epochOf(rt.lineages.Add(1)))
+		run.MarkPersonal()
+		run.MarkUntracked()
+	}
+	if rpc.CodeOf(err) == rpc.Internal || err != nil && e.Target.Method == rt.findName {
+		run.MarkUntracked() // It may pass without any change.
+	}
+	o := run.Outcome(rt.kind.Name(), e.Target.Key)
+	o.Failure = live.FailureOf(err)
+	o.Shareable = o.Shareable && err == nil
+	o.Epoch = cmp.Or(run.epoch, o.Epoch)
+	o.Admitted = run.admitted
+	if err == nil && (o.Shareable || e.Purpose != live.Shared) {
+		o.Result = reply
+	}
+	return o
+}
+
+// ObserveQuery implements runtime.Observer.
+func (rt *Kind) ObserveQuery(info *rpc.Info) runtime.QueryObserver {
+	if _, watched := info.Metadata[evaluationKey]; !watched {
+		return nil
+	}
+	if e := rt.evaluationOf(info); e != nil {
+		return e
+	}
+	return remoteEvaluation{}
+}
+
+// remoteEvaluation observes the query of another node's evaluation. It records nothing, but prevents a cached read, which
+// could take a viewer back in time.
+type remoteEvaluation struct{}
+
+func (remoteEvaluation) Run(q runtime.Query) (any, error) { return q.Invoke(nil) }
+func (remoteEvaluation) Relayed()                         {}
+
+// Run implements runtime.QueryObserver.
+func (e *evaluation) Run(q runtime.Query) (reply any, err error) {
+	run := &recordedRun{Recorder: live.NewRecorder()}
+	own := e.realtime.recordOwnRead(q.Run, run.Recorder)
+	if e.Purpose == live.Shared {
+		reply, err = e.runShared(q, run, own)
+	} else {
+		reply, err = q.Invoke(run.Recorder)
+	}
+	e.last.Store(run)
+	return reply, err
+}
+
+// Relayed implements runtime.QueryObserver.
+func (e *evaluation) Relayed() { e.last.Store(nil) }
+
+// runShared decides about each viewer, and then gets the result for all, both on the query's state.
+func (e *evaluation) runShared(q runtime.Query, run *recordedRun, own live.Read) (any, error) {
+	rt := e.realtime
+	err := q.Precheck(run.Recorder, func(r *runtime.Run, req any) (err error) {
+		run.admitted, err = rt.guard.AdmitAll(r, q.Method(), req, e.Viewers)
+		return err
+	})
+	if err != nil {
+		return nil, visibility.Hide(err)
+	}
+	if !slices.Contains(run.admitted, true) {
+		return nil, entityrpc.Denied.Err(e.Target.Method, e.Target.Key)
+	}
+
+	key := e.sharedCall()
+	outcomes := rt.host.outcomes
+	end, err := outcomes.Turn(q.Call(), key)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	codec := q.Method().Spec.Reply()
+	if earlier := outcomes.Current(q.Call(), key, own)[key]; earlier != nil {
+		rt.resultsReused.Add(1)
+		run.Add(0, earlier.Reads...)
+		run.epoch = earlier.Epoch
+		return codec.Decode(earlier.Result)
+	}
+
+	recorder := live.NewRecorder()
+	rt.recordOwnRead(q.Run, recorder)
+	reply, err := q.Invoke(recorder)
+	if err != nil {
+		return nil, err
+	}
+	o := recorder.Outcome(q.Kind(), q.Key())
+	run.Add(0, o.Reads...)
+	run.epoch = o.Epoch
+	if !o.Shareable {
+		run.MarkPersonal()
+	} else if o.Result, err = codec.Encode(nil, reply, rt.kind.Env().MaxBody); err == nil {
+		outcomes.Put(key, live.Outcomes{key: o}, sharedFor)
+	}
+	return reply, err
+}
+
+// recorderOf returns nil unless the run belongs to an evaluation.
+func recorderOf(r *runtime.Run) *live.Recorder {
+	recorder, _ := r.Reads().(*live.Recorder)
+	return recorder
+}
+
+// IsWatched reports whether the run belongs to the evaluation of a watched query.
+func IsWatched(r *runtime.Run) bool { return recorderOf(r) != nil }
+
+// TracksQueries reports whether the handler's queries must go through Query. A transaction's need its isolation instead.
+func TracksQueries(r *runtime.Run) bool { return IsWatched(r) && !r.HasLoans() && !r.Returned() }
+
+// Query makes a query or a find for a watched handler, whose result then depends on that one's reads too.
+func Query(ctx context.Context, r *runtime.Run, call live.Call) ([]byte, error) {
+	r.BeginOperation()
+	defer r.EndOperation()
+	// ctx derives from the run, so a call with it would count as untracked.
+	detached, cancel := context.WithCancel(r.Call().Context)
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	outcome, err := recorderOf(r).Evaluate(detached, r.Node(), call, live.Nested)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Clone(outcome.Result), outcome.Failure.Err()
+}
