@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/membership/member"
-	"github.com/meshnode/meshnode/node/internal/agreement"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 

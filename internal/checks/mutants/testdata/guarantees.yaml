@@ -306,7 +306,7 @@
   test: TestNodeWithAnotherStoreServesNothing
   reports: succeeded on the wrong store
   edits:
-    - file: node/internal/agreement/agreement.go
+    - file: internal/storage/agreement/agreement.go
       old: s.Gone = len(conflicts) == 0 &&
       new: s.Gone = false &&
 
