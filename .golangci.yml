@@ -62,7 +62,7 @@ linters:
         # Layers. A package imports only its own layer and lower ones; tests are exempt.
         #
         #   6  cmd
-        #   5  sim
+        #   5  sim, entity/entitytest
         #   4  entity, workflow, queue, store/builtin, gateway, prom, telemetry, internal/entities, internal/storage/{monitor,backup}
         #   3  node, node/client
         #   2  membership, admin, node/internal, the rest of internal
@@ -74,6 +74,7 @@ linters:
           files:
             - $all
             - "!${base-path}/sim/**"
+            - "!${base-path}/entity/entitytest/**"
             - "!${base-path}/cmd/**"
             - "!${base-path}/examples/**"
             - "!${base-path}/bench/**"
@@ -232,6 +233,22 @@ linters:
           deny:
             - {pkg: github.com/meshnode/meshnode/internal/entities, desc: a feature takes part through runtime.Hooks}
             - {pkg: github.com/meshnode/meshnode/entity, desc: it wires all features}
+        # The mesh, with package sim, knows nothing of the layer above.
+        mesh:
+          files:
+            - "${base-path}/{membership,node,router,rpc,transport,internal/node,internal/traffic}/**"
+            - "${base-path}/sim/*.go"
+            - "!$test"
+          list-mode: lax
+          allow:
+            - github.com/meshnode/meshnode/internal/storage/disk
+          deny:
+            - {pkg: github.com/meshnode/meshnode/entity, desc: the mesh offers it extension.Layer and extension.Registers}
+            - {pkg: github.com/meshnode/meshnode/workflow, desc: the mesh offers it extension.Layer and extension.Registers}
+            - {pkg: github.com/meshnode/meshnode/queue, desc: the mesh offers it extension.Layer and extension.Registers}
+            - {pkg: github.com/meshnode/meshnode/store, desc: the mesh offers it extension.Layer and extension.Registers}
+            - {pkg: github.com/meshnode/meshnode/internal/entities, desc: the mesh offers it extension.Layer and extension.Registers}
+            - {pkg: github.com/meshnode/meshnode/internal/storage, desc: the mesh offers it extension.Layer and extension.Registers}
         transport:
           files:
             - "${base-path}/transport/**"
@@ -245,6 +262,8 @@ linters:
             - $all
             - "!${base-path}/node/**"
             - "!${base-path}/entity/node.go"
+            - "!${base-path}/internal/entities/access/blocks/blocks.go"
+            - "!${base-path}/internal/storage/agreement/storage.go"
             - "!${base-path}/gateway/gateway.go"
             - "!${base-path}/prom/*.go"
             - "!${base-path}/sim/control.go"

@@ -16,11 +16,11 @@ var (
 	UserUsage = rpc.NewMethod[UserUsageRequest, UserUsageReply]("mesh.UserUsage",
 		rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin), rpc.MethodTimeout(20*time.Second))
 	// BlockUser refuses all requests of an end user, and closes their sockets and subscriptions, or undoes that. Call any
-	// member; it returns after it has told the members that it can reach, and the rest follow. Nodes save blocks in
-	// node.Config.RolloutFile. The error is ResourceExhausted once 2,048 users have been blocked.
+	// member with a gateway or an entity host. It returns after it has told the members that it can reach, and the rest follow.
+	// Nodes save blocks beside node.Config.RolloutFile. The error is ResourceExhausted once 100,000 different users have been blocked.
 	BlockUser = rpc.NewMethod[UserBlock, struct{}]("mesh.BlockUser", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
-	// BlockedUsers returns the sorted names of the users that one node blocks.
-	BlockedUsers = rpc.NewMethod[struct{}, []string]("mesh.BlockedUsers", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
+	// BlockedUsers returns a page of the sorted names of the users that such a member blocks. It is empty after the last.
+	BlockedUsers = rpc.NewMethod[BlockedUsersRequest, []string]("mesh.BlockedUsers", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 )
 
 // UserUsageRequest is the request of UserUsage.
@@ -39,6 +39,11 @@ type UserUsageReply struct {
 type UserBytes struct {
 	User  string `json:"user"`
 	Bytes int64  `json:"bytes"`
+}
+
+// BlockedUsersRequest is the request of BlockedUsers.
+type BlockedUsersRequest struct {
+	After string `json:"after,omitempty"` // the last name of the previous page
 }
 
 // UserBlock is the request of BlockUser.
@@ -62,10 +67,10 @@ type UserTotal struct {
 }
 
 // TopUsers returns the limit heaviest users, and all blocked ones. A total omits the nodes on which the user is not among
-// the heaviest. A limit of 0 means 20. It needs rpc.RoleAdmin.
-func TopUsers(ctx context.Context, c rpc.Caller, limit int) (*UserList, error) {
+// the heaviest. A limit of 0 means 20. It needs rpc.RoleAdmin. opts apply to BlockedUsers, and can choose its member.
+func TopUsers(ctx context.Context, c rpc.Caller, limit int, opts ...rpc.CallOption) (*UserList, error) {
 	limit = cmp.Or(limit, 20)
-	blocked, err := BlockedUsers.Call(ctx, c, nil)
+	blocked, err := allBlocked(ctx, c, opts)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +81,7 @@ func TopUsers(ctx context.Context, c rpc.Caller, limit int) (*UserList, error) {
 
 	list := &UserList{Users: []UserTotal{}}
 	totals := map[string]UserTotal{}
-	for _, name := range *blocked {
+	for _, name := range blocked {
 		totals[name] = UserTotal{User: name, Blocked: true}
 	}
 	for _, r := range results {
@@ -102,4 +107,14 @@ func TopUsers(ctx context.Context, c rpc.Caller, limit int) (*UserList, error) {
 		}
 	}
 	return list, nil
+}
+
+func allBlocked(ctx context.Context, c rpc.Caller, opts []rpc.CallOption) (users []string, _ error) {
+	for req := new(BlockedUsersRequest); ; req.After = users[len(users)-1] {
+		page, err := BlockedUsers.Call(ctx, c, req, opts...)
+		if err != nil || len(*page) == 0 {
+			return users, err
+		}
+		users = append(users, *page...)
+	}
 }

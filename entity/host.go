@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities"
+	"github.com/meshnode/meshnode/internal/entities/access/blocks"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store"
@@ -95,6 +96,7 @@ func NewHost(n *node.Node, opts ...HostOption) *Host {
 		panic("entity: RememberStore and Retention need WithStore")
 	}
 	h.cfg.Faults = h.cfg.Faults || simulatesFaults(n)
+	blocks.Attach(n)
 	env := envOf(n)
 	h.holder = entities.NewHost(n, env, h.cfg).Holder()
 	h.catalog = env.Catalog

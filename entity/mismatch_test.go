@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -193,7 +194,7 @@ func TestSilentMemberStillPreventsANewStore(t *testing.T) {
 		h := newDurableHarness(t)
 		a, b := h.start("a"), h.start("b")
 		h.Agree()
-		testkit.Eventually(t, time.Minute, "a announces its store", func() bool { m, _ := b.Members().Find(a.Name()); return m.Storage.Store != 0 })
+		testkit.Eventually(t, time.Minute, "a announces its store", func() bool { m, _ := b.Members().Find(a.Name()); return agreement.Of(m).Store != 0 })
 		h.Freeze("a")
 		defer h.Resume("a")
 		ctx, cancel := context.WithCancel(t.Context())

@@ -6,6 +6,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
 	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -15,13 +16,14 @@ import (
 // envOf returns what the entity layer needs from n.
 func envOf(n *node.Node) entities.Env {
 	inside := extension.Of(n)
+	storage := agreement.Attach(n, n.Logger())
 	kernel := runtime.Env{
 		Lifetime:           inside.Lifetime,
 		MaxBody:            inside.MaxBody,
 		CallTimeout:        inside.Timeout,
 		Memory:             inside.Memory,
 		Metrics:            inside.Metrics,
-		Storage:            inside.Storage,
+		Storage:            storage,
 		Catalog:            extension.Attach(n, func() *entityrpc.Catalog { return entityrpc.NewCatalog(n) }),
 		HandleService:      inside.HandleService,
 		SetConcurrency:     inside.SetConcurrency,
@@ -32,7 +34,7 @@ func envOf(n *node.Node) entities.Env {
 	}
 	return entities.Env{
 		Env:           kernel,
-		Agreement:     inside.Storage,
+		Agreement:     storage,
 		Policy:        inside.Policy,
 		Sinks:         sinksOf(n),
 		Disk:          inside.Hooks.FileSystem(),

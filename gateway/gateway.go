@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/meshnode/meshnode/gateway/internal/usertoken"
+	"github.com/meshnode/meshnode/internal/entities/access/blocks"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
 	"github.com/meshnode/meshnode/internal/node/extension"
@@ -29,6 +30,7 @@ func New(n *node.Node, cfg Config) *Gateway {
 
 // newGateway is New with the issuers of users' tokens, which are nil if the gateway accepts none.
 func newGateway(n *node.Node, cfg Config, users usertoken.Issuers) *Gateway {
+	blocks.Attach(n)
 	ext := extension.Of(n)
 	inside := nodeParts{
 		routing: ext.Routing,

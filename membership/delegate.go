@@ -145,7 +145,8 @@ func newMember(n swim.Node) (member.Info, error) {
 	meta, err := member.DecodeMeta(n.Meta)
 	return member.Info{
 		Name: n.Name, Addr: n.Addr, Zone: meta.Zone, Weight: meta.Weight, State: meta.State, Boot: meta.Boot,
-		Protocol: meta.Protocol, Params: meta.Params, Services: meta.Services, AppUnhealthy: meta.AppUnhealthy, Storage: meta.Storage,
+		Protocol: meta.Protocol, Params: meta.Params, Services: meta.Services, AppUnhealthy: meta.AppUnhealthy,
+		Deduplicated: meta.Deduplicated, Attributes: meta.Attributes,
 		Placement: meta.Placement,
 	}, err
 }

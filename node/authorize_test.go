@@ -31,7 +31,7 @@ func TestBuiltinRoles(t *testing.T) {
 	got, want := map[string]rpc.Role{}, map[string]rpc.Role{}
 	for role, names := range map[rpc.Role]string{
 		rpc.RoleRead:  "Activity App Echo Explain Forward Members Methods Metrics Owner Ping Placement PreviewRebalance Ring Stats Watch",
-		rpc.RoleAdmin: "BlockedUsers BlockUser Drain Evict ExchangePlacement Forget HandoffConfirm HandoffPush Keyring Leave MeasureLoad Reach Rebalance SetRollout SetWeight Uncordon",
+		rpc.RoleAdmin: "Drain Evict ExchangePlacement Forget HandoffConfirm HandoffPush Keyring Leave MeasureLoad PullRegisters PushRegisters Reach Rebalance RegisterDigests SetRollout SetWeight Uncordon",
 	} {
 		for name := range strings.FieldsSeq(names) {
 			want["mesh."+name] = role

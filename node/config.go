@@ -70,7 +70,8 @@ type Config struct {
 	Weight float64
 	// AppVersion is the version of your code, which admin.SetRollout names: at most 128 bytes. May be empty.
 	AppVersion string
-	// RolloutFile keeps the rollouts, the blocked users, and whether balancing is paused, across a restart of all nodes.
+	// RolloutFile keeps the rollouts, and whether balancing is paused, across a restart of all nodes. A second file, with
+	// ".registers" appended to the name, keeps what the layer above shares among the members, such as blocked users.
 	// Empty: this node gets them only from running members.
 	RolloutFile string
 	// Rebalance moves keys away from overloaded members. It applies to the whole cluster while any serving

@@ -157,7 +157,7 @@ func (n *core) open(ctx context.Context) error {
 // openLocked runs with life.opening held, which blocks shut. So it must return soon after ctx is
 // done, even if the PeerStore hangs.
 func (n *core) openLocked(ctx context.Context) error {
-	if err := n.planner.Load(); err != nil {
+	if err := cmp.Or(n.registers.Load(), n.planner.Load()); err != nil {
 		return fmt.Errorf("node %s cannot start: %w", n.cfg.Name, err)
 	}
 	port, err := portmux.Open(ctx, n.cfg.Network, n.cfg.Bind)
@@ -181,7 +181,7 @@ func (n *core) openLocked(ctx context.Context) error {
 		}
 	})
 	n.life.tasks.Go(func() { n.watch(cluster.Failed()) })
-	n.life.tasks.Go(func() { n.planner.Sync(n.ctx) })
+	n.life.tasks.Go(func() { n.syncer.Sync(n.ctx) })
 	if n.cfg.Rebalance {
 		n.life.tasks.Go(func() { n.planner.Balance(n.ctx) })
 	}

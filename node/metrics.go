@@ -60,7 +60,6 @@ func (n *core) collectState(s *metrics.Sink) {
 	s.Gauge(1, n.cfg.Name, n.cfg.Cluster, n.cfg.Zone)
 	v := n.router.View()
 	ready, _ := n.Healthy()
-	_, mismatch := n.announcer.StorageProblem()
 	unreachable := 0
 	for _, p := range v.Peers {
 		if n.router.Links.Bypasses(p) {
@@ -76,7 +75,6 @@ func (n *core) collectState(s *metrics.Sink) {
 		{"meshnode_owners", "Members in this node's ownership table. A lasting difference between nodes means that their tables disagree.", float64(v.Table.Len())},
 		{"meshnode_owned_partitions", "Partitions that this node owns. Changes when members join or leave.", float64(len(v.Table.Owned(n.cfg.Name)))},
 		{"meshnode_ready", "1 if the node passes its readiness probe. 0 while it joins or leaves, while its app is unhealthy, or while only other members can use the store.", oneIf(ready)},
-		{"meshnode_storage_mismatch", "1 while this node refuses kinds, because it lacks a store, or disagrees with other members or its data directory on where they are kept. Alert on 1.", oneIf(mismatch)},
 		{"meshnode_retry_budget", "Retries and hedges that the budget allows now. 0 means that many calls are failing.", n.caller.BudgetLeft()},
 		{"meshnode_serving", "In-flight inbound calls. A steady increase means blocked handlers or overload.", float64(n.router.Endpoint.Serving())},
 	} {

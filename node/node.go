@@ -23,6 +23,7 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/announce"
+	"github.com/meshnode/meshnode/node/internal/antientropy"
 	"github.com/meshnode/meshnode/node/internal/builtin"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/epoch"
@@ -32,6 +33,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
 	"github.com/meshnode/meshnode/node/internal/planner"
+	"github.com/meshnode/meshnode/node/internal/registers"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/server"
@@ -47,7 +49,7 @@ import (
 // Protocol is the version of everything that members must agree on above the framing: gossip
 // metadata, key hashing, ownership tables and the methods that members call on each other. Nodes
 // with different versions refuse to join each other. Clients are not affected.
-const Protocol = 10
+const Protocol = 11
 
 // core implements Node, whose methods have the documentation.
 type core struct {
@@ -67,6 +69,8 @@ type core struct {
 	caller    *caller.Caller
 	handoffs  handoff.Set
 	planner   *planner.Planner
+	registers *registers.Replica
+	syncer    *antientropy.Syncer
 	epochs    *epoch.Tracker
 	guard     *guard.Guard
 	stats     *stats.Stats
@@ -108,7 +112,7 @@ func New(cfg Config) (*Node, error) {
 		ProbeTimeout: cmp.Or(max(cfg.Limits.ProbeTimeout, 0), routing.DefaultProbeTimeout(cfg.Profile)),
 	})
 	*extension.Of(n) = extension.Node{
-		Epochs: n.epochs.Track, Storage: n.announcer, Memory: n.memory, OnStop: n.onStop, OnCordon: n.onCordon,
+		Epochs: n.epochs.Track, Announcer: n.announcer, Memory: n.memory, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
 		HandleService: n.server.HandleAll, ResetService: n.server.ResetService, InterceptStep: cfg.Interceptors.Step,
@@ -123,17 +127,32 @@ func New(cfg Config) (*Node, error) {
 		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
 		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall, Announcer: n.announcer, Problem: n.problem, OverMemory: n.isOverMemory,
 	})
-	n.planner = planner.New(n.server, planner.Config{
-		Name: cfg.Name, Version: cfg.AppVersion, File: cfg.RolloutFile, Router: n.router, Caller: dispatch.IsolatedCaller{Caller: n},
-		SetBlocked: n.server.Policy.SetBlocked,
-		Services:   n.announcer.Services, StateSizes: n.handoffs.Sizes, Stats: n.stats, Log: ratelog.Limit(n.log, 100),
-	})
-	extension.Of(n).DeclareSchema = n.planner.DeclareSchema
-	extension.Of(n).RolloutOf = n.planner.RolloutOf
+	n.wireRecords()
 	join.Reach.Handle(n, n.joiner.AnswerReach)
 	n.handoffs.Register(whileSenderLives{n}, n.process())
 	forward.Register(n, n.router.Identity())
 	return &Node{n.extensible, n}, nil
+}
+
+// wireRecords creates the parts that hold what all members share.
+func (n *core) wireRecords() {
+	cfg := &n.cfg
+	caller := dispatch.IsolatedCaller{Caller: n}
+	log := ratelog.Limit(n.log, 100)
+	n.planner = planner.New(n.server, planner.Config{
+		Name: cfg.Name, Version: cfg.AppVersion, File: cfg.RolloutFile, Router: n.router, Caller: caller,
+		Services: n.announcer.Services, StateSizes: n.handoffs.Sizes, Stats: n.stats, Log: log,
+	})
+	n.registers = registers.New(n.server, registers.Config{
+		Name: cfg.Name, RolloutFile: cfg.RolloutFile, Router: n.router, Caller: caller, Stats: n.stats, Log: log,
+	})
+	n.syncer = antientropy.New(n.router, log, n.planner, n.registers)
+	n.registers.OnChange(n.syncer.Changed)
+
+	inside := extension.Of(n)
+	inside.DeclareSchema = n.planner.DeclareSchema
+	inside.RolloutOf = n.planner.RolloutOf
+	inside.Registers = n.registers
 }
 
 // wire creates the router, the announcer, the joiner, the server, the caller and their endpoint.
@@ -147,15 +166,15 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		Table:       cfg.Table, Profile: cfg.Profile, ProbeTimeout: limits.ProbeTimeout, Outliers: outlier.Config(limits.Outliers), TLS: cfg.TLS,
 		OnResume: n.handoffs.Resumed, OnAnswer: func(name string) { n.epochs.Flush(name) },
 		Services:   func() []string { return n.announcer.Services() },
-		WhyWaiting: func(v *routing.View) string { return cmp.Or(n.joiner.WhyWaiting(v), n.planner.WhyWaiting()) },
+		WhyWaiting: func(v *routing.View) string { return cmp.Or(n.joiner.WhyWaiting(v), n.syncer.WhyWaiting()) },
 		Seed:       seed, Hooks: hooks, Log: n.log, Stats: n.stats,
 	})
 	if err != nil {
 		return err
 	}
-	n.announcer = announce.New(n.router, announce.Config{Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer, Log: n.log})
+	n.announcer = announce.New(n.router, announce.Config{Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer})
 	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{
-		OnFailure: n.fail, OnRefute: func() { n.epochs.Reset() }, BeforeServing: func(ctx context.Context) error { return n.planner.Fetch(ctx) },
+		OnFailure: n.fail, OnRefute: func() { n.epochs.Reset() }, BeforeServing: func(ctx context.Context) error { return n.syncer.Fetch(ctx) },
 	})
 	var adaptive *admission.Config
 	if a := limits.Admission; a.Adaptive {

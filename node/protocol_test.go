@@ -18,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/planner"
+	"github.com/meshnode/meshnode/node/internal/registers"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -54,7 +55,7 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 	event := adminrpc.WatchEvent{All: true, Partitions: params.Partitions, Slack: params.SlackPermille, Records: pinnedRecords()}
 	for i, meta := range []member.Meta{
 		{Zone: "z1", Weight: 1, Services: both},
-		{Zone: "z1", Weight: 2.5, Services: both, Storage: member.Storage{Store: 7, Usable: true, Classes: "\x02\x01"}},
+		{Zone: "z1", Weight: 2.5, Services: both, Deduplicated: member.NewServices("cart"), Attributes: "\x01opaque"},
 		{Zone: "z2", Weight: 1, Services: both.WithDown("cart")},
 		{Zone: "z2", Weight: 0.5, Services: member.NewServices("cart")},
 		{Zone: "z3", Weight: 1, Services: member.NewServices("cart")},
@@ -133,6 +134,7 @@ func methodFacts(n *Node) (facts []string) {
 		handoff.Confirm.Name():     {handoff.ConfirmRequest{}, handoff.ConfirmReply{}},
 		handoff.Push.Spec().Name(): {handoff.PushRequest{}, handoff.PushReply{}},
 		planner.Exchange.Name():    {planner.Records{}, planner.Records{}},
+		registers.Pull.Name():      {registers.PullRequest{}, registers.PullReply{}},
 		planner.Measure.Name():     {planner.MeasureRequest{}, map[string]rebalance.Report{}},
 	} {
 		describe(name+" request", reflect.TypeOf(messages[0]))

@@ -71,6 +71,5 @@ func (n *core) ServeMsgpackRPC(l net.Listener) error {
 
 // problem returns why a node that routes calls should get none from a load balancer, or "".
 func (n *core) problem() string {
-	storage, _ := n.announcer.StorageProblem()
-	return cmp.Or(n.router.Isolation.Problem(), storage)
+	return cmp.Or(n.router.Isolation.Problem(), n.announcer.Problem())
 }

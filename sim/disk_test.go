@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/entitytest"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -63,7 +64,7 @@ func TestEntitiesStartsWithAWritableStore(t *testing.T) {
 	for nodes := 1; nodes <= 4; nodes++ {
 		setups := 0
 		cfg := sim.Config{Nodes: nodes, Setup: func(int, *node.Node) { setups++ }}
-		sim.TestEntities(t, cfg, serve, func(t *testing.T, c *sim.Cluster) {
+		entitytest.Test(t, cfg, serve, func(t *testing.T, c *sim.Cluster) {
 			if setups != nodes {
 				t.Errorf("Setup ran %d times for %d nodes", setups, nodes)
 			}

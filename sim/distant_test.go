@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/entitytest"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -177,7 +178,7 @@ func TestDistantOwnersServeTheirKeys(t *testing.T) {
 
 func TestDistantNodesServeDurableEntities(t *testing.T) {
 	forEachDistance(t, func(t *testing.T, d distance) {
-		sim.TestEntities(t, d.config(4), serveWallets, func(t *testing.T, c *sim.Cluster) {
+		entitytest.Test(t, d.config(4), serveWallets, func(t *testing.T, c *sim.Cluster) {
 			d.start(t, c)
 			leader := storeLeader(t, c)
 			useWallets(t, c, testkit.Size(5*time.Second, time.Minute), node.DefaultCallTimeout)
@@ -236,7 +237,7 @@ func storeLeader(t *testing.T, c *sim.Cluster) string {
 func TestTimeoutsFollowASuddenRiseOfLatency(t *testing.T) {
 	forEachDistance(t, func(t *testing.T, d distance) {
 		cfg := sim.Config{Nodes: 4, Table: testTable, Setup: serveMeshCalls}
-		sim.TestEntities(t, cfg, serveWallets, func(t *testing.T, c *sim.Cluster) {
+		entitytest.Test(t, cfg, serveWallets, func(t *testing.T, c *sim.Cluster) {
 			rise := c.Now() + 3*time.Second
 			time.AfterFunc(rise-c.Now(), func() { d.apply(c) })
 			var takeovers atomic.Int64
@@ -278,7 +279,7 @@ func TestDeadDistantOwnerFailsOverInProportion(t *testing.T) {
 
 func TestDistantVotersElectANewLeader(t *testing.T) {
 	d := distance{roundTrip: 300 * time.Millisecond, all: true}
-	sim.TestEntities(t, d.config(3), serveWallets, func(t *testing.T, c *sim.Cluster) {
+	entitytest.Test(t, d.config(3), serveWallets, func(t *testing.T, c *sim.Cluster) {
 		useWallets(t, c, time.Second, node.DefaultCallTimeout)
 		leader := storeLeader(t, c)
 		var survivor *node.Node

@@ -11,9 +11,7 @@
 //		})
 //	}
 //
-// [TestEntities] does the same for entities. Its nodes run the built-in store, which is ready for writes:
-//
-//	sim.TestEntities(t, sim.Config{}, serve, func(t *testing.T, c *sim.Cluster) { ... })
+// Package entity/entitytest does the same for entities, with the built-in store.
 //
 // # Model
 //
@@ -22,7 +20,7 @@
 // and restart at the same or another address. Package sim/simnet describes the
 // limits of the model.
 //
-// Each host also has a disk in memory, which only the built-in store uses; see [TestEntities]. The
+// Each host also has a disk in memory, which only the built-in store and node.Config.RolloutFile use. The
 // disk survives restarts, except for the writes that were not synced when the power failed.
 //
 // The nodes also share their ownership tables. In clusters of 25 nodes or more, they keep no

@@ -3,7 +3,6 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -11,12 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/simtime"
-	"github.com/meshnode/meshnode/store/builtin"
 )
 
 // seedEnv is the environment variable that sets the seed of every Test.
@@ -78,51 +72,6 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 		}()
 		f(t, c)
 		returned = true
-	})
-}
-
-// TestEntities is Test for entities, including durable ones. Each node opens the built-in store on
-// its simulated disk, and f starts once the store accepts writes. The store has three replicas, or
-// one if cfg.Nodes is 1 or 2.
-//
-// serve registers the handlers. It is called before each start of a node, after cfg.Setup. For other
-// settings of the store or the host, use Test, and call builtin.Open in cfg.Setup.
-func TestEntities(t *testing.T, cfg Config, serve func(*entity.Host), f func(t *testing.T, c *Cluster)) {
-	t.Helper()
-	storage := builtin.Config{Dir: "store", Replicas: builtin.DefaultReplicas}
-	if cmp.Or(cfg.Nodes, defaultNodes) < storage.Replicas {
-		storage.Replicas = 1
-	}
-	setup := cfg.Setup
-	cfg.Setup = func(i int, n *node.Node) {
-		if setup != nil {
-			setup(i, n)
-		}
-		s, err := builtin.Open(n, storage)
-		if err != nil {
-			panic(err) // fails this start; see Config.Setup
-		}
-		serve(entity.NewHost(n, entity.WithStore(s)))
-	}
-	Test(t, cfg, func(t *testing.T, c *Cluster) {
-		c.initStore(t)
-		f(t, c)
-	})
-}
-
-// initStore creates the built-in store, and waits until it accepts writes.
-func (c *Cluster) initStore(t *testing.T) {
-	t.Helper()
-	n := c.Node(0)
-	if _, err := admin.StoreInit.Call(t.Context(), n, nil, rpc.Peer(n.Name()), rpc.Timeout(startTimeout)); err != nil {
-		t.Fatalf("sim: cannot initialize the store: %v", err)
-	}
-	c.Eventually(t, startTimeout, func() error {
-		status, err := admin.StoreStatus.Call(t.Context(), n, nil, rpc.Peer(n.Name()))
-		if err == nil && status.Problem != "" {
-			return fmt.Errorf("the store rejects writes: %s", status.Problem)
-		}
-		return err
 	})
 }
 

@@ -6,11 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/entitytest"
 	"github.com/meshnode/meshnode/sim"
 )
 
 func TestRanksEqualSingleProcessAfterCrash(t *testing.T) {
-	sim.TestEntities(t, sim.Config{}, serve, func(t *testing.T, c *sim.Cluster) {
+	entitytest.Test(t, sim.Config{}, serve, func(t *testing.T, c *sim.Cluster) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
 		graph := randomGraph(100)

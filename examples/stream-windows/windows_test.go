@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/entitytest"
 	"github.com/meshnode/meshnode/sim"
 )
 
@@ -32,7 +33,7 @@ func singleProcess(batches []Batch, key string) (windows []Window, tooLate int) 
 }
 
 func TestCountsEqualSingleProcessAfterCrashAndReplay(t *testing.T) {
-	sim.TestEntities(t, sim.Config{}, serve, func(t *testing.T, c *sim.Cluster) {
+	entitytest.Test(t, sim.Config{}, serve, func(t *testing.T, c *sim.Cluster) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
 		batches := pageViews()

@@ -7,7 +7,6 @@ package member
 
 import (
 	"fmt"
-	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -57,9 +56,10 @@ type Info struct {
 	Protocol    uint16
 	Params      TableParams
 	// Services are the member's registered services, excluding the built-in ones.
-	Services  Services
-	Storage   Storage
-	Placement Placement
+	Services     Services
+	Deduplicated Services // see Meta
+	Attributes   string   // see Meta
+	Placement    Placement
 	// Since is when this node first saw the process or, for a member that is dead or left, when it
 	// learned of the departure. It is zero if unknown.
 	Since time.Time
@@ -77,8 +77,9 @@ type Snapshot struct {
 	Self string
 	// Members are sorted by name, without duplicates.
 	Members []Info
-	// Digest is a hash of the members and all that they publish except AppUnhealthy, Storage and Placement,
-	// including boot ids and addresses. Equal members have equal digests on every node, whatever the order in
+	// Digest is a hash of the members and all that they publish except AppUnhealthy, Deduplicated, Attributes and
+	// Placement, including boot ids and addresses.
+	// Equal members have equal digests on every node, whatever the order in
 	// which the node learned of them. Different members have equal digests with a probability of
 	// about 2^-64.
 	//
@@ -141,25 +142,6 @@ func Diff(old, next []Info, visit func(was, now *Info)) {
 // OwnsNothing reports whether s is the state of a member that has joined but owns no keys.
 func OwnsNothing(s State) bool {
 	return s == StateStandby || s == StateObserver || s == StateCordoned
-}
-
-// The values of Storage.Classes.
-const (
-	ClassMemory  = 1
-	ClassDurable = 2
-)
-
-// Classes iterates over the services for which m has announced a class.
-func (m *Info) Classes() iter.Seq2[uint64, byte] {
-	return func(yield func(uint64, byte) bool) {
-		classes := m.Storage.Classes
-		for id := range m.Services.All() {
-			if classes == "" || classes[0] != 0 && !yield(id, classes[0]) {
-				return
-			}
-			classes = classes[1:]
-		}
-	}
 }
 
 // GossipStats are the counters of one member's gossip since its start.

@@ -36,29 +36,18 @@ type Meta struct {
 	Services Services
 	// AppUnhealthy is shown to operators. It does not affect ownership.
 	AppUnhealthy bool
-	Storage      Storage
-	Placement    Placement
+	// Deduplicated are those of Services that deduplicate calls, so that callers give each call an id.
+	Deduplicated Services
+	// Attributes belong to the layer above the mesh, which only carries them.
+	Attributes string
+	Placement  Placement
 }
 
 // Placement is a member's part in balancing and rollouts.
 type Placement struct {
 	Version   uint32 // placement.VersionID of its app
 	Rebalance bool   // it may be the planner
-	Digest    uint64 // of its plans and rollouts, if it is one of the few members that announce it; otherwise 0
-}
-
-// Storage says where a member keeps state. The members that serve a service must agree on it. A member
-// publishes a value only once it serves by it.
-type Storage struct {
-	Store  uint64 // the id of its store, or 0
-	Usable bool   // it can use that store now
-	Slow   bool   // it is Usable, but the store has answered it slowly or not at all in the last seconds
-	// Classes has a byte for each of Meta.Services, in their order: 1 if the service keeps its state in
-	// memory, 2 if in the store, and otherwise 0. Trailing zeros are omitted.
-	Classes string
-	// Objections are the services that it does not serve because others have announced another class. They
-	// include "mesh" if others have announced another store.
-	Objections Services
+	Digest    uint64 // of its plans, rollouts and registers, if it is one of the few members that announce it; otherwise 0
 }
 
 // TableParams are the parameters of the ownership table. They must be the same in the whole
@@ -120,6 +109,41 @@ func (s Services) All() iter.Seq2[uint64, bool] {
 	}
 }
 
+// Mask returns a bit for each element of s, the lowest bits first, which is set if subset has that element too.
+func (s Services) Mask(subset Services) string {
+	mask := make([]byte, s.MaskLen())
+	i := 0
+	for id := range s.All() {
+		if found, _ := subset.Has(id); found {
+			mask[i/8] |= 1 << (i % 8)
+		}
+		i++
+	}
+	return string(mask)
+}
+
+// MaskLen returns the length of the results of Mask, in bytes.
+func (s Services) MaskLen() int { return (s.Len() + 7) / 8 }
+
+// Select is the inverse of Mask. Missing bits count as 0. All elements of its result are available.
+func (s Services) Select(mask string) Services {
+	var subset []byte
+	for i := range min(s.Len(), 8*len(mask)) {
+		if mask[i/8]&(1<<(i%8)) != 0 {
+			subset = append(subset, s[i*serviceBytes:][:serviceBytes]...)
+			subset[len(subset)-1] &^= 1
+		}
+	}
+	return Services(subset)
+}
+
+// HasName reports whether the set has the service with this name.
+func (s Services) HasName(name string) bool {
+	found, _ := s.Has(wire.ServiceID(name))
+	return found
+}
+
+// Len returns the number of services.
 func (s Services) Len() int { return len(s) / serviceBytes }
 
 // Has reports whether the service with this id is in the set, and whether it is available.
@@ -193,11 +217,3 @@ func BootTime(bootID uint64) time.Time {
 
 // FormatBoot formats a boot id as it appears in admin replies.
 func FormatBoot(boot uint64) string { return fmt.Sprintf("%016x", boot) }
-
-// StoreState is what a node knows about its store.
-type StoreState struct {
-	ID      uint64 // of the store that the node is bound to; 0 until it is known, and then constant
-	Down    string // why the node cannot use the store now; empty if it can
-	Refusal string // why it must not use the store until an operator acts
-	Slow    bool   // see Storage.Slow
-}

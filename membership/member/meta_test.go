@@ -29,7 +29,7 @@ func anyMeta() *rapid.Generator[Meta] {
 			Services: NewServices(rapid.SliceOfN(rapid.StringMatching(`[a-z]{1,8}`), 0, 5).Draw(t, "services")...),
 
 			AppUnhealthy: rapid.Bool().Draw(t, "app unhealthy"),
-			Storage:      rapid.SampledFrom([]Storage{{}, {Classes: "\x01", Objections: NewServices("a")}, {Store: 1 << 63, Usable: true, Classes: "\x00\x02"}, {Store: 1, Usable: true, Slow: true}}).Draw(t, "storage"),
+			Attributes:   rapid.StringN(0, 8, 24).Draw(t, "attributes"),
 			Placement:    rapid.SampledFrom([]Placement{{}, {Rebalance: true}, {Version: 1 << 31, Digest: 1 << 63}}).Draw(t, "placement"),
 		}
 	})
@@ -78,7 +78,7 @@ func TestDecodeMeta(t *testing.T) {
 		text string // of the error; empty: decoding succeeds
 	}{
 		{"good", metaArray(t, good...), ""},
-		{"later version", metaArray(t, append(good, "", "", false, 0, false, "", "", 0, false, 0, "new", []any{1, map[string]any{"a": nil}})...), ""},
+		{"later version", metaArray(t, append(good, "", "", false, "", "", 0, false, 0, "new", []any{1, map[string]any{"a": nil}})...), ""},
 		{"ninth element of protocol 1", metaArray(t, append(good, "cart")...), ""},
 		{"services out of order", metaArray(t, append(good, "", "b a")...), "not a sorted set"},
 		{"services twice", metaArray(t, append(good, "", "a a")...), "not a sorted set"},
@@ -137,10 +137,11 @@ func TestMetaSize(t *testing.T) {
 		names = append(names, fmt.Sprint("service-", i))
 	}
 	m.Zone, m.Services, m.AppUnhealthy = strings.Repeat("z", MaxZone), NewServices(names...), true
-	m.Storage = Storage{Store: 1 << 63, Usable: true, Classes: strings.Repeat("\x02", len(names))}
+	m.Deduplicated = NewServices(names[3:20]...)
+	m.Attributes = strings.Repeat("a", 24)
 	if b, err := m.Encode(); err != nil {
 		t.Errorf("the largest zone leaves no room for services: %v", err)
-	} else if got, err := DecodeMeta(b); err != nil || got.Zone != m.Zone || got.Services != m.Services {
+	} else if got, err := DecodeMeta(b); err != nil || got.Zone != m.Zone || got.Services != m.Services || got.Deduplicated != m.Deduplicated {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	m.Zone, m.Services = strings.Repeat("z", MaxZone+1), ""

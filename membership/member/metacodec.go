@@ -19,7 +19,7 @@ const metaFormat = 1
 const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
-// partitions and slack. A reserved empty string, Services, AppUnhealthy, four elements for Storage and the
+// partitions and slack. A reserved empty string, Services, AppUnhealthy, the mask of Deduplicated, Attributes and the
 // three of Placement follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
 // validate it before they check the version. Errors: ErrBadMeta for an invalid field, and
 // ErrMetaTooLarge.
@@ -34,9 +34,9 @@ func (m Meta) Encode() ([]byte, error) {
 	fields := metaFields
 	switch {
 	case m.Placement != Placement{}:
-		fields += 10
-	case m.Storage != Storage{}:
-		fields += 7
+		fields += 8
+	case m.Deduplicated != "" || m.Attributes != "":
+		fields += 5
 	case m.AppUnhealthy:
 		fields += 3
 	case m.Services != "":
@@ -61,16 +61,10 @@ func (m Meta) Encode() ([]byte, error) {
 		_ = enc.EncodeBool(m.AppUnhealthy)
 	}
 	if fields > metaFields+3 {
-		_ = enc.EncodeUint(m.Storage.Store)
-		if m.Storage.Slow { // This takes no further byte from the services.
-			_ = enc.EncodeNil()
-		} else {
-			_ = enc.EncodeBool(m.Storage.Usable)
-		}
-		_ = enc.EncodeString(packClasses(m.Storage.Classes))
-		_ = enc.EncodeString(string(m.Storage.Objections))
+		_ = enc.EncodeString(m.Services.Mask(m.Deduplicated))
+		_ = enc.EncodeString(m.Attributes)
 	}
-	if fields > metaFields+7 {
+	if fields > metaFields+5 {
 		_ = enc.EncodeUint(uint64(m.Placement.Version))
 		_ = enc.EncodeBool(m.Placement.Rebalance)
 		_ = enc.EncodeUint(m.Placement.Digest)
@@ -119,16 +113,13 @@ func DecodeMeta(b []byte) (Meta, error) {
 		m.AppUnhealthy = in.bool("app health")
 	}
 	if n > metaFields+3 {
-		m.Storage.Store = in.uint("store", math.MaxUint64)
-		m.Storage.Slow = in.skipNil()
-		m.Storage.Usable = m.Storage.Slow || in.bool("store health")
-		m.Storage.Classes = unpackClasses(in.text("storage classes"))
-		m.Storage.Objections = Services(in.text("objections"))
+		m.Deduplicated = m.Services.Select(in.text("deduplicated services"))
+		m.Attributes = in.text("attributes")
 	}
-	if n > metaFields+7 {
+	if n > metaFields+5 {
 		m.Placement = Placement{uint32(in.uint("app version", math.MaxUint32)), in.bool("rebalance"), in.uint("placement digest", math.MaxUint64)}
 	}
-	if in.err == nil && n <= metaFields+10 && in.r.Len() > 0 {
+	if in.err == nil && n <= metaFields+8 && in.r.Len() > 0 {
 		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
 	}
 	if in.err == nil {
@@ -138,23 +129,6 @@ func DecodeMeta(b []byte) (Meta, error) {
 		return Meta{Protocol: m.Protocol}, in.err
 	}
 	return m, nil
-}
-
-// packClasses encodes Storage.Classes with two bits per service, the lowest bits first.
-func packClasses(classes string) string {
-	packed := make([]byte, (len(classes)+3)/4)
-	for i := range len(classes) {
-		packed[i/4] |= classes[i] << (i % 4 * 2)
-	}
-	return string(packed)
-}
-
-func unpackClasses(packed string) string {
-	classes := make([]byte, 4*len(packed))
-	for i := range classes {
-		classes[i] = packed[i/4] >> (i % 4 * 2) & 3
-	}
-	return string(bytes.TrimRight(classes, "\x00"))
 }
 
 // metaReader reads elements one by one and keeps the first error.
@@ -204,9 +178,6 @@ func (in *metaReader) uint(field string, limit uint64) uint64 {
 	}
 	return v
 }
-
-// skipNil reads the next element if it is nil, and reports whether it was.
-func (in *metaReader) skipNil() bool { return in.code() == msgpcode.Nil && in.dec.DecodeNil() == nil }
 
 func (in *metaReader) bool(field string) bool {
 	if c := in.code(); c != msgpcode.True && c != msgpcode.False {

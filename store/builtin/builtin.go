@@ -33,6 +33,7 @@ import (
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
@@ -130,7 +131,7 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 		cfg:     cfg,
 		node:    n,
 		zone:    inside.Zone,
-		storage: inside.Storage,
+		storage: agreement.Attach(n, n.Logger()),
 		wall:    inside.Hooks.Wall,
 		mesh:    mesh{caller: dispatch.IsolatedCaller{Caller: n}, maxBody: inside.MaxBody, timeout: cfg.ElectionTimeout},
 		log:     n.Logger(),

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/outbound"
+	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -156,8 +157,8 @@ func (s *Store) probe(ctx context.Context, name string, req *probe) *report {
 func (s *Store) learn(r route) {
 	if known, _ := s.locator.known(); known.Store == 0 {
 		members := s.node.Members().Members
-		if i := slices.IndexFunc(members, func(m member.Info) bool { return m.Storage.Usable }); i >= 0 {
-			s.locator.prefer(members[i].Storage.Store)
+		if i := slices.IndexFunc(members, func(m member.Info) bool { return agreement.Of(m).Usable }); i >= 0 {
+			s.locator.prefer(agreement.Of(members[i]).Store)
 		}
 	}
 	s.locator.learn(r)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/gateway/internal/route"
+	"github.com/meshnode/meshnode/rpc"
 )
 
 func (a *api) userRoutes() []route.Route {
@@ -15,7 +16,7 @@ func (a *api) userRoutes() []route.Route {
 			Methods: []string{http.MethodPost},
 			Summary: summary,
 			Serve: func(w http.ResponseWriter, r *route.Request) error {
-				_, err := admin.BlockUser.Call(r.Context(), a.callerFor(r), &admin.UserBlock{User: r.PathValue("user"), Blocked: blocked})
+				_, err := callLocal(a, r, admin.BlockUser, &admin.UserBlock{User: r.PathValue("user"), Blocked: blocked})
 				return writeResult(w, nil, err)
 			},
 		}
@@ -28,7 +29,7 @@ func (a *api) userRoutes() []route.Route {
 			Summary: "The 20 end users for whom the nodes store the most, and the blocked ones.",
 			Reply:   route.Ref("UserList"),
 			Serve: func(w http.ResponseWriter, r *route.Request) error {
-				list, err := admin.TopUsers(r.Context(), a.callerFor(r), 20)
+				list, err := admin.TopUsers(r.Context(), a.callerFor(r), 20, rpc.Peer(a.Node.Name()))
 				return writeResult(w, list, err)
 			},
 		},

@@ -19,8 +19,8 @@ import (
 type Enforcer struct {
 	policy  atomic.Pointer[Policy]
 	version atomic.Uint64
-	blocked atomic.Pointer[[]string] // the sorted names of users
-	streams sync.Map                 // set of *func(), each of which checks one open stream again
+	blocked atomic.Pointer[func(user string) bool]
+	streams sync.Map // set of *func(), each of which checks one open stream again
 
 	log, denials zerolog.Logger // denials is rate-limited
 	onDenial     func()
@@ -35,25 +35,19 @@ func NewEnforcer(log zerolog.Logger, onDenial func()) *Enforcer {
 func (e *Enforcer) Set(p *Policy) {
 	e.policy.Store(p)
 	e.version.Add(1)
-	e.checkStreams()
+	e.CheckStreams()
 }
 
 // Version changes with each Set.
 func (e *Enforcer) Version() uint64 { return e.version.Load() }
 
-// SetBlocked replaces the sorted names of the users to whom no rule applies, and revokes their open streams.
-func (e *Enforcer) SetBlocked(users []string) {
-	if old := e.blocked.Swap(&users); old == nil || !slices.Equal(*old, users) {
-		e.checkStreams()
-	}
-}
+// SetBlocked sets the test for the users to whom no rule applies. Call CheckStreams whenever its answers change.
+func (e *Enforcer) SetBlocked(isBlocked func(user string) bool) { e.blocked.Store(&isBlocked) }
 
 // IsBlocked reports whether an operator has blocked the user with this name.
-func (e *Enforcer) IsBlocked(user string) (found bool) {
-	if blocked := e.blocked.Load(); blocked != nil {
-		_, found = slices.BinarySearch(*blocked, user)
-	}
-	return found
+func (e *Enforcer) IsBlocked(user string) bool {
+	isBlocked := e.blocked.Load()
+	return isBlocked != nil && (*isBlocked)(user)
 }
 
 // AfterBlock runs f on its own goroutine once a user is blocked.
@@ -79,7 +73,8 @@ func (e *Enforcer) AdmitsAnonymous() bool {
 	return slices.ContainsFunc(e.Rules(), func(r Rule) bool { return r.Anonymous })
 }
 
-func (e *Enforcer) checkStreams() {
+// CheckStreams revokes the open streams that are no longer allowed.
+func (e *Enforcer) CheckStreams() {
 	for check := range e.streams.Range {
 		(*check.(*func()))()
 	}

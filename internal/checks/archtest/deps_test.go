@@ -47,9 +47,9 @@ func TestOnlyTheCommandLinksS3AndAge(t *testing.T) {
 	}
 }
 
-func TestNodeKnowsNothingOfEntities(t *testing.T) {
-	entities := regexp.MustCompile(`^` + module + `(entity$|workflow$|internal/entities/)`)
-	for _, p := range goList(t, "-deps", "./node") {
+func TestMeshKnowsNothingOfEntitiesOrStores(t *testing.T) {
+	entities := regexp.MustCompile(`^` + module + `(entity|workflow|queue|store|internal/entities|internal/storage/agreement)(/|$)`)
+	for _, p := range goList(t, "-deps", "./node", "./node/client", "./sim") {
 		for _, imported := range p.Imports {
 			if entities.MatchString(imported) && !entities.MatchString(p.ImportPath) {
 				t.Errorf("%s imports %s", p.ImportPath, imported)

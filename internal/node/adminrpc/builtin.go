@@ -46,9 +46,9 @@ type (
 		// App is nil if the node has no app. Ready does not depend on it; see Node.Healthy.
 		App *admin.AppStatus `json:"app,omitempty"`
 		// Problem is why its storage or its connections make the node fail Node.Healthy.
-		Problem string `json:"problem,omitempty"`
-		Store   string `json:"store,omitempty"` // the id of the store that it is bound to, 16 hex digits
-		Time    int64  `json:"time"`            // on its wall clock, in Unix microseconds
+		Problem  string `json:"problem,omitempty"`
+		Isolated bool   `json:"isolated,omitempty"` // Problem is that it has lost its cluster, and not one of the layer above
+		Time     int64  `json:"time"`               // on its wall clock, in Unix microseconds
 		// OverMemory means that its in-memory entities exceed their share of its memory limit. Ready does not depend on it.
 		OverMemory bool `json:"over_memory,omitempty"`
 		// PeakOwners is the highest number of owners that the node knows its cluster to have had.

@@ -28,14 +28,14 @@ type (
 	}
 	// WatchMember is a live member.
 	WatchMember struct {
-		Name     string  `json:"name"`
-		Addr     string  `json:"addr"`
-		Zone     string  `json:"zone,omitempty"`
-		Weight   float64 `json:"weight"`
-		State    string  `json:"state"` // as in admin.MemberInfo.Serving; a member that is not proven is joining
-		Boot     uint64  `json:"boot"`
-		Services []byte  `json:"services,omitempty"` // service ids, encoded as member.Services
-		Classes  []byte  `json:"classes,omitempty"`  // see member.Storage
-		Version  uint32  `json:"version,omitempty"`  // see placement.VersionID
+		Name         string  `json:"name"`
+		Addr         string  `json:"addr"`
+		Zone         string  `json:"zone,omitempty"`
+		Weight       float64 `json:"weight"`
+		State        string  `json:"state"` // as in admin.MemberInfo.Serving; a member that is not proven is joining
+		Boot         uint64  `json:"boot"`
+		Services     []byte  `json:"services,omitempty"`     // service ids, encoded as member.Services
+		Deduplicated []byte  `json:"deduplicated,omitempty"` // a member.Services.Mask
+		Version      uint32  `json:"version,omitempty"`      // see placement.VersionID
 	}
 )

@@ -43,13 +43,14 @@ func Of(e Extensible) *Node { return e.extensionPoints().(*Node) }
 // Node holds the extension points of a node. A client has only Routing, Metrics and Timeout.
 type Node struct {
 	Routing
-	Storage Storage
-	Metrics *metrics.Registry
-	Memory  *membudget.Budget
-	Hooks   *simhook.Hooks // nil outside the simulator
-	MaxBody int            // the limit on a request or reply, in bytes
-	Zone    string         // node.Config.Zone
-	Timeout time.Duration  // of a call for which neither the caller nor the method sets one
+	Announcer Announcer
+	Registers Registers
+	Metrics   *metrics.Registry
+	Memory    *membudget.Budget
+	Hooks     *simhook.Hooks // nil outside the simulator
+	MaxBody   int            // the limit on a request or reply, in bytes
+	Zone      string         // node.Config.Zone
+	Timeout   time.Duration  // of a call for which neither the caller nor the method sets one
 	// Lifetime is done when the node closes: at the end of Stop, or at once on Close.
 	Lifetime context.Context
 	// OnStop adds a function like node.Node.OnDrain does. Its error makes Stop fail.

@@ -1,5 +1,5 @@
 // Package agreement decides whether a node may serve by its storage settings, given those that the other
-// members have announced. It is pure.
+// members have announced. Storage is the node's layer above the mesh, and Setting has its pure decisions.
 //
 // A setting is the id of the store, or the storage class of one kind. A node announces its value only
 // if no member has announced another; otherwise it objects. So a misconfigured node that joins disturbs

@@ -96,13 +96,16 @@ func WriteFile(fsys FS, name string, data []byte) error {
 }
 
 // ReadFile returns up to the first 4 MiB of a file.
-func ReadFile(fsys FS, name string) ([]byte, error) {
+func ReadFile(fsys FS, name string) ([]byte, error) { return ReadUpTo(fsys, name, 4<<20) }
+
+// ReadUpTo returns up to the first limit bytes of a file.
+func ReadUpTo(fsys FS, name string, limit int64) ([]byte, error) {
 	f, err := fsys.Open(name, os.O_RDONLY)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close() // only read
-	return io.ReadAll(io.NewSectionReader(f, 0, 4<<20))
+	return io.ReadAll(io.NewSectionReader(f, 0, limit))
 }
 
 // fullError adds ErrFull to an error and keeps its text.

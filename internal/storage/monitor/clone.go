@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
@@ -27,7 +28,7 @@ func (m *monitor) excludeClone(ctx context.Context, clock storeclient.Clock) err
 		return nil
 	}
 	peers := slices.DeleteFunc(slices.Clone(m.node.Members().Members), func(p member.Info) bool {
-		return p.Name == m.node.Name() || !p.Storage.Usable || p.Storage.Store != m.state.ID
+		return p.Name == m.node.Name() || !agreement.Of(p).Usable || agreement.Of(p).Store != m.state.ID
 	})
 	if ready, _ := m.node.Ready(); ready && len(peers) == 0 {
 		return nil

@@ -16,9 +16,9 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store"
 )
@@ -57,7 +57,7 @@ type monitor struct {
 	checks   atomic.Uint64               // that have begun
 
 	lock          chan struct{} // guards the fields below; not a mutex, because a check waits for the store
-	state         member.StoreState
+	state         agreement.StoreState
 	idSaved       bool      // idFile holds state.ID
 	shared        bool      // a member has confirmed that it uses the same database
 	incompatible  bool      // state.Refusal is a store.ErrIncompatible
@@ -77,7 +77,9 @@ type observation struct {
 // Storage tells the cluster about this node's store, and compares it with those of the other members.
 type Storage interface {
 	// SetStore reports the state of the node's store.
-	SetStore(member.StoreState)
+	SetStore(agreement.StoreState)
+	// StoreID returns the ID of the latest state.
+	StoreID() uint64
 	// Refusal returns why the node must not serve a kind, or "" if it may. For the kind "" it returns
 	// why the node must not use its store at all.
 	Refusal(kind string) string
@@ -275,7 +277,7 @@ func (m *monitor) bind(id uint64) {
 // saveID writes idFile once the members have accepted this node's store.
 func (m *monitor) saveID() {
 	self, _ := m.node.Members().Find(m.node.Name())
-	if m.idFile == "" || m.idSaved || !self.Storage.Usable {
+	if m.idFile == "" || m.idSaved || !agreement.Of(self).Usable {
 		return
 	}
 	err := disk.WriteFile(m.disk, m.idFile, fmt.Appendf(nil, "%016x\n", m.state.ID))
@@ -311,7 +313,7 @@ func (m *monitor) setDown(down string) {
 func (m *monitor) collect(s *metrics.Sink) {
 	self, _ := m.node.Members().Find(m.node.Name())
 	s.Family("meshnode_store_usable", "1 if this node can use its store. Otherwise it gives up its durable keys to the members that can.")
-	if self.Storage.Usable {
+	if agreement.Of(self).Usable {
 		s.Gauge(1)
 	} else {
 		s.Gauge(0)

@@ -10,15 +10,16 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
+	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/store"
 )
 
 type loneStorage struct{}
 
-func (loneStorage) SetStore(member.StoreState) {}
-func (loneStorage) Refusal(string) string      { return "" }
+func (loneStorage) SetStore(agreement.StoreState) {}
+func (loneStorage) StoreID() uint64               { return 0 }
+func (loneStorage) Refusal(string) string         { return "" }
 
 // Loads and commits queue without bound behind the batches that wait at the gate.
 func TestOperationsAtTheClosedGateShareAFailedCheck(t *testing.T) {

@@ -1,17 +1,18 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -37,7 +38,7 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 		}
 	}
 	status.Warnings = append(status.Warnings, silentMembers(ctx, n, members, names)...)
-	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (self.Storage.Store != 0 || firstUsable(n) == "") {
+	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (agreement.Of(self).Store != 0 || firstUsable(n) == "") {
 		status.Problem = storage.Refusal("")
 	}
 	if status.Problem == "" {
@@ -79,24 +80,29 @@ func isRestoring(ctx context.Context, s store.Store) bool {
 // firstUsable returns the name of the first member that can use the store, or "".
 func firstUsable(n *node.Node) string {
 	for _, m := range n.Members().Members {
-		if m.Storage.Usable {
+		if agreement.Of(m).Usable {
 			return m.Name
 		}
 	}
 	return ""
 }
 
+var readStoreID = rpc.NewMethod[struct{}, uint64]("mesh.StoreID", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+
 // CheckUnbound fails if a member is bound to a store, so that a new one would hide its data.
 func CheckUnbound(ctx context.Context, n *node.Node) error {
-	replies := ping(ctx, n)
-	for _, m := range n.Members().Members { // a member that does not answer may have announced its store
-		if m.Storage.Store != 0 {
-			replies = append(replies, &adminrpc.PingReply{Node: m.Name, Store: fmt.Sprintf("%016x", m.Storage.Store)})
+	answers := map[string]uint64{}
+	results, _ := readStoreID.Gather(ctx, dispatch.IsolatedCaller{Caller: n}, nil, rpc.Timeout(pingTimeout))
+	for _, r := range results {
+		if r.Err == nil {
+			answers[r.Peer] = *r.Reply
 		}
 	}
-	if i := slices.IndexFunc(replies, func(r *adminrpc.PingReply) bool { return r.Store != "" }); i >= 0 {
-		return rpc.Errorf(rpc.FailedPrecondition, "%s is bound to the store %s, which this node cannot find; check the settings and the data directories. "+
-			"To start with a new store instead, stop all nodes, and delete the files that hold its id (store-id in --data-dir)", replies[i].Node, replies[i].Store)
+	for _, m := range n.Members().Members {
+		if id := cmp.Or(answers[m.Name], agreement.Of(m).Store); id != 0 { // A silent member may have announced its store.
+			return rpc.Errorf(rpc.FailedPrecondition, "%s is bound to the store %016x, which this node cannot find; check the settings and the data directories. "+
+				"To start with a new store instead, stop all nodes, and delete the files that hold its id (store-id in --data-dir)", m.Name, id)
+		}
 	}
 	return nil
 }
@@ -123,6 +129,7 @@ func serveAdmin(n *node.Node, storage Storage, c *storeclient.Client, backend st
 		reply.Warnings = append(reply.Warnings, losses(ctx, n)...)
 		return reply, nil
 	}
+	readStoreID.Handle(n, func(context.Context, *struct{}) (*uint64, error) { return new(storage.StoreID()), nil })
 	readLoss.Handle(n, func(context.Context, *struct{}) (*string, error) { return new(c.Lost()), nil })
 	admin.StoreStatus.Handle(unlessServed{n}, status)
 	admin.StoreInit.Handle(unlessServed{n}, func(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {

@@ -30,7 +30,7 @@ const (
 	recordsPerDowntime = 60
 )
 
-// ping asks all members for their clocks and storage. It omits those that do not answer.
+// ping asks all members for their clocks and problems. It omits those that do not answer.
 func ping(ctx context.Context, n *node.Node) (replies []*adminrpc.PingReply) {
 	results, _ := adminrpc.Ping.Gather(ctx, dispatch.IsolatedCaller{Caller: n}, nil, rpc.Timeout(pingTimeout))
 	for _, r := range results {

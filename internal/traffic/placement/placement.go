@@ -5,7 +5,6 @@ package placement
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -22,7 +21,6 @@ const (
 	KindPlan    = "plan"
 	KindRollout = "rollout"
 	KindPause   = "pause"
-	KindBlock   = "block" // see BlockRecord
 )
 
 // The reasons for an Override.
@@ -39,8 +37,6 @@ const (
 	MaxRecords = 4096
 	// MaxVersion is the maximum length of an app version, in bytes.
 	MaxVersion = 128
-	// MaxUser is the maximum length of the name of a blocked user, in bytes.
-	MaxUser = 512
 )
 
 // Plan is how balancing has changed a service's table.
@@ -117,16 +113,6 @@ type Record struct {
 	Plan    Plan    `json:"plan,omitzero"`
 	Rollout Rollout `json:"rollout,omitzero"`
 	Paused  bool    `json:"paused,omitempty"`
-	User    string  `json:"user,omitempty"` // empty once the user is unblocked
-}
-
-// BlockRecord returns the record that blocks or unblocks an end user. Its Service is a digest of the name.
-func BlockRecord(user string, blocked bool) Record {
-	r := Record{Kind: KindBlock, Service: fmt.Sprintf("%x", sha256.Sum256([]byte(user)))}
-	if blocked {
-		r.User = user
-	}
-	return r
 }
 
 // check bounds a record. Its counter must leave room for successors, and be exact in JSON.
@@ -135,7 +121,7 @@ func (r *Record) check() error {
 		return fmt.Errorf("placement: the %.16q record of service %.128q has an invalid %s", r.Kind, r.Service, field)
 	}
 	ofCluster := r.Kind == KindPause && r.Service == ""
-	ofService := (r.Kind == KindPlan || r.Kind == KindRollout || r.Kind == KindBlock) && wire.ValidName(r.Service)
+	ofService := (r.Kind == KindPlan || r.Kind == KindRollout) && wire.ValidName(r.Service)
 	switch {
 	case !ofCluster && !ofService:
 		return invalid("kind or service")
@@ -143,8 +129,6 @@ func (r *Record) check() error {
 		return invalid("counter or author")
 	case len(r.Rollout.Version) > MaxVersion || r.Rollout.Percent < 0 || r.Rollout.Percent > 100:
 		return invalid("rollout")
-	case len(r.User) > MaxUser:
-		return invalid("user")
 	case max(len(r.Plan.Overrides), len(r.Plan.Weights)) > MaxEntries:
 		return invalid("number of entries")
 	}
@@ -199,7 +183,7 @@ func (s Set) Merge(records ...Record) (Set, error) {
 		}
 		text, _ := json.Marshal([]any{r.Kind, r.Service, r.Counter, r.Author, r.Plan, r.Rollout, r.Paused}) // check has excluded NaN
 		at := register{r.Kind, wire.ServiceID(r.Service)}
-		e := entry{r, xxhash.Sum64(append(text, r.User...))}
+		e := entry{r, xxhash.Sum64(text)}
 		if old := next.entries[at]; cmp.Or(cmp.Compare(e.Counter, old.Counter), cmp.Compare(e.Author, old.Author), cmp.Compare(e.hash, old.hash)) > 0 {
 			next.entries[at] = e
 			next.digest ^= old.hash ^ e.hash

@@ -208,7 +208,7 @@ const (
 	fnvPrime  = 1099511628211
 )
 
-// memberDigest hashes a member's name, address and metadata, except AppUnhealthy, Storage and Placement. It omits
+// memberDigest hashes a member's name, address and metadata, except the fields that member.Snapshot.Digest names. It omits
 // fields that depend on the observer, such as Health.
 func memberDigest(m *member.Info) uint64 {
 	h := uint64(fnvOffset)

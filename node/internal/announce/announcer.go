@@ -1,5 +1,5 @@
 // Package announce decides what a node tells the cluster about itself: its state, weight and services, the
-// health of its app, and its storage. It refuses the services on whose storage the members disagree.
+// health of its app, and the position of the layer above.
 package announce
 
 import (
@@ -11,10 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/rs/zerolog"
-
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -27,7 +25,6 @@ type Config struct {
 	Name, Zone string
 	Weight     float64
 	Observer   bool
-	Log        zerolog.Logger
 }
 
 // Node is the part of routing.Router that an Announcer uses.
@@ -41,19 +38,18 @@ type Node interface {
 //
 // Invariant: announced fits into the gossip metadata. Gossip is never updated under mu, because it calls Fill.
 type Announcer struct {
-	cfg     Config
-	node    Node
-	repeats zerolog.Logger // rate-limited
+	cfg  Config
+	node Node
 
 	mu        sync.Mutex
 	announced announcement
-	storage   storage
+	joined    bool                            // the node has seen the members
+	layer     extension.Layer                 // may be nil
 	app       atomic.Pointer[admin.AppStatus] // written under mu; nil: there is no app
-	verdict   atomic.Pointer[storageVerdict]  // written under mu; nil: nothing is refused
 }
 
 func New(n Node, cfg Config) *Announcer {
-	return &Announcer{cfg: cfg, node: n, repeats: ratelog.Limit(cfg.Log, 100), announced: announcement{weight: cfg.Weight}}
+	return &Announcer{cfg: cfg, node: n, announced: announcement{weight: cfg.Weight}}
 }
 
 // announcement is the serving state that this node publishes through gossip.
@@ -66,7 +62,7 @@ type announcement struct {
 	appUnhealthy bool
 	cordoned     bool
 	weight       float64
-	storage      storageAnnouncement
+	layer        extension.Position
 }
 
 // serviceNames is a set of names, sorted and separated by spaces. It is comparable.
@@ -86,9 +82,14 @@ func (s serviceNames) with(name string, yes bool) serviceNames {
 
 // services returns the announced services in the form that gossip carries.
 func (a *announcement) services() member.Services {
-	hidden := a.storage.hidden.all()
-	served := slices.DeleteFunc(a.served.all(), func(name string) bool { return slices.Contains(hidden, name) })
-	return member.NewServices(served...).WithDown(a.down.all()...).WithDown(a.storage.down.all()...)
+	served := slices.DeleteFunc(a.served.all(), a.layer.Hidden.HasName)
+	down := slices.DeleteFunc(slices.Clone(served), a.isUp)
+	return member.NewServices(served...).WithDown(down...)
+}
+
+// isUp reports whether neither the application nor the layer above keeps the node from serving a service.
+func (a *announcement) isUp(service string) bool {
+	return !slices.Contains(a.down.all(), service) && !a.layer.Down.HasName(service) && !a.layer.Hidden.HasName(service)
 }
 
 // AddService announces that this node has handlers for a service. It fails if the list of
@@ -125,14 +126,14 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 	services := member.NewServices(next.served.all()...)
 	largest := member.Meta{
 		Boot: math.MaxUint64, Zone: an.cfg.Zone, Protocol: math.MaxUint16, Services: services,
-		Storage:   member.Storage{Store: math.MaxUint64, Classes: string(make([]byte, services.Len()))},
-		Params:    member.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
-		Placement: member.Placement{Version: math.MaxUint32, Digest: math.MaxUint64},
+		Attributes: string(make([]byte, extension.AttributeBytes)),
+		Params:     member.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
+		Placement:  member.Placement{Version: math.MaxUint32, Digest: math.MaxUint64},
 	}
 	if _, err := largest.Encode(); err != nil {
 		return false, err
 	}
-	next.storage = an.evaluateStorageLocked()
+	next.layer = an.positionLocked(next.served)
 	changed = next != an.announced
 	an.announced = next
 	return changed, nil
@@ -146,7 +147,8 @@ func (an *Announcer) Fill(m *member.Meta) {
 	m.Services = an.announced.services()
 	m.AppUnhealthy = an.announced.appUnhealthy
 	m.Weight = an.announced.weight
-	m.Storage = an.announced.storage.storageOf(m.Services)
+	m.Deduplicated = an.announced.layer.Deduplicated
+	m.Attributes = an.announced.layer.Attributes
 	if m.State != membership.StateServing && !member.OwnsNothing(m.State) || an.node.Stopping() {
 		return
 	}
@@ -173,9 +175,9 @@ func (an *Announcer) SetDamped(damped bool) (changed bool) {
 	return changed
 }
 
-// MarkJoined records that the node has seen the members, so that it may announce its storage. It gossips nothing.
+// MarkJoined records that the node has seen the members, so that the layer above gets them. It gossips nothing.
 func (an *Announcer) MarkJoined() {
-	_, _ = an.updateAnnouncement(func(*announcement) { an.storage.joined = true }) // its size does not change
+	_, _ = an.updateAnnouncement(func(*announcement) { an.joined = true }) // its size does not change
 }
 
 // SetCordoned announces whether an operator has taken this node's keys away.
@@ -230,7 +232,7 @@ func (an *Announcer) Services() []string { return an.announcement().served.all()
 // CanServe reports whether the node is not an observer, on standby or marked down for a service.
 func (an *Announcer) CanServe(service string) bool {
 	a := an.announcement()
-	return !an.cfg.Observer && !a.off && !a.damped && !a.cordoned && !slices.Contains(slices.Concat(a.down.all(), a.storage.down.all(), a.storage.hidden.all()), service)
+	return !an.cfg.Observer && !a.off && !a.damped && !a.cordoned && a.isUp(service)
 }
 
 func (an *Announcer) announcement() announcement {

@@ -3,7 +3,6 @@ package builtin
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -105,9 +104,7 @@ func (s *service) ping(context.Context, *adminrpc.PingRequest) (*adminrpc.PingRe
 	reply.Ready, reply.Why = s.Router.Readiness(v)
 	reply.Problem = s.Problem()
 	reply.OverMemory = s.OverMemory()
-	if id := s.Announcer.StoreID(); id != 0 {
-		reply.Store = fmt.Sprintf("%016x", id)
-	}
+	reply.Isolated = s.Router.Isolation.Problem() != ""
 	return reply, nil
 }
 

@@ -97,7 +97,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 		cc.remaining = 0 // stale after the wait
 		call.Metadata = marked
 	}
-	if err := c.ids.Assign(call, cc.deadline, c.router.View().IsDurable(call.Spec.ServiceID())); err != nil {
+	if err := c.ids.Assign(call, cc.deadline, c.router.View().IsDeduplicated(call.Spec.ServiceID())); err != nil {
 		return err
 	}
 	if err := rpcwire.CheckMetadata(call); err != nil {

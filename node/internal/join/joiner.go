@@ -57,7 +57,7 @@ func (j *Joiner) Start(cfg membership.EmbedConfig, storeName string) (*membershi
 		if observe != nil && !j.router.Stopping() { // members that leave together must find each other again
 			observe(s)
 		}
-		j.announcer.ReviewStorage()
+		j.announcer.ReviewMembers()
 		j.router.Update(s)
 	}
 	j.hasSeeds = len(cfg.Join.Seeds) > 0

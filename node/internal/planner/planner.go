@@ -24,6 +24,7 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
+	"github.com/meshnode/meshnode/node/internal/registers"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -40,8 +41,6 @@ type Config struct {
 	Services func() []string // those that the node has handlers for
 	// StateSizes returns the bytes of in-memory state in some partitions of a service, or nil.
 	StateSizes func(service uint64, partitions []uint32) map[uint32]int
-	// SetBlocked gets the sorted names of the blocked users, whenever they may have changed.
-	SetBlocked func(users []string)
 	Stats      *stats.Stats
 	Log        zerolog.Logger // must be rate-limited
 }
@@ -51,12 +50,10 @@ type Planner struct {
 	Config
 	last       atomic.Pointer[services] // the result of the latest round; nil unless this node is the planner
 	previewing atomic.Bool
-	fetchErr   atomic.Pointer[error] // why Fetch is still waiting
-	schemas    sync.Map              // kind → the uint32 of DeclareSchema
+	schemas    sync.Map // kind → the uint32 of DeclareSchema
 
-	blocking sync.Mutex    // orders the calls of SetBlocked
-	saving   chan struct{} // a lock; a mutex that is held across a disk sync would stall virtual time
-	saved    string        // the contents of File
+	saving chan struct{} // a lock; a mutex that is held across a disk sync would stall virtual time
+	saved  string        // the contents of File
 }
 
 // New registers the methods of placement with srv.
@@ -66,8 +63,6 @@ func New(srv rpc.Registrar, cfg Config) *Planner {
 	Measure.Handle(srv, p.serveMeasure)
 	admin.SetRollout.Handle(srv, p.setRollout)
 	adminrpc.App.Handle(srv, p.serveApp)
-	admin.BlockUser.Handle(srv, p.blockUser)
-	admin.BlockedUsers.Handle(srv, func(context.Context, *struct{}) (*[]string, error) { return new(p.blockedUsers()), nil })
 	adminrpc.Rebalance.Handle(srv, p.control)
 	adminrpc.Preview.Handle(srv, p.preview)
 	adminrpc.Placement.Handle(srv, func(context.Context, *struct{}) (*adminrpc.PlacementReply, error) { return p.status(), nil })
@@ -85,8 +80,9 @@ func (p *Planner) Load() error {
 		err = json.Unmarshal(data, &records)
 	}
 	if err == nil {
+		// Version 0.3 also kept registers in this file, which package registers has taken over.
+		records = slices.DeleteFunc(records, func(r placement.Record) bool { return r.Kind == registers.LegacyKind })
 		p.saved, err = string(data), p.Router.MergeRecords(records)
-		p.applyBlocks()
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("reading the rollouts in %s: %w; delete the file to get them from the other members", p.File, err)

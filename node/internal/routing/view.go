@@ -29,12 +29,12 @@ type View struct {
 	Joined  bool             // it has completed its join, so the tables are in effect
 	Changed chan struct{}
 
-	durable    []uint64 // the ids of the services that a member keeps in the store
-	ownCertErr *error   // why this node's certificate is invalid; nil if it is valid
+	deduplicated []uint64 // the ids of the services whose calls a member deduplicates
+	ownCertErr   *error   // why this node's certificate is invalid; nil if it is valid
 }
 
-// IsDurable reports whether a service, given by its wire.ServiceID, is a durable kind.
-func (v *View) IsDurable(service uint64) bool { return slices.Contains(v.durable, service) }
+// IsDeduplicated reports whether a service, given by its wire.ServiceID, needs an id with each call.
+func (v *View) IsDeduplicated(service uint64) bool { return slices.Contains(v.deduplicated, service) }
 
 // IsMember reports whether a live member has this address.
 func (r *Router) IsMember(addr netip.Addr) bool {
@@ -58,7 +58,7 @@ func (r *Router) Update(s *member.Snapshot) {
 func (r *Router) replaceLocked(old *View, s *member.Snapshot, peers map[string]*Peer) {
 	next := &View{
 		placements: old.placements, Members: s, Records: r.records, Peers: peers,
-		Joined: old.Joined, Changed: make(chan struct{}), durable: durableServices(s), ownCertErr: r.Verifier.ownCertErr.Load(),
+		Joined: old.Joined, Changed: make(chan struct{}), deduplicated: deduplicatedServices(s), ownCertErr: r.Verifier.ownCertErr.Load(),
 	}
 	next.Ready = next.Joined && r.mayServe(next)
 	if owners := next.servingMembers(); r.wantsTable(next, owners) {
@@ -152,10 +152,10 @@ func (r *Router) inject(edit func(*View)) {
 	r.publishLocked(old, &next)
 }
 
-func durableServices(s *member.Snapshot) (ids []uint64) {
+func deduplicatedServices(s *member.Snapshot) (ids []uint64) {
 	for i := range s.Members {
-		for id, class := range s.Members[i].Classes() {
-			if class == member.ClassDurable && !slices.Contains(ids, id) {
+		for id := range s.Members[i].Deduplicated.All() {
+			if !slices.Contains(ids, id) {
 				ids = append(ids, id)
 			}
 		}

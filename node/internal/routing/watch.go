@@ -50,7 +50,7 @@ func (r *Router) Apply(e *adminrpc.WatchEvent) error {
 		}
 		members[m.Name] = member.Info{
 			Name: m.Name, Addr: addr, Zone: m.Zone, Weight: m.Weight, State: state, Boot: m.Boot, Services: services,
-			Storage: member.Storage{Classes: string(m.Classes)}, Placement: member.Placement{Version: m.Version},
+			Deduplicated: services.Select(string(m.Deduplicated)), Placement: member.Placement{Version: m.Version},
 		}
 	}
 	records, err := records.Merge(e.Records...)
@@ -90,7 +90,7 @@ func (v *View) Changes(sender string, old *View) *adminrpc.WatchEvent {
 		}
 		e.Changed = append(e.Changed, adminrpc.WatchMember{
 			Name: now.Name, Addr: now.Addr.String(), Zone: now.Zone, Weight: now.Weight, State: now.State.String(),
-			Boot: now.Boot, Services: []byte(now.Services), Classes: []byte(now.Storage.Classes), Version: now.Placement.Version,
+			Boot: now.Boot, Services: []byte(now.Services), Deduplicated: []byte(now.Services.Mask(now.Deduplicated)), Version: now.Placement.Version,
 		})
 	})
 	return e
@@ -105,7 +105,7 @@ func (v *View) clientMembers() []member.Info {
 			m.State = membership.StateJoining
 		}
 		list[i] = member.Info{Name: m.Name, Addr: m.Addr, Zone: m.Zone, Weight: m.Weight, State: m.State, Boot: m.Boot, Services: m.Services}
-		list[i].Storage.Classes = m.Storage.Classes
+		list[i].Deduplicated = m.Deduplicated
 		list[i].Placement.Version = m.Placement.Version
 	}
 	return list

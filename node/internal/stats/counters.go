@@ -77,7 +77,7 @@ var counters = [counterCount]struct{ name, help string }{
 	GainedPartitions:     {"gained_partitions", "Partitions that this node gained. An increase follows when this node starts, or other members leave or fail."},
 	LostPartitions:       {"lost_partitions", "Partitions that this node lost to another owner. An increase follows when members join."},
 	RebalancedPartitions: {"rebalanced_partitions", "Partitions that this node moved as the planner. A steady increase means that the load keeps shifting."},
-	PlacementErrors:      {"placement_errors", "Invalid plans, rollouts and load reports, and failures to save the rollouts. Any increase means a faulty member or disk; the log has the error."},
+	PlacementErrors:      {"placement_errors", "Invalid plans, rollouts, load reports and registers, such as blocked users, and failures to save them. Any increase means a faulty member or disk; the log has the error."},
 	HeldCalls:            {"held_calls", "Calls that waited for the state of their partition. An increase accompanies every join and leave."},
 	PartitionsSent:       {"partitions_sent", "Partitions that this node handed off to a new owner. An increase follows when members join or this node leaves."},
 	PartitionsReceived:   {"partitions_received", "Partitions that their previous owner handed off to this node. An increase follows when members leave or this node starts."},

@@ -25,6 +25,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -119,7 +120,7 @@ func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.R
 func isUploader(ctx context.Context, n *node.Node) bool {
 	canUseStore := func(name string) bool {
 		m, _ := n.Members().Find(name)
-		return m.Storage.Usable
+		return agreement.Of(m).Usable
 	}
 	if !canUseStore(n.Name()) {
 		return false

@@ -13,7 +13,7 @@
 //	identity.json  {"format", "name", "cluster", "created"}, written once
 //	peers.json     {"format", "saved", "peers": [{"name", "addr"}]}
 //	keyring.json   {"format", "keys", "seen"}, written by rotations of the gossip key
-//	rollouts.json  written by the node; see node.Config.RolloutFile
+//	rollouts.json  written by the node, like rollouts.json.registers; see node.Config.RolloutFile
 //	store/         belongs to package store/builtin
 //
 // # Concurrency

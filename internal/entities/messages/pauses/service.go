@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/pausetable"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -78,7 +79,7 @@ func (s *service) change(ctx context.Context, req *admin.PauseRequest, edit func
 	list := s.list(t)
 	for _, r := range results {
 		m, _ := s.node.Members().Find(r.Peer)
-		hasNoStore := errors.Is(r.Err, rpc.Unimplemented) && !m.Storage.Usable
+		hasNoStore := errors.Is(r.Err, rpc.Unimplemented) && !agreement.Of(m).Usable
 		if r.Err != nil && !hasNoStore {
 			list.Unreachable = append(list.Unreachable, r.Peer)
 		}

@@ -78,10 +78,18 @@ function OpenCounts() {
   return value ? <p>{value}</p> : null;
 }
 
+// A cluster may block many more users than a page can show.
+const maxRows = 500;
+
 function UserTable({ users, ask }: { users: User[]; ask: (user: User) => void }) {
   if (users.length === 0) return <p>Nothing is stored for any user, and none is blocked.</p>;
   return (
     <table>
+      {users.length > maxRows && (
+        <caption>
+          The first {maxRows} of {users.length}; <code>meshnode user top</code> lists all.
+        </caption>
+      )}
       <thead>
         <tr>
           <th scope="col">User</th>
@@ -93,7 +101,7 @@ function UserTable({ users, ask }: { users: User[]; ask: (user: User) => void })
         </tr>
       </thead>
       <tbody>
-        {users.map((u) => (
+        {users.slice(0, maxRows).map((u) => (
           <tr key={u.user}>
             <th scope="row">
               <b class="cut">{u.user}</b>

@@ -1,0 +1,84 @@
+// Package blocks keeps the end users whom an operator has blocked. They are in the mesh's registers and not in the store,
+// because a block must work when the user has filled the store, and on nodes without one.
+package blocks
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	// kind is that of the registers. A register's key is a digest of the user's name, and its value is the name.
+	kind = "block"
+	// maxUsers includes those who are unblocked again. Their empty registers keep the old blocks from returning.
+	maxUsers = 100_000
+	maxName  = 512 // bytes
+)
+
+// list is a node's view of the blocked users.
+type list struct {
+	registers extension.Registers
+	pageBytes int
+}
+
+// Attach makes n enforce the blocks, and serve admin.BlockUser and admin.BlockedUsers. Further calls do nothing.
+func Attach(n *node.Node) {
+	extension.Attach(n, func() *list {
+		inside := extension.Of(n)
+		l := &list{registers: inside.Registers, pageBytes: inside.MaxBody / 4}
+		inside.Policy.SetBlocked(l.isBlocked)
+		inside.Registers.OnChange(inside.Policy.CheckStreams)
+		admin.BlockUser.Handle(n, l.serveBlock)
+		admin.BlockedUsers.Handle(n, l.servePage)
+		return l
+	})
+}
+
+func keyOf(user string) string {
+	digest := sha256.Sum256([]byte(user))
+	return hex.EncodeToString(digest[:])
+}
+
+func (l *list) isBlocked(user string) bool {
+	if l.registers.Len(kind) == 0 { // saves the digest
+		return false
+	}
+	name, _ := l.registers.Get(kind, keyOf(user))
+	return name != ""
+}
+
+func (l *list) serveBlock(ctx context.Context, req *admin.UserBlock) (*struct{}, error) {
+	if req.User == "" || len(req.User) > maxName || !utf8.ValidString(req.User) {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a user's name is 1 to %d bytes of UTF-8", maxName)
+	}
+	key := keyOf(req.User)
+	switch _, known := l.registers.Get(kind, key); {
+	case !known && !req.Blocked:
+		return nil, rpc.Errorf(rpc.NotFound, "the user %q is not blocked; 'meshnode user top' lists those who are", req.User)
+	case !known && l.registers.Len(kind) >= maxUsers:
+		return nil, rpc.Errorf(rpc.ResourceExhausted, "%d users have been blocked; disable further ones at the identity provider", maxUsers)
+	case !req.Blocked:
+		return nil, l.registers.Set(ctx, kind, key, "")
+	}
+	return nil, l.registers.Set(ctx, kind, key, req.User)
+}
+
+func (l *list) servePage(_ context.Context, req *admin.BlockedUsersRequest) (*[]string, error) {
+	users := slices.DeleteFunc(l.registers.Values(kind), func(user string) bool { return user <= req.After })
+	slices.Sort(users)
+	page := []string{}
+	for bytes := 0; len(page) < len(users) && bytes < l.pageBytes; {
+		user := users[len(page)]
+		page = append(page, user)
+		bytes += len(user)
+	}
+	return &page, nil
+}

@@ -1,0 +1,182 @@
+// Package registers keeps last-writer-wins registers for the layer above the mesh, and gives them no meaning. They spread
+// like rollouts. But they may be many, so they are no part of a view, clients never get them, and a write costs the same
+// however many there are.
+package registers
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/meshnode/meshnode/internal/call/outbound"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// callTimeout lets a page cross a slow link.
+const callTimeout = 10 * time.Second
+
+// The methods between members.
+var (
+	// Push merges the sender's registers.
+	Push = rpc.NewMethod[[]Register, struct{}]("mesh.PushRegisters", rpc.MethodTimeout(callTimeout), rpc.Requires(rpc.RoleAdmin))
+	// Digests returns that of each bucket.
+	Digests = rpc.NewMethod[struct{}, [buckets]uint64]("mesh.RegisterDigests", rpc.MethodTimeout(callTimeout), rpc.Requires(rpc.RoleAdmin))
+	// Pull returns the registers of a bucket that the sender lacks.
+	Pull = rpc.NewMethod[PullRequest, PullReply]("mesh.PullRegisters", rpc.MethodTimeout(callTimeout), rpc.Requires(rpc.RoleAdmin))
+)
+
+type PullRequest struct {
+	Bucket uint     `json:"bucket"`
+	Have   []uint64 `json:"have"` // the sorted hashes of the sender's bucket
+}
+
+type PullReply struct {
+	Registers []Register `json:"registers"`
+	More      bool       `json:"more"` // further ones did not fit
+	Have      []uint64   `json:"have"`
+}
+
+// Config configures a Replica.
+type Config struct {
+	Name        string
+	RolloutFile string // see node.Config
+	Router      *routing.Router
+	Caller      rpc.Caller
+	Stats       *stats.Stats
+	Log         zerolog.Logger // must be rate-limited
+}
+
+// Replica is one node's copy of the registers. It implements extension.Registers and antientropy.Replica, and is safe for
+// concurrent use.
+type Replica struct {
+	set
+	cfg       Config
+	file      *file    // nil without a RolloutFile
+	listeners sync.Map // set of *func()
+}
+
+// New serves the methods with srv.
+func New(srv rpc.Registrar, cfg Config) *Replica {
+	r := &Replica{cfg: cfg}
+	if cfg.RolloutFile != "" {
+		r.file = newFile(cfg.Router.Config().Hooks.FileSystem(), cfg.RolloutFile, &r.set)
+	}
+	Push.Handle(srv, func(_ context.Context, list *[]Register) (*struct{}, error) { return nil, r.accept(*list) })
+	Digests.Handle(srv, func(context.Context, *struct{}) (*[buckets]uint64, error) { return new(r.bucketDigests()), nil })
+	Pull.Handle(srv, r.servePull)
+	return r
+}
+
+// Load reads the registers of an earlier run. Call it before the planner loads the RolloutFile.
+func (r *Replica) Load() error {
+	if r.file == nil {
+		return nil
+	}
+	return r.file.load()
+}
+
+// OnChange implements extension.Registers.
+func (r *Replica) OnChange(listener func()) { r.listeners.Store(&listener, nil) }
+
+// Set implements extension.Registers. Its counter is at least the time, so that the later of two writes wins even if its
+// member has missed the earlier one. A wrong clock matters only in that case.
+func (r *Replica) Set(ctx context.Context, kind, key, value string) error {
+	router := r.cfg.Router
+	if v := router.View(); !v.Joined {
+		return rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", r.cfg.Name, router.WhyNotReady(v))
+	}
+	old, _ := r.get(name{kind, key})
+	now := uint64(max(router.Config().Hooks.Wall().UnixMilli(), 0))
+	list := []Register{{Kind: kind, Key: key, Value: value, Counter: max(old.Counter+1, now), Author: r.cfg.Name}}
+	if err := r.accept(list); err != nil {
+		return err
+	}
+	_, _ = Push.Gather(ctx, outbound.PlusLatency(r.cfg.Caller), &list, rpc.Timeout(time.Second)) // Anti-entropy repairs a loss.
+	return nil
+}
+
+// accept merges, announces and saves registers.
+func (r *Replica) accept(list []Register) error {
+	newer, err := r.merge(list)
+	if err != nil {
+		r.cfg.Stats.Add(stats.PlacementErrors)
+		r.cfg.Log.Warn().Err(err).Msg("rejected a register")
+	}
+	if len(newer) == 0 {
+		return err
+	}
+	for listener := range r.listeners.Range {
+		(*listener.(*func()))()
+	}
+	if r.file != nil {
+		if err := r.file.save(newer); err != nil {
+			r.cfg.Stats.Add(stats.PlacementErrors)
+			r.cfg.Log.Error().Err(err).Msg("failed to save the registers; a restart of all nodes may lose them")
+		}
+	}
+	return err
+}
+
+func (r *Replica) servePull(_ context.Context, req *PullRequest) (*PullReply, error) {
+	if req.Bucket >= buckets {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "bucket %d; want less than %d", req.Bucket, buckets)
+	}
+	lacking, own := r.compare(req.Bucket, req.Have)
+	page, rest := r.cutPage(lacking)
+	return &PullReply{Registers: page, More: len(rest) > 0, Have: own}, nil
+}
+
+// cutPage splits off what one call carries.
+func (r *Replica) cutPage(list []Register) (page, rest []Register) {
+	const maxPageBytes = 256 << 10
+	room := min(r.cfg.Router.Endpoint.Limits().MaxBody/4, maxPageBytes)
+	end := 0
+	for ; end < len(list) && room > 0; end++ {
+		room -= list[end].size()
+	}
+	return list[:end], list[end:]
+}
+
+// ExchangeWith implements antientropy.Replica.
+func (r *Replica) ExchangeWith(ctx context.Context, peer string) error {
+	theirs, err := Digests.Call(ctx, r.cfg.Caller, nil, rpc.Peer(peer))
+	if err != nil {
+		return err
+	}
+	const concurrentBuckets = 4
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrentBuckets)
+	for bucket, own := range r.bucketDigests() {
+		if own != theirs[bucket] {
+			group.Go(func() error { return r.exchangeBucket(ctx, peer, uint(bucket)) })
+		}
+	}
+	return group.Wait()
+}
+
+// exchangeBucket pushes before it pulls the next page, which would otherwise repeat the peer's outdated values.
+func (r *Replica) exchangeBucket(ctx context.Context, peer string, bucket uint) error {
+	for more := true; more; {
+		_, own := r.compare(bucket, nil)
+		theirs, err := Pull.Call(ctx, r.cfg.Caller, &PullRequest{Bucket: bucket, Have: own}, rpc.Peer(peer))
+		if err != nil {
+			return err
+		}
+		if err := r.accept(theirs.Registers); err != nil {
+			return err
+		}
+		lacking, _ := r.compare(bucket, theirs.Have)
+		for page, rest := r.cutPage(lacking); len(page) > 0; page, rest = r.cutPage(rest) {
+			if _, err := Push.Call(ctx, r.cfg.Caller, &page, rpc.Peer(peer)); err != nil {
+				return err
+			}
+		}
+		more = theirs.More
+	}
+	return nil
+}
