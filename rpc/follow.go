@@ -7,6 +7,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
@@ -59,7 +60,7 @@ func (s *Spec) follow(ctx context.Context, c Caller, key string, opts []CallOpti
 	if c, ok := c.(interface{ Done() <-chan struct{} }); ok {
 		stopped = c.Done()
 	}
-	for wait := minFollowWait; ; wait = min(2*wait, maxFollowWait) {
+	for wait := minFollowWait; ; wait = backoff.Next(wait, minFollowWait, maxFollowWait) {
 		more := true
 		start := time.Now()
 		opened, err := s.each(ctx, c, key, resume(), opts, func(out any) bool {

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/base/backoff"
 )
 
 const (
@@ -212,8 +214,8 @@ func (p *Peer) dial(done chan struct{}) {
 	case p.Current() != nil: // Probe has connected in the meantime
 		p.lastErr = nil
 	default:
-		backoff := min(minRedial<<min(p.failures, 10), maxRedial)
-		p.retryAt = time.Now().Add(backoff/2 + time.Duration(p.rand.Int64N(int64(backoff/2)+1)))
+		delay := backoff.Delay(p.failures, minRedial, maxRedial)
+		p.retryAt = time.Now().Add(backoff.Jitter(delay, p.rand.Uint64()))
 		p.failures++
 	}
 }

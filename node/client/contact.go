@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/deadline"
@@ -209,7 +210,7 @@ func (c *core) awaitMembers(ctx context.Context, timeout time.Duration) error {
 // watchLoop keeps the member list up to date until the client is closed or the watch is refused.
 func (c *core) watchLoop() {
 	ctx := c.ctx
-	for wait := minWatchRetry; ctx.Err() == nil; wait = min(2*wait, maxWatchRetry) {
+	for wait := minWatchRetry; ctx.Err() == nil; wait = backoff.Next(wait, minWatchRetry, maxWatchRetry) {
 		before := c.router.View()
 		err := c.watch(ctx)
 		if err == nil && ctx.Err() == nil {

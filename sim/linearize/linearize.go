@@ -23,6 +23,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -51,7 +52,8 @@ func OutcomeOf(err error) Outcome {
 
 // Retry calls f until it succeeds or ctx is done, and returns its last error.
 func Retry(ctx context.Context, f func() error) error {
-	for delay := 10 * time.Millisecond; ; delay = min(2*delay, time.Second) {
+	for retries := 0; ; retries++ {
+		delay := backoff.Delay(retries, 10*time.Millisecond, time.Second)
 		if err := f(); err == nil || !pause.For(ctx, delay) {
 			return err
 		}

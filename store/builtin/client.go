@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
@@ -240,7 +241,7 @@ const (
 // retry repeats f until the leader has answered. It waits for an election, but not for a quorum that
 // is missing. Unless repeatable is set, it repeats only attempts that had no effect.
 func (s *Store) retry(ctx context.Context, repeatable bool, f attemptFunc) error {
-	for backoff := minBackoff; ctx.Err() == nil; backoff = min(2*backoff, maxBackoff) {
+	for delay := minBackoff; ctx.Err() == nil; delay = backoff.Next(delay, minBackoff, maxBackoff) {
 		if s.ctx.Err() != nil {
 			return fmt.Errorf("%w: it is closed", store.ErrUnavailable)
 		}
@@ -261,7 +262,7 @@ func (s *Store) retry(ctx context.Context, repeatable bool, f attemptFunc) error
 				return fmt.Errorf("%w: no answer from its leader %s: %w", store.ErrUnavailable, to.Leader, err)
 			}
 		}
-		s.locator.await(ctx, to, backoff)
+		s.locator.await(ctx, to, delay)
 	}
 	return fmt.Errorf("%w: no leader has answered: %w", store.ErrUnavailable, ctx.Err())
 }

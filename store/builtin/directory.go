@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
@@ -106,7 +107,7 @@ func (d *directory) supervise(ctx context.Context) {
 		}
 		if d.recordExit(status, err) == failing {
 			pause.For(attempt, retry)
-			retry = min(2*retry, maxRetry)
+			retry = backoff.Next(retry, minRetry, maxRetry)
 		} else {
 			<-attempt.Done()
 		}

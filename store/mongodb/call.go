@@ -13,6 +13,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/store"
 )
@@ -55,15 +56,15 @@ func random(n int64) int64 {
 	return int64(binary.BigEndian.Uint64(b[:]) % uint64(n))
 }
 
-// The longest pause before a retry starts at firstBackOff, and doubles up to maxDoublings times.
+// The longest pause before a retry starts at minBackoff, and doubles up to maxBackoff.
 const (
-	firstBackOff = 8 * time.Millisecond
-	maxDoublings = 5
+	minBackoff = 8 * time.Millisecond
+	maxBackoff = 256 * time.Millisecond
 )
 
 // backOff waits for a random time before a retry. It returns false if ctx is done.
 func backOff(ctx context.Context, attempt int) bool {
-	longest := firstBackOff << min(attempt, maxDoublings)
+	longest := backoff.Delay(attempt, minBackoff, maxBackoff)
 	return pause.For(ctx, time.Duration(random(int64(longest))))
 }
 

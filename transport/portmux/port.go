@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/transport/connlimit"
 	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/sockets"
@@ -160,7 +161,7 @@ const firstByteTimeout = 5 * time.Second
 func (p *Port) Serve(h Handlers) error {
 	p.pending.SetMember(h.IsMember)
 	h.Budget.Add(p.pending)
-	backoff := 5 * time.Millisecond
+	failures := 0
 	for {
 		nc, err := p.listener.Accept()
 		if err != nil {
@@ -171,11 +172,11 @@ func (p *Port) Serve(h Handlers) error {
 			if errors.Is(err, net.ErrClosed) {
 				return err
 			}
-			time.Sleep(backoff)
-			backoff = min(2*backoff, time.Second)
+			time.Sleep(backoff.Delay(failures, 5*time.Millisecond, time.Second))
+			failures++
 			continue
 		}
-		backoff = 5 * time.Millisecond
+		failures = 0
 		p.accept(nc, &h)
 		h.Budget.Enforce()
 	}

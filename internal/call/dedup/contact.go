@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
@@ -28,7 +29,7 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 	}
 	repeated := false
 	var crashed uint64 // boot id of a contact node that may have crashed during the call
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	for delay := minBackoff; ; delay = backoff.Next(delay, minBackoff, maxBackoff) {
 		err := send()
 		if IsRefusal(err) {
 			if err = m.Refused(call, deadline, rpc.AsError(err)); err == nil {
@@ -51,7 +52,7 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 			}
 			crashed = lost
 		}
-		if wait := max(e.RetryAfter, 0) + jittered(backoff, deadline); again && wait < time.Until(deadline) && pause.For(ctx, wait) {
+		if wait := max(e.RetryAfter, 0) + jittered(delay, deadline); again && wait < time.Until(deadline) && pause.For(ctx, wait) {
 			continue
 		}
 		if rpcstate.OfCall(call).Reached() && (call.Peer == "" || rpcstate.OfError(e).NotExecuted || again) {
@@ -67,8 +68,7 @@ func mayRepeat(call *rpc.Call, e *rpc.Error) bool {
 	return rpcstate.OfError(e).Interrupted && call.Dest.Kind == rpc.ToKey && call.Spec.Idempotent() && call.Spec.Policy().Retries != rpc.Off
 }
 
-// jittered returns a duration from half of backoff to backoff. The call's deadline seeds it.
-func jittered(backoff time.Duration, deadline time.Time) time.Duration {
-	random := rand.New(rand.NewPCG(uint64(deadline.UnixNano()), uint64(backoff)))
-	return backoff - time.Duration(random.Int64N(int64(backoff/2)))
+// jittered is backoff.Jitter, seeded by the call's deadline.
+func jittered(delay time.Duration, deadline time.Time) time.Duration {
+	return backoff.Jitter(delay, rand.NewPCG(uint64(deadline.UnixNano()), uint64(delay)).Uint64())
 }

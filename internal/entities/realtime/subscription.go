@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/policy"
@@ -165,7 +166,7 @@ func (s *subscription) serve(first *entityrpc.Event) error {
 		case <-verdictExpires:
 		case <-check.C:
 			rt.kind.Backend().SyncFeed(c, s.events)
-			interval = min(2*interval, maxFeedCheck)
+			interval = backoff.Next(interval, minFeedCheck, maxFeedCheck)
 			check.Reset(interval)
 		case err := <-s.rejected:
 			return err

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/membership/internal/roster"
 	"github.com/meshnode/meshnode/membership/internal/timing"
 	"github.com/meshnode/meshnode/membership/member"
@@ -218,7 +219,7 @@ func (d *Damper) wait(n int) time.Duration {
 	if n <= freeReturns || d.maxWait < 0 {
 		return 0
 	}
-	return min(10*d.tune.ProbeInterval<<min(n-freeReturns-1, 16), d.maxWait)
+	return backoff.Delay(n-freeReturns-1, 10*d.tune.ProbeInterval, d.maxWait)
 }
 
 // individualLocked reports whether a failure is specific to the member. If half of the members fail

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/membership/internal/roster"
 	"github.com/meshnode/meshnode/membership/member"
@@ -106,7 +107,7 @@ func (d *search) jitter(mean time.Duration) time.Duration {
 // BackoffMax.
 func (d *search) backoff(err error) time.Duration {
 	t := d.c.tune
-	wait := min(t.BackoffMin<<min(d.failures, 16), t.BackoffMax)
+	wait := backoff.Delay(d.failures, t.BackoffMin, t.BackoffMax)
 	d.failures++
 	if errors.Is(err, member.ErrNameNotReleased) || errors.Is(err, errNotAccepted) || errors.Is(err, errLoopsBack) || errors.Is(err, errIsolated) {
 		wait = min(wait, 2*t.ProbeInterval) // this reason may go away soon

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/call/dedup"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -31,9 +32,9 @@ const (
 func (cc *clientCall) pause(ctx context.Context, v *routing.View) error {
 	cc.caller.stats.Add(stats.Retries)
 	defer cc.endWait(cc.beginWait())
-	limit := min(minPause<<min(cc.pauses, 8), maxPause)
+	limit := backoff.Delay(cc.pauses, minPause, maxPause)
 	cc.pauses++
-	wait := limit/2 + cc.caller.jitter(limit/2)
+	wait := backoff.Jitter(limit, cc.caller.random().Uint64())
 	timer := time.NewTimer(min(wait, time.Until(cc.deadline)))
 	defer timer.Stop()
 	select {
@@ -52,9 +53,10 @@ func (cc *clientCall) pause(ctx context.Context, v *routing.View) error {
 
 // jitter returns a random duration from 0 to limit, inclusive.
 func (c *Caller) jitter(limit time.Duration) time.Duration {
-	random := rand.New(rand.NewPCG(c.cfg.Seed, c.pauses.Add(1)))
-	return time.Duration(random.Int64N(int64(limit) + 1))
+	return time.Duration(c.random().Int64N(int64(limit) + 1))
 }
+
+func (c *Caller) random() *rand.Rand { return rand.New(rand.NewPCG(c.cfg.Seed, c.pauses.Add(1))) }
 
 // next advances the route after an attempt failed with cause, and charges the retry budget if
 // needed. owner is the node that a redirect named. A non-nil error is the call's final result.
@@ -146,13 +148,13 @@ func (cc *clientCall) retryErrors(ctx context.Context, err error) error {
 		}
 		e := event{outcome: erred, code: answer.Code, after: answer.RetryAfter, refused: cc.refused}
 		cc.fillRetryPolicy(&e)
-		backoff := min(policy.Backoff<<min(cc.route.repeats, 16), policy.MaxBackoff)
+		delay := backoff.Delay(cc.route.repeats, policy.Backoff, policy.MaxBackoff)
 		do, _ := cc.route.next(e)
 		if do == finish {
 			return err
 		}
 		// Calls that were refused together must not return together, however long the delay is.
-		wait := e.after + cc.caller.jitter(max(backoff, e.after/2))
+		wait := e.after + cc.caller.jitter(max(delay, e.after/2))
 		if wait >= time.Until(cc.deadline) {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -257,7 +258,7 @@ func (d *Driver) startLocked(a action) {
 	case sendAnswer: // the handler of the query returns it
 	case setTimer:
 		time.AfterFunc(d.retry, d.fireTimer)
-		d.retry = min(2*d.retry, maxRetry)
+		d.retry = backoff.Next(d.retry, minRetry, maxRetry)
 	}
 }
 

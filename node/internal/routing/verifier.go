@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -106,8 +107,8 @@ func (vf *Verifier) verify(p *transport.Peer, boot uint64) {
 				vf.submitResult(verifyResult{peer: p, identity: identityRejected, err: err})
 			}
 		}
-		wait := min(minVerifyBackoff<<min(failures, 16), maxVerifyBackoff)
-		if !pause.For(vf.ctx, wait/2+time.Duration(random.Int64N(int64(wait/2)+1))) {
+		wait := backoff.Delay(failures, minVerifyBackoff, maxVerifyBackoff)
+		if !pause.For(vf.ctx, backoff.Jitter(wait, random.Uint64())) {
 			return
 		}
 	}

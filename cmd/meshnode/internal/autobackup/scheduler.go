@@ -20,6 +20,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/archive"
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/duration"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
@@ -244,7 +245,7 @@ func (s *scheduler) attempt(ctx context.Context, st *state) {
 	if errors.Is(err, errSharedLocation) {
 		return // the backup itself has succeeded, so the schedule holds
 	}
-	s.backoff = min(max(2*s.backoff, retryInterval), maxRetryInterval)
+	s.backoff = backoff.Next(s.backoff, retryInterval, maxRetryInterval)
 	s.retryAt = time.Now().Add(s.backoff)
 }
 

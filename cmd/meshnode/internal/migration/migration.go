@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -47,7 +48,7 @@ func (c Client) Do(ctx context.Context, action entityrpc.MigrateAction) (*entity
 
 // Await passes each status of a running job to report, and returns the job once it has ended.
 func (c Client) Await(ctx context.Context, job *entityrpc.Migration, report func(*entityrpc.Migration)) (*entityrpc.Migration, error) {
-	for wait := minPoll; job.Status == entityrpc.Running; wait = min(2*wait, maxPoll) {
+	for wait := minPoll; job.Status == entityrpc.Running; wait = backoff.Next(wait, minPoll, maxPoll) {
 		report(job)
 		if !pause.For(ctx, wait) {
 			return nil, ctx.Err()

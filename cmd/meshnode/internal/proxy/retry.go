@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/call/calltrace"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -114,7 +115,7 @@ func (p *Proxy) send(ctx context.Context, x *exchange) error {
 // retry attempts the request with backoff until it succeeds or mayRetry forbids another attempt.
 func (p *Proxy) retry(ctx context.Context, x *exchange) error {
 	a := &x.attempts
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	for delay := minBackoff; ; delay = backoff.Next(delay, minBackoff, maxBackoff) {
 		changed := p.cfg.Node.Changed()
 		before := a.executed
 		err := p.attempt(ctx, x)
@@ -136,7 +137,7 @@ func (p *Proxy) retry(ctx context.Context, x *exchange) error {
 		a.unpinned = a.unpinned || !p.table().Has(x.session.node)
 		select {
 		case <-changed:
-		case <-time.After(backoff):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return err
 		case <-p.cfg.Node.Done():

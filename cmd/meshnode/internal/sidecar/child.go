@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/transport"
@@ -189,7 +190,7 @@ func (c *Child) backoff(failures int) time.Duration {
 	if c.blamesCall(failures) {
 		return firstBackoff
 	}
-	return min(firstBackoff<<min(failures, 10), maxBackoff)
+	return backoff.Delay(failures, firstBackoff, maxBackoff)
 }
 
 // blamesCall reports whether the latest crash may be part of the search for a call that causes it. Other calls

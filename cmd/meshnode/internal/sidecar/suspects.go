@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 )
 
@@ -219,7 +220,7 @@ func (s *suspects) blame(key callKey, callID string, a *attempt, age time.Durati
 	known = suspect{crashes: known.crashes + 1, crashed: time.Now(), age: age, drift: (age - known.age).Abs(), quarantine: known.quarantine, callID: callID}
 	// A long call can see two unrelated crashes.
 	if alone && (age < firstTurn || known.crashes > 2) || latest && known.crashes >= maxCrashes {
-		known.quarantine = min(max(2*known.quarantine, minQuarantine), maxQuarantine)
+		known.quarantine = backoff.Next(known.quarantine, minQuarantine, maxQuarantine)
 		maps.DeleteFunc(s.all, func(_ callKey, o suspect) bool { return o.quarantine == 0 })
 	}
 	s.all[key] = known

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
@@ -51,7 +52,7 @@ func (r *Runner) watch(ctx context.Context) {
 		}
 		began := time.Now()
 		if stuck := r.backfill(ctx, &kind); stuck {
-			wait = min(2*wait, max(maxPause, countRest*time.Since(began)))
+			wait = backoff.Next(wait, minPause, max(maxPause, countRest*time.Since(began)))
 		} else {
 			wait = minPause
 		}

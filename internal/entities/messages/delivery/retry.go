@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/call/outbound"
@@ -68,9 +69,9 @@ func (f *failure) update() store.Update {
 		return f.giveUp(fmt.Sprintf("still failing after %v: %s", timeout, f.err.Message))
 	}
 
-	delay := backoff(m, minBackoff, m.Attempts)
+	delay := retryDelay(m, minBackoff, m.Attempts)
 	if f.isHandlersFault() {
-		delay = backoff(m, cmp.Or(f.policy.Backoff, minBackoff), h.Failures)
+		delay = retryDelay(m, cmp.Or(f.policy.Backoff, minBackoff), h.Failures)
 	}
 	requested := min(f.err.RetryAfter, maxBackoff)
 	u := f.changeTo(store.Pending, f.err.Message)
@@ -196,12 +197,12 @@ func isPermanent(err *rpc.Error) bool {
 	return dispatch.TooLarge(err) || err.RetryAfter == rpc.NeverRetry && !outbound.IsUnanswered(err)
 }
 
-// backoff returns the delay after the given number of attempts: 50 to 100 % of a limit that starts at first,
+// retryDelay returns the delay after the given number of attempts: 50 to 100 % of a limit that starts at first,
 // and doubles with each. The jitter is a hash, so that simulations repeat.
-func backoff(m *store.Message, first time.Duration, attempts int) time.Duration {
+func retryDelay(m *store.Message, first time.Duration, attempts int) time.Duration {
 	first = min(max(first, time.Millisecond), defaultTimeout)
-	limit := min(first<<min(max(attempts-1, 0), 16), max(maxBackoff, 64*first))
+	limit := backoff.Delay(attempts-1, first, max(maxBackoff, 64*first))
 	h := fnv.New64a()
 	_, _ = fmt.Fprint(h, m.Seq, m.Attempts, m.Target) // never fails
-	return limit/2 + time.Duration(h.Sum64()%uint64(limit/2))
+	return backoff.Jitter(limit, h.Sum64())
 }

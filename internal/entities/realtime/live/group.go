@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/rpc"
@@ -210,7 +211,7 @@ func (g *group) failLocked(viewers []*Viewer, failure *Result, wasSlow bool) tim
 	if half := len(g.viewers) / 2; half > 0 && errors.Is(failure.Err, rpc.DeadlineExceeded) {
 		g.hub.isolateLocked(g.key, Shared, slices.Collect(maps.Keys(g.viewers))[:half]...)
 	}
-	return min(minRest<<min(g.failures+1, 8), maxRest)
+	return backoff.Delay(g.failures+1, minRest, maxRest)
 }
 
 func (g *group) applySharedLocked(viewers []*Viewer, o *Outcome, result *Result) {

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/rpc"
@@ -80,7 +81,7 @@ func Watch(ctx context.Context, c rpc.Caller, target Target, opts ...rpc.CallOpt
 				return
 			}
 			select {
-			case <-time.After(min(minRest<<min(w.failures+1, 8), maxRest)):
+			case <-time.After(backoff.Delay(w.failures+1, minRest, maxRest)):
 			case <-ctx.Done():
 				return
 			case <-stopped:

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
@@ -124,7 +125,8 @@ func (x *execution) renew() {
 // access runs fn on the run's entity until that succeeds, and returns false if the execution has ended instead. It
 // bypasses routing, so that a node that leaves can record its last steps even if no other node is there.
 func (x *execution) access(query bool, fn func(*txn)) bool {
-	for delay := 10 * time.Millisecond; x.ctx.Err() == nil; delay = min(2*delay, time.Second) {
+	for retries := 0; x.ctx.Err() == nil; retries++ {
+		delay := backoff.Delay(retries, 10*time.Millisecond, time.Second)
 		t := &txn{w: x.w}
 		ctx, cancel := context.WithTimeout(x.ctx, turnTimeout)
 		err := x.w.kind.Local(ctx, x.key, query, func(r *runtime.Run) error {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/inbound"
@@ -58,7 +59,8 @@ func (w *Workflow) awaitStart(ctx context.Context, query bool) (mayStart bool) {
 	ctx, cancel := context.WithTimeout(ctx, min(runtime.TimeLeft(ctx)*3/4, maxStartWait))
 	defer cancel()
 	defer func(began time.Time) { call.AddWaited(time.Since(began)) }(time.Now())
-	for delay := 5 * time.Millisecond; ; delay = min(2*delay, 250*time.Millisecond) {
+	for retries := 0; ; retries++ {
+		delay := backoff.Delay(retries, 5*time.Millisecond, 250*time.Millisecond)
 		pending, err := w.kind.PendingMessages(ctx, key, maxListed)
 		if !slices.ContainsFunc(pending, w.startsNow) {
 			return err != nil || len(pending) >= maxListed // the list is missing or truncated

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 )
@@ -139,7 +140,7 @@ func (x *execution) lose(err error) {
 
 // reloadDelay is the backoff before the next instance.
 func (x *execution) reloadDelay() time.Duration {
-	return min(time.Millisecond<<x.losses-time.Millisecond, time.Second)
+	return backoff.Delay(x.losses, time.Millisecond, time.Second) - time.Millisecond // none before the first loss
 }
 
 func (x *execution) dropInstance() {

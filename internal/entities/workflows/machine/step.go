@@ -10,6 +10,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 )
@@ -153,6 +154,5 @@ func (m *Machine) lose(now Instant, o *operation, reason string) {
 // Backoff returns 50 to 100 % of a delay that has doubled n times, in milliseconds. The jitter is a hash, so that the
 // machine stays pure.
 func Backoff(first, limit time.Duration, n int, salt string) int64 {
-	delay := min(first.Milliseconds()<<min(n, 16), limit.Milliseconds())
-	return delay - int64(xxhash.Sum64String(salt+strconv.Itoa(n))%uint64(delay/2+1))
+	return backoff.Jitter(backoff.Delay(n, first, limit).Milliseconds(), xxhash.Sum64String(salt+strconv.Itoa(n)))
 }

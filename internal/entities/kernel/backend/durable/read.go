@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
@@ -15,9 +16,9 @@ import (
 )
 
 const (
-	// firstBackOff is the pause before the first retry. It doubles up to maxDoublings times, to 320 ms.
-	firstBackOff = 5 * time.Millisecond
-	maxDoublings = 6
+	// The bounds of the pause before a retry.
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = 320 * time.Millisecond
 
 	// syncFeedTimeout limits the read of SyncFeed.
 	syncFeedTimeout = time.Second
@@ -26,7 +27,7 @@ const (
 // BackOff pauses before the store is tried again after the given number of retries. It returns false if ctx is done
 // first.
 func BackOff(ctx context.Context, retries int) bool {
-	return pause.For(ctx, firstBackOff<<min(retries, maxDoublings))
+	return pause.For(ctx, backoff.Delay(retries, minBackoff, maxBackoff))
 }
 
 // load reads a record. It retries until the call times out, to outlast a database restart, unless the

@@ -1,0 +1,25 @@
+// Package backoff computes the delays between retries. It is pure, unlike the usual libraries, because the callers wait in
+// their own ways, and simulations and state machines must repeat.
+package backoff
+
+import "time"
+
+// Delay returns first, doubled once for each earlier retry, but at most limit. It never overflows.
+func Delay(retries int, first, limit time.Duration) time.Duration {
+	retries = max(retries, 0)
+	if first > limit>>retries {
+		return limit
+	}
+	return first << retries
+}
+
+// Next returns the delay that follows previous, for a caller that keeps no count. previous is 0 before the first.
+func Next(previous, first, limit time.Duration) time.Duration {
+	return max(Delay(1, previous, limit), min(first, limit))
+}
+
+// Jitter returns 50 to 100 % of a delay that is not negative, so that those who have failed together do not retry together.
+// random comes from a seeded source or a hash.
+func Jitter[D ~int64](delay D, random uint64) D {
+	return delay - D(random%uint64(delay/2+1))
+}
