@@ -36,7 +36,7 @@ type (
 		Problem string `json:"problem,omitempty"`
 		// Warnings name what puts data at risk although the store may accept writes, such as a member with
 		// the wrong store, a missing copy or a full disk.
-		Warnings []string `json:"warnings,omitempty"`
+		Warnings []Warning `json:"warnings,omitempty"`
 		// Skew is how far the wall clock of SkewOf is ahead of the members' median, in seconds. No other
 		// member or database differs more.
 		Skew   float64 `json:"skew_seconds"`

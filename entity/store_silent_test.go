@@ -7,7 +7,6 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -23,7 +22,7 @@ func TestStatusWarnsOfASilentMember(t *testing.T) {
 		a := c.Start("a")
 		c.Start("b")
 		c.Agree()
-		wantWarnings := func(want ...string) {
+		wantWarnings := func(want ...admin.Warning) {
 			t.Helper()
 			status, err := admin.StoreStatus.Call(t.Context(), a, nil, rpc.Peer("a"))
 			if err != nil || !slices.Equal(status.Warnings, want) {
@@ -32,6 +31,6 @@ func TestStatusWarnsOfASilentMember(t *testing.T) {
 		}
 		wantWarnings()
 		c.Freeze("b")
-		wantWarnings("b" + adminrpc.SilenceWarning)
+		wantWarnings(admin.Warning{Type: admin.MemberSilent, Node: "b", Text: "b does not answer, so its store and its clock are unknown; see 'meshnode members'"})
 	})
 }

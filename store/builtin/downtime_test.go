@@ -2,6 +2,7 @@ package builtin_test
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"strings"
 	"testing"
@@ -25,7 +26,7 @@ func (c *cluster) wantClocks(unconfirmed, late time.Duration) {
 		return math.Abs(seconds-want.Seconds()) <= min(want, 3*time.Minute).Seconds()
 	}
 	s := c.status("b")
-	warns := strings.Contains(strings.Join(s.Warnings, ""), "confirm-time")
+	warns := strings.Contains(fmt.Sprint(s.Warnings), "confirm-time")
 	if !near(s.Unconfirmed, unconfirmed) || !near(s.Late, late) || warns != (unconfirmed > 0) {
 		c.t.Errorf("the status is %+v; want %v unconfirmed, and %v late", s, unconfirmed, late)
 	}

@@ -235,7 +235,7 @@ func TestDrainMovesTheCopy(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.crash(leader)
-			isOtherWarning := func(w string) bool { return !strings.HasPrefix(w, leader+" does not answer") }
+			isOtherWarning := func(w admin.Warning) bool { return w.Type != admin.MemberSilent || w.Node != leader }
 			if s := c.status("x"); s.Tolerates != replicas/2 || slices.ContainsFunc(s.Warnings, isOtherWarning) {
 				t.Errorf("status: %+v", s)
 			}

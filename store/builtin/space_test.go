@@ -78,7 +78,7 @@ func TestOneFullDiskDoesNotStopTheStore(t *testing.T) {
 		voters := c.createOnSmallDisks("a", "b", "c")
 		c.occupy(voters[0], 0)
 		c.await("b", "a warning", func(s *admin.StoreStatusReply) bool {
-			return strings.Contains(strings.Join(s.Warnings, ";"), "nearly full")
+			return strings.Contains(fmt.Sprint(s.Warnings), "nearly full")
 		})
 		c.verify("a")
 	})

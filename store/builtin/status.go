@@ -30,11 +30,13 @@ func (s *Store) serveStatus(ctx context.Context, _ *struct{}) (*admin.StoreStatu
 	for _, m := range v.config.Members {
 		n := v.describeReplica(m)
 		if reply.Nodes = append(reply.Nodes, n); n.Problem != "" && m.Votes() {
-			reply.Warnings = append(reply.Warnings, fmt.Sprintf("the copy on %s is at risk: %s", n.Node, n.Problem))
+			text := fmt.Sprintf("the copy on %s is at risk: %s", n.Node, n.Problem)
+			reply.Warnings = append(reply.Warnings, admin.Warning{Type: admin.ReplicaAtRisk, Node: n.Node, Text: text})
 		}
 	}
 	if voters := v.config.Voters(); reply.Problem == "" && voters < reply.Replicas {
-		reply.Warnings = append(reply.Warnings, fmt.Sprintf("the store has %d of %d voters; start more nodes with a data directory", voters, reply.Replicas))
+		text := fmt.Sprintf("the store has %d of %d voters; start more nodes with a data directory", voters, reply.Replicas)
+		reply.Warnings = append(reply.Warnings, admin.Warning{Type: admin.VotersMissing, Text: text})
 	}
 	slices.SortStableFunc(reply.Nodes, func(a, b admin.StoreNode) int { return cmp.Compare(a.Node, b.Node) })
 	reply.Tolerates = v.config.Slack(func(m roster.Member) bool { return v.describeReplica(m).Healthy })

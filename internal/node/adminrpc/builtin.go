@@ -117,12 +117,3 @@ const (
 	ReachUDP  = "udp only"
 	ReachNone = "none"
 )
-
-// LossWarning starts the warnings of admin.StoreStatus about lost commits. They come last, and do not keep a node from stopping.
-const LossWarning = "the store has lost commits"
-
-// ClockWarning starts the warning about unconfirmed clocks. It does not keep a node from stopping, which may correct them.
-const ClockWarning = "the clocks are unconfirmed"
-
-// SilenceWarning follows a member's name in a warning of admin.StoreStatus. It does not keep a node from stopping.
-const SilenceWarning = " does not answer, so its store and its clock are unknown; see 'meshnode members'"

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/rpc"
@@ -113,7 +112,8 @@ func describeDowntime(ctx context.Context, s store.Store, status *admin.StoreSta
 	defer cancel()
 	values, err := s.Load(ctx, []store.Read{{Entity: storeclient.ClockID()}})
 	if err != nil || len(values) != 1 {
-		status.Warnings = append(status.Warnings, fmt.Sprintf("%s, or may be: reading their record has failed: %v", adminrpc.ClockWarning, err))
+		text := fmt.Sprintf("the clocks are unconfirmed, or may be: reading their record has failed: %v", err)
+		status.Warnings = append(status.Warnings, admin.Warning{Type: admin.ClocksUnconfirmed, Text: text})
 		return
 	}
 	clock := storeclient.ParseClock(&values[0].Record)
@@ -123,9 +123,10 @@ func describeDowntime(ctx context.Context, s store.Store, status *admin.StoreSta
 	}
 	if clock.Unconfirmed > 0 {
 		status.Unconfirmed = clock.Unconfirmed.Seconds()
-		status.Warnings = append(status.Warnings, fmt.Sprintf("%s: most nodes show %s, and timers with a time of day stay %v behind them; "+
+		text := fmt.Sprintf("the clocks are unconfirmed: most nodes show %s, and timers with a time of day stay %v behind them; "+
 			"if the clocks are right, run 'meshnode store confirm-time', and otherwise correct them",
-			adminrpc.ClockWarning, timestamp(values[0].Now.Add(clock.Majority())), clock.Unconfirmed.Round(time.Second)))
+			timestamp(values[0].Now.Add(clock.Majority())), clock.Unconfirmed.Round(time.Second))
+		status.Warnings = append(status.Warnings, admin.Warning{Type: admin.ClocksUnconfirmed, Text: text})
 	}
 }
 

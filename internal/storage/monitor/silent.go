@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
@@ -15,9 +16,9 @@ import (
 
 // silentMembers returns the warnings about the members other than those that have answered a ping. It asks each again,
 // because the timeout that suits the reading of a clock is too short for a distant member.
-func silentMembers(ctx context.Context, n *node.Node, members []member.Info, answered []string) []string {
+func silentMembers(ctx context.Context, n *node.Node, members []member.Info, answered []string) []admin.Warning {
 	caller := outbound.PlusLatency(dispatch.IsolatedCaller{Caller: n})
-	warnings := make([]string, len(members))
+	warnings := make([]admin.Warning, len(members))
 	var pings sync.WaitGroup
 	for i, m := range members {
 		if slices.Contains(answered, m.Name) {
@@ -27,12 +28,13 @@ func silentMembers(ctx context.Context, n *node.Node, members []member.Info, ans
 			reply, err := adminrpc.Ping.Call(ctx, caller, nil, rpc.Peer(m.Name), rpc.Timeout(pingTimeout))
 			mayHaveLeft := m.State == member.StateDraining
 			if err != nil && !mayHaveLeft {
-				warnings[i] = m.Name + adminrpc.SilenceWarning
+				text := m.Name + " does not answer, so its store and its clock are unknown; see 'meshnode members'"
+				warnings[i] = admin.Warning{Type: admin.MemberSilent, Node: m.Name, Text: text}
 			} else if err == nil && reply.Problem != "" {
-				warnings[i] = m.Name + " is not ready: " + reply.Problem
+				warnings[i] = notReady(reply)
 			}
 		})
 	}
 	pings.Wait()
-	return slices.DeleteFunc(warnings, func(w string) bool { return w == "" })
+	return slices.DeleteFunc(warnings, func(w admin.Warning) bool { return w.Type == "" })
 }

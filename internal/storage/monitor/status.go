@@ -34,7 +34,7 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 		r = append(r, time.UnixMicro(reply.Time).Sub(now))
 		names = append(names, reply.Node)
 		if reply.Problem != "" {
-			status.Warnings = append(status.Warnings, reply.Node+" is not ready: "+reply.Problem)
+			status.Warnings = append(status.Warnings, notReady(reply))
 		}
 	}
 	status.Warnings = append(status.Warnings, silentMembers(ctx, n, members, names)...)
@@ -57,14 +57,24 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 	}
 }
 
+// notReady returns the warning about a member that has a problem.
+func notReady(reply *adminrpc.PingReply) admin.Warning {
+	w := admin.Warning{Type: admin.StoreMismatch, Node: reply.Node, Text: reply.Node + " is not ready: " + reply.Problem}
+	if reply.Isolated {
+		w.Type = admin.MemberIsolated
+	}
+	return w
+}
+
 var readLoss = rpc.NewMethod[struct{}, string]("mesh.StoreLoss", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 
 // losses returns a warning for each member that has evidence of lost commits.
-func losses(ctx context.Context, n *node.Node) (warnings []string) {
+func losses(ctx context.Context, n *node.Node) (warnings []admin.Warning) {
 	results, _ := readLoss.Gather(ctx, outbound.PlusLatency(dispatch.IsolatedCaller{Caller: n}), nil, rpc.Timeout(pingTimeout))
 	for _, r := range results {
 		if r.Err == nil && *r.Reply != "" {
-			warnings = append(warnings, fmt.Sprintf("%s: %s; check your data, and restart %s to clear this warning", adminrpc.LossWarning, *r.Reply, r.Peer))
+			text := fmt.Sprintf("the store has lost commits: %s; check your data, and restart %s to clear this warning", *r.Reply, r.Peer)
+			warnings = append(warnings, admin.Warning{Type: admin.CommitsLost, Node: r.Peer, Text: text})
 		}
 	}
 	return warnings

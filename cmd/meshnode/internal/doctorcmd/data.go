@@ -11,7 +11,6 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/migration"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
 const repairFirst = "repair the members and the store first"
@@ -38,18 +37,18 @@ func (f *facts) checkStore(c *check) {
 	case s.Replicas > 1 && s.Tolerates < 1:
 		c.add(failed, "the store has too few healthy copies to survive another failure", "start the nodes that are down, or add one with a data-dir")
 	}
-	for _, text := range s.Warnings {
-		if !strings.HasSuffix(text, adminrpc.SilenceWarning) { // checkMembers reports that
-			c.add(failed, text, storeFix(text))
+	for _, w := range s.Warnings {
+		if w.Type != admin.MemberSilent { // checkMembers reports that
+			c.add(failed, w.Text, storeFix(w.Type))
 		}
 	}
 }
 
-func storeFix(warningText string) string {
-	switch {
-	case strings.HasPrefix(warningText, adminrpc.ClockWarning):
+func storeFix(warning admin.WarningType) string {
+	switch warning {
+	case admin.ClocksUnconfirmed:
 		return "correct the clocks, or if they are right, run 'meshnode store confirm-time'"
-	case strings.HasPrefix(warningText, adminrpc.LossWarning):
+	case admin.CommitsLost:
 		return "make the database replicate synchronously, so that a failover loses nothing"
 	}
 	return "repair or replace the node, and stop no other until 'meshnode store status' succeeds"

@@ -113,13 +113,11 @@ func checkQuorum(s *admin.StoreStatusReply, names []string, tolerate int) error 
 	}
 	cost := len(losses) + tolerate
 	hasVoters := s.ID != "" && s.Replicas > 0
-	disagreement := slices.IndexFunc(s.Warnings, func(w string) bool {
-		return !strings.HasPrefix(w, adminrpc.LossWarning) &&
-			!strings.HasPrefix(w, adminrpc.ClockWarning) &&
-			!strings.HasSuffix(w, adminrpc.SilenceWarning)
+	disagreement := slices.IndexFunc(s.Warnings, func(w admin.Warning) bool {
+		return w.Type == admin.StoreMismatch || w.Type == admin.MemberIsolated
 	})
 	if !hasVoters && disagreement >= 0 { // the node that has answered may have the wrong store
-		return cli.Failf(rpc.FailedPrecondition, "the members disagree about the store: %s", render.OneLine(s.Warnings[disagreement]))
+		return cli.Failf(rpc.FailedPrecondition, "the members disagree about the store: %s", render.OneLine(s.Warnings[disagreement].Text))
 	}
 	keepsMajority := s.Leader != "" && cost <= s.Tolerates
 	if !hasVoters || cost == 0 || keepsMajority {

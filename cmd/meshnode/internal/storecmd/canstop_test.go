@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
 func TestCheckQuorum(t *testing.T) {
@@ -42,8 +41,9 @@ func TestCheckQuorum(t *testing.T) {
 		{"a voter during an election", storeOf("", "abc", ""), "a", 0, "no leader"},
 		{"no healthy vote during an outage", storeOf("", "abc", "bc"), "bs", 0, yes},
 		{"no store", &admin.StoreStatusReply{Replicas: 3, Tolerates: -1}, "a", 1, yes},
-		{"a member is silent", &admin.StoreStatusReply{Warnings: []string{"d" + adminrpc.SilenceWarning}}, "a", 0, ""},
-		{"a node with the wrong store answers", &admin.StoreStatusReply{Warnings: []string{"d is not ready"}}, "a", 0, "d is not ready"},
+		{"a member is silent", &admin.StoreStatusReply{Warnings: []admin.Warning{{Type: admin.MemberSilent}}}, "a", 0, ""},
+		{"an isolated node answers", &admin.StoreStatusReply{Warnings: []admin.Warning{{Type: admin.MemberIsolated, Text: "alone"}}}, "a", 0, "alone"},
+		{"a node with the wrong store answers", &admin.StoreStatusReply{Warnings: []admin.Warning{{Type: admin.StoreMismatch, Text: "d is not ready"}}}, "a", 0, "d is not ready"},
 		{"PostgreSQL", &admin.StoreStatusReply{ID: "1"}, "a", 1, yes},
 	} {
 		if got := fmt.Sprint(checkQuorum(c.store, strings.Split(c.stop, ""), c.tolerate)); !strings.Contains(got, c.want) {

@@ -264,7 +264,7 @@ func statusLines(s *admin.StoreStatusReply) []string {
 		t.Add("delays", describeLateness(s))
 	}
 	for _, warning := range s.Warnings {
-		t.Add("warning", render.OneLine(warning))
+		t.Add("warning", render.OneLine(warning.Text))
 	}
 	lines := t.Lines()[1:] // skip the empty heading
 	if builtin {

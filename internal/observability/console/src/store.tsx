@@ -51,8 +51,8 @@ export function Store() {
         </p>
       )}
       {status?.warnings?.map((w) => (
-        <p key={w} class="problem" role="alert" data-store-warning>
-          {w}
+        <p key={w.text} class="problem" role="alert" data-store-warning>
+          {w.text}
         </p>
       ))}
       {!status && !error && <p class="empty">Loading.</p>}

@@ -210,7 +210,7 @@ export interface StoreStatus {
   leader?: string;
   term: number;
   problem?: string;
-  warnings?: string[];
+  warnings?: { type: string; node?: string; text: string }[];
   skew_seconds: number;
   skew_of?: string;
   unconfirmed_seconds?: number;
