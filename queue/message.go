@@ -44,6 +44,8 @@ type Message struct {
 	HTTPStatus int `json:"http_status,omitempty"`
 	// ErrorIsPublic reports that the gateway shows a dead letter's error to the user who has sent it.
 	ErrorIsPublic bool `json:"error_is_public,omitempty"`
+	// Dropped means that the message was delivered, and that an operator has then dropped its request and its reply.
+	Dropped bool `json:"dropped,omitempty"`
 	// Request and Reply are encoded, or empty if absent. Only Show sets them. The Reply of a dead letter
 	// is the Detail of its error.
 	Request []byte `json:"request,omitempty"`

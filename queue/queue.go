@@ -70,8 +70,7 @@ func (q *Queue) Select(ctx context.Context, query Query) (ids []string, err erro
 			return nil, err
 		}
 		for _, message := range page.Messages {
-			isDropped := message.State == Done && message.Error == messages.DroppedText
-			if !isDropped && (message.Timer == "" || message.State == Dead) {
+			if !message.Dropped && (message.Timer == "" || message.State == Dead) {
 				ids = append(ids, message.ID)
 			}
 		}

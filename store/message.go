@@ -56,7 +56,7 @@ type Progress struct {
 	Claimed bool   // an attempt has started, and its outcome is not recorded
 	Crashes int    // grows with the processes that have exited while they executed the message
 	Code    uint64 // the rpc.Code of the latest failure, or 0
-	Error   string // the text of that failure
+	Error   string // describes that failure; any bytes
 	Reply   []byte // the encoded reply, or the detail of the error; while pending, the history of its failures
 }
 

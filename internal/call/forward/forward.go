@@ -11,8 +11,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -85,17 +85,13 @@ type Reply struct {
 }
 
 type Answer struct {
-	Node        string   `json:"node"`
-	Body        []byte   `json:"body"` // the encoded reply, if Code is OK
-	Code        rpc.Code `json:"code"`
-	Message     string   `json:"message,omitempty"`
-	Detail      []byte   `json:"detail,omitempty"`
-	HTTPStatus  uint16   `json:"http_status,omitempty"`  // see package httpstatus
-	Public      bool     `json:"public,omitempty"`       // see package visibility
-	Pushback    uint32   `json:"pushback,omitempty"`     // rpc.Error.Pushback
-	NotExecuted bool     `json:"not_executed,omitempty"` // see rpc.NotExecuted
-	ElapsedUS   int64    `json:"elapsed_us"`             // as measured by the forwarding node
-	StoreTime   uint64   `json:"store_time,omitempty"`   // see Request.OwnID and wire.Meta
+	Node string `json:"node"`
+	Body []byte `json:"body"` // the encoded reply, if Code is OK
+	failure.Failure
+	Pushback    uint32 `json:"pushback,omitempty"`     // rpc.Error.Pushback
+	NotExecuted bool   `json:"not_executed,omitempty"` // see rpc.NotExecuted
+	ElapsedUS   int64  `json:"elapsed_us"`             // as measured by the forwarding node
+	StoreTime   uint64 `json:"store_time,omitempty"`   // see Request.OwnID and wire.Meta
 	// Interrupted means that the forwarding node gave up because it is stopping.
 	Interrupted bool `json:"interrupted,omitempty"`
 }
@@ -105,11 +101,10 @@ func (a *Answer) Err() error {
 	if a.Code == rpc.OK {
 		return nil
 	}
-	e := &rpc.Error{Code: a.Code, Message: a.Message, Detail: a.Detail, RetryAfter: dispatch.RetryAfterOf(a.Pushback)}
+	e := a.RPCError()
+	e.RetryAfter = dispatch.RetryAfterOf(a.Pushback)
 	rpcstate.OfError(e).StoreTime = a.StoreTime
 	rpcstate.OfError(e).Interrupted = a.Interrupted
-	rpcstate.OfError(e).HTTPStatus = a.HTTPStatus
-	visibility.Restore(e, a.Public)
 	return dispatch.MarkNotExecuted(e, a.NotExecuted)
 }
 
@@ -199,7 +194,7 @@ func Serve(ctx context.Context, n rpc.Caller, self rpc.Identity, req *Request) (
 // unforwarded returns a reply whose only answer is err, marked as not executed.
 func unforwarded(err error) *Reply {
 	e := rpc.AsError(err)
-	return &Reply{Answers: []Answer{{Code: e.Code, Message: e.Message, NotExecuted: true}}}
+	return &Reply{Answers: []Answer{{Failure: failure.Of(e), NotExecuted: true}}}
 }
 
 // ownMetadata is the prefix of the metadata keys that a forwarded call must not carry.
@@ -252,11 +247,7 @@ func Invoke(ctx context.Context, n rpc.Caller, call *rpc.Call) Answer {
 	a := Answer{Node: call.Peer, ElapsedUS: time.Since(start).Microseconds()}
 	if err != nil {
 		e := rpc.AsError(err)
-		a.Code = e.Code
-		a.Message = e.Message
-		a.Detail = e.Detail
-		a.HTTPStatus = rpcstate.OfError(e).HTTPStatus
-		a.Public = visibility.IsPublic(e)
+		a.Failure = failure.Of(e)
 		a.Pushback, a.NotExecuted = dispatch.Pushback(e), rpc.NotExecuted(e)
 		// A sender that has canceled ctx does not read the answer, so the cause is this node.
 		a.StoreTime = rpcstate.OfError(e).StoreTime
@@ -283,7 +274,7 @@ func forwardMany(ctx context.Context, n rpc.Caller, call *rpc.Call) *Reply {
 		one.Dest = rpc.Dest{Kind: rpc.ToPeer, Peer: peer}
 		wg.Go(func() {
 			// This answer stands if an interceptor exits the goroutine.
-			reply.Answers[i] = Answer{Node: peer, Code: rpc.Internal, Message: "the call was aborted"}
+			reply.Answers[i] = Answer{Node: peer, Failure: failure.Failure{Code: rpc.Internal, Message: "the call was aborted"}}
 			a := Invoke(ctx, n, &one)
 			a.Node = peer
 			reply.Answers[i] = a

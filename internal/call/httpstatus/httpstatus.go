@@ -32,13 +32,6 @@ func Of(e *rpc.Error) int {
 	return ofCode(e.Code)
 }
 
-// Exact returns the status that e carries beside its code, or 0. Store it with the error, and pass it
-// to Restore.
-func Exact(e *rpc.Error) uint16 { return rpcstate.OfError(e).HTTPStatus }
-
-// Restore makes a new error carry the result of Exact again.
-func Restore(e *rpc.Error, exact uint16) { rpcstate.OfError(e).HTTPStatus = exact }
-
 func isError(status int) bool { return status >= 400 && status <= 599 }
 
 // CodeOf maps an HTTP error status to an RPC error code.

@@ -62,6 +62,3 @@ func StoreNode(caller any) (name string, ok bool) {
 	}
 	return n.Name(), n.TableOf(Service).Has(n.Name())
 }
-
-// DroppedText is the error that a delivered message has after it was dropped.
-const DroppedText = "the message was delivered, but an operator has dropped its request and its reply"

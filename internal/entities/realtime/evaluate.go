@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -135,7 +136,7 @@ func (rt *Kind) outcomeOf(e *evaluation, reply []byte, err error) *live.Outcome 
 		run.MarkUntracked() // It may pass without any change.
 	}
 	o := run.Outcome(rt.kind.Name(), e.Target.Key)
-	o.Failure = live.FailureOf(err)
+	o.Failure = failure.Of(err)
 	o.Shareable = o.Shareable && err == nil
 	o.Epoch = cmp.Or(run.epoch, o.Epoch)
 	o.Admitted = run.admitted

@@ -6,8 +6,8 @@ import (
 	"net"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -34,12 +34,15 @@ func IsDeadline(err error) bool {
 }
 
 func ErrorOf(reply *transport.Reply) *rpc.Error {
-	e := &rpc.Error{Code: rpc.Code(reply.Code), Message: string(reply.Meta.Message)}
-	e.Detail = append([]byte(nil), reply.Body...)
+	e := failure.Failure{
+		Code:       rpc.Code(reply.Code),
+		Message:    string(reply.Meta.Message),
+		Detail:     append([]byte(nil), reply.Body...),
+		HTTPStatus: reply.Meta.HTTPStatus,
+		Public:     reply.Meta.Public,
+	}.RPCError()
 	e.RetryAfter = dispatch.RetryAfterOf(reply.Meta.Pushback)
 	rpcstate.OfError(e).Interrupted = reply.Meta.Aborted
-	rpcstate.OfError(e).HTTPStatus = reply.Meta.HTTPStatus
-	visibility.Restore(e, reply.Meta.Public)
 	if reply.Meta.Refused {
 		rpcstate.OfError(e).StoreTime = reply.Meta.StoreTime
 	}

@@ -1,14 +1,13 @@
 package server
 
 import (
-	"bytes"
 	"context"
 	"maps"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -146,12 +145,10 @@ func copyError(e *rpc.Error, limit int) *rpc.Error {
 	if len(e.Detail) > limit {
 		return replyTooLong(len(e.Detail), limit)
 	}
-	clone := &rpc.Error{Code: e.Code, Message: truncateMessage(e.Message), RetryAfter: dispatch.RetryAfterOf(dispatch.Pushback(e))}
-	rpcstate.OfError(clone).HTTPStatus = rpcstate.OfError(e).HTTPStatus
-	visibility.Restore(clone, visibility.IsPublic(e))
-	if len(e.Detail) > 0 {
-		clone.Detail = bytes.Clone(e.Detail)
-	}
+	clone := failure.Of(e).RPCError()
+	clone.Message = truncateMessage(e.Message)
+	clone.Detail = append([]byte(nil), e.Detail...)
+	clone.RetryAfter = dispatch.RetryAfterOf(dispatch.Pushback(e))
 	return clone
 }
 

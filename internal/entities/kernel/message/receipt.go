@@ -93,8 +93,8 @@ func (r *Receipt) Complete(target store.EntityID, reply []byte) store.Update {
 	switch {
 	case r.Retention == 0:
 	case r.MaxReply > 0 && len(reply) > r.MaxReply:
-		u.Code = uint64(rpc.FailedPrecondition)
-		u.Error = fmt.Sprintf("the message was delivered, but its reply of %d bytes is not kept; the limit for users is %d", len(reply), r.MaxReply)
+		text := fmt.Sprintf("the message was delivered, but its reply of %d bytes is not kept; the limit for users is %d", len(reply), r.MaxReply)
+		u.Progress = Failed(rpc.FailedPrecondition, text)
 	default:
 		u.Reply = reply
 	}

@@ -160,7 +160,7 @@ func (a *attempt) deliver(header *message.Header) (rejection *rpc.Error) {
 	}
 	answered := call.Peer != "" && !rpc.NotExecuted(err)
 	timedOut := errors.Is(err, rpc.DeadlineExceeded) && outbound.Reached(call) && !a.loss.Disconnected.Load()
-	a.fail(&failure{
+	a.fail(&failedAttempt{
 		message: m,
 		header:  header,
 		policy:  policy,
@@ -243,7 +243,7 @@ func (a *attempt) succeed(call *rpc.Call, header *message.Header, receipt *messa
 }
 
 // fail records a failed call. answered means that its error comes from the handler.
-func (a *attempt) fail(f *failure, answered bool) {
+func (a *attempt) fail(f *failedAttempt, answered bool) {
 	if a.calls.Err() != nil { // this node is leaving
 		a.postpone(0)
 		return

@@ -6,19 +6,17 @@ import (
 	"errors"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
 // placeholderDelay keeps the replacement of an erased message from being delivered, if Erase is interrupted.
 const placeholderDelay = 100 * 365 * 24 * time.Hour
 
-const erasedText = "the message was erased by a purge of its target"
-
 // IsErased reports whether m is what Erase leaves of a message.
 func IsErased(m *store.Message) bool {
-	return m.Status == store.Done && len(m.Header) == 0 && m.Error == erasedText
+	return m.Status == store.Done && message.FailureOf(m.Progress).Action == message.Erased
 }
 
 // Erase removes all of a message except its id, target and method. Those remain for the retention, so that a retry of
@@ -41,8 +39,7 @@ func Erase(ctx context.Context, s *storeclient.Client, id store.MessageID, reten
 func nextErasure(m *store.Message, retention time.Duration) store.Txn {
 	if len(m.Header)+len(m.Body) == 0 {
 		u := store.Update{Target: m.Target, ID: m.ID, Seq: m.Seq, From: m.Status, To: store.Done}
-		u.Code = uint64(rpc.FailedPrecondition)
-		u.Error = erasedText
+		u.Progress = message.Erased.Progress()
 		u.Delay = retention
 		return store.Txn{Updates: []store.Update{u}}
 	}
@@ -60,8 +57,7 @@ func nextErasure(m *store.Message, retention time.Duration) store.Txn {
 // Discard returns the update that deletes m, and the outcome Canceled if its sender waits for one. Commit them together.
 func Discard(m *store.Message) (u store.Update, outcomes []store.Message) {
 	u = store.Update{Target: m.Target, ID: m.ID, Seq: m.Seq, From: m.Status, To: store.Done}
-	u.Code = uint64(rpc.Canceled)
-	u.Error = canceledText
+	u.Progress = message.Canceled.Progress()
 	if m.Status == store.Pending {
 		outcomes = replaceDeadLetter(m, &u)
 	}

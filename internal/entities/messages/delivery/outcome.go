@@ -1,9 +1,7 @@
 package delivery
 
 import (
-	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
-	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -25,9 +23,8 @@ func replaceDeadLetter(m *store.Message, u *store.Update) []store.Message {
 		return nil
 	}
 	o := message.OutcomeOf(m, header.ReplyTo)
-	text, status, _ := cutMarks(u.Error)
-	o.Err = &rpc.Error{Code: rpc.Code(u.Code), Message: text, Detail: u.Reply}
-	httpstatus.Restore(o.Err, uint16(status))
+	o.Err = message.FailureOf(u.Progress).RPCError()
+	o.Err.Detail = u.Reply
 	u.To, u.Delay, u.Reply = store.Done, 0, nil
 	return []store.Message{o.Message(header.Metadata)}
 }

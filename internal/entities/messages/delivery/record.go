@@ -32,7 +32,8 @@ func (a *attempt) renewal() store.Update {
 func (a *attempt) deadLetter(code rpc.Code, text string) store.Update {
 	u := a.pending(0)
 	u.To = store.Dead
-	u.Progress = store.Progress{Crashes: int(a.suspicion), Code: uint64(code), Error: text}
+	u.Progress = message.Failed(code, text)
+	u.Crashes = int(a.suspicion)
 	return u
 }
 
@@ -151,8 +152,7 @@ func (a *attempt) record(u store.Update, result attemptResult, next ...store.Mes
 
 func (a *attempt) logOutcome(u *store.Update, result attemptResult) {
 	m := &a.message
-	text, _, _ := cutMarks(u.Error)
-	cause := &rpc.Error{Code: rpc.Code(u.Code), Message: text}
+	cause := message.FailureOf(u.Progress).RPCError()
 	switch {
 	case result == outcomeSkipped:
 		a.deadLog.Error().Err(cause).Str("timer", m.Timer).Str("method", m.Method).Str("key", m.Target.Key).

@@ -4,16 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"hash/fnv"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/httpstatus"
+	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/internal/call/outbound"
-	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/rpc"
@@ -32,8 +28,8 @@ const (
 	rolloutTimeout = 10 * time.Minute
 )
 
-// failure is a failed attempt to deliver a message. Its times are in data time, because its history is stored.
-type failure struct {
+// failedAttempt is a failed attempt to deliver a message. Its times are in data time, because its history is stored.
+type failedAttempt struct {
 	message *store.Message // as claimed
 	header  *message.Header
 	policy  entityrpc.Method
@@ -51,12 +47,12 @@ type history struct {
 	Since    time.Time `msgpack:"s"`           // the first failure
 	Unserved time.Time `msgpack:"u,omitempty"` // the first of the latest run of Unimplemented
 	Failures int       `msgpack:"f"`           // those that were the handler's fault
-	// Paused is failure.paused at the latest failure. Since and Unserved move by its growth.
+	// Paused is failedAttempt.paused at the latest failure. Since and Unserved move by its growth.
 	Paused time.Duration `msgpack:"p,omitempty"`
 }
 
 // update returns the update that schedules a retry or makes the message a dead letter. It is pure.
-func (f *failure) update() store.Update {
+func (f *failedAttempt) update() store.Update {
 	m := f.message
 	h := f.history()
 	timeout, left := f.timeLeft(&h)
@@ -81,7 +77,7 @@ func (f *failure) update() store.Update {
 }
 
 // history returns the message's history, including this failure.
-func (f *failure) history() history {
+func (f *failedAttempt) history() history {
 	h := history{Since: f.now}
 	_ = rpc.Decode(f.message.Reply, &h) // empty at the first failure
 	if held := f.paused - h.Paused; held > 0 && len(f.message.Reply) > 0 {
@@ -101,10 +97,12 @@ func (f *failure) history() history {
 }
 
 // isUnserved reports whether no node serves the method of a message. A timer waits for its kind like for an outage.
-func (f *failure) isUnserved() bool { return f.message.Timer == "" && f.err.Code == rpc.Unimplemented }
+func (f *failedAttempt) isUnserved() bool {
+	return f.message.Timer == "" && f.err.Code == rpc.Unimplemented
+}
 
 // timeLeft returns the timeout that ends the message's retries first, and what remains of it.
-func (f *failure) timeLeft(h *history) (timeout, left time.Duration) {
+func (f *failedAttempt) timeLeft(h *history) (timeout, left time.Duration) {
 	timeout = cmp.Or(f.header.Timeout, defaultTimeout)
 	end := h.Since.Add(timeout)
 	rolloutEnd := cmp.Or(h.Unserved, h.Since).Add(rolloutTimeout)
@@ -117,67 +115,34 @@ func (f *failure) timeLeft(h *history) (timeout, left time.Duration) {
 	return timeout, max(end.Sub(f.now), graceEnd.Sub(f.now))
 }
 
-func (f *failure) changeTo(status store.Status, text string) store.Update {
+func (f *failedAttempt) changeTo(status store.Status, text string) store.Update {
 	m := f.message
-	progress := store.Progress{Code: uint64(f.err.Code), Error: storedText(text)}
+	cause := failure.Of(f.err)
+	cause.Message = text
+	progress := message.Failure{Failure: cause}.Progress()
 	return store.Update{Target: m.Target, ID: m.ID, Seq: m.Seq, From: store.Pending, To: status, Progress: progress}
 }
 
 // giveUp returns the update that makes the message a dead letter.
-func (f *failure) giveUp(text string) store.Update {
+func (f *failedAttempt) giveUp(text string) store.Update {
 	u := f.changeTo(store.Dead, text)
 	if limit := maxReply(f.header); limit == 0 || len(f.err.Detail) <= limit {
 		u.Reply = f.err.Detail
-	}
-	if status := httpstatus.Exact(f.err); status != 0 {
-		u.Error += statusSuffix + strconv.Itoa(int(status))
-	}
-	if visibility.IsPublic(f.err) {
-		u.Error += publicSuffix
 	}
 	return u
 }
 
 // attempts returns how often the handler may fail.
-func (f *failure) attempts() int {
+func (f *failedAttempt) attempts() int {
 	if sender := f.header.Caller; f.message.Ordered && sender != nil && sender.Role == rpc.RoleUser {
 		return cmp.Or(f.policy.Attempts, userAttempts)
 	}
 	return cmp.Or(f.policy.Attempts, defaultAttempts)
 }
 
-// Marks at the end of a dead letter's stored error, in this order. Unlike fields, they need no new format of the
-// stores and backups.
-const (
-	statusSuffix = "; mesh-http-status=" // and three digits, if it has an exact HTTP status
-	publicSuffix = "; mesh-public"       // see package visibility
-)
-
-// storedText bounds the length of an error's text, and keeps its end from being read as a mark. The text may quote
-// the request, so its sender could otherwise forge one.
-func storedText(text string) string {
-	text = panics.Truncate(text)
-	if message, _, _ := cutMarks(text); message != text {
-		return text + "."
-	}
-	return text
-}
-
-// cutMarks splits a stored error into its message, its exact HTTP status, which may be 0, and its visibility.
-func cutMarks(stored string) (message string, status int, public bool) {
-	stored, public = strings.CutSuffix(stored, publicSuffix)
-	digits := max(len(stored)-3, 0)
-	if message, ok := strings.CutSuffix(stored[:digits], statusSuffix); ok {
-		if status, err := strconv.Atoi(stored[digits:]); err == nil && status > 0 {
-			return message, status, public
-		}
-	}
-	return stored, 0, public
-}
-
 // isHandlersFault reports whether the failure counts against the method's attempts. It does not if
 // waiting may resolve it.
-func (f *failure) isHandlersFault() bool {
+func (f *failedAttempt) isHandlersFault() bool {
 	switch f.err.Code {
 	case rpc.Unavailable, rpc.NotOwner, rpc.Canceled, rpc.Aborted, rpc.Unimplemented:
 		return false

@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -62,7 +61,7 @@ func TestUpdateAfterFailure(t *testing.T) {
 		m := &store.Message{ID: "id", Seq: 7, Timer: c.timer, Ordered: c.timer == "", Due: now.Add(-9 * day), Attempts: c.attempts}
 		m.Progress = store.Progress{Claimed: true, Crashes: 2, Code: uint64(c.previous)}
 		m.Reply, _ = rpc.Encode(nil, &history{Since: now.Add(-c.age), Failures: c.failures})
-		f := failure{message: m, header: &c.header, policy: c.policy, ran: c.ran, err: c.err, now: now}
+		f := failedAttempt{message: m, header: &c.header, policy: c.policy, ran: c.ran, err: c.err, now: now}
 		if c.up > 0 {
 			f.upSince = now.Add(-c.up)
 		}
@@ -78,23 +77,13 @@ func TestUpdateAfterFailure(t *testing.T) {
 func TestRolloutAfterAnOutage(t *testing.T) {
 	m, start := &store.Message{ID: "id"}, time.Unix(1e9, 0)
 	for i, minute := range []time.Duration{0, 60, 69, 70} {
-		f := failure{message: m, header: &message.Header{}, err: &rpc.Error{Code: rpc.Unimplemented}, now: start.Add(minute * time.Minute)}
+		f := failedAttempt{message: m, header: &message.Header{}, err: &rpc.Error{Code: rpc.Unimplemented}, now: start.Add(minute * time.Minute)}
 		if i == 0 {
 			f.err.Code = rpc.Unavailable
 		}
 		u := f.update()
 		if m.Progress = u.Progress; (u.To == store.Dead) != (minute == 70) {
 			t.Fatalf("minute %d: %+v", minute, u)
-		}
-	}
-}
-
-func TestErrorTextCannotForgeAMark(t *testing.T) {
-	for _, text := range []string{"no tea" + publicSuffix, "no tea" + statusSuffix + "418"} {
-		f := failure{message: &store.Message{}, header: &message.Header{}, err: rpc.Errorf(rpc.InvalidArgument, "%s", text)}
-		u := f.update()
-		if message, status, public := cutMarks(u.Error); u.To != store.Dead || !strings.HasPrefix(message, text) || status != 0 || public {
-			t.Errorf("%q is stored as %q", text, u.Error)
 		}
 	}
 }

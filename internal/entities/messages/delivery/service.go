@@ -37,8 +37,6 @@ const (
 	maxListedError       = 512
 )
 
-const canceledText = "the message was canceled"
-
 // service serves the methods of package queue. All its state but the quotas is in the store.
 type service struct {
 	store     *storeclient.Client
@@ -58,7 +56,7 @@ func (s *service) register(r rpc.Registrar) {
 	methods.Show.Handle(r, s.show)
 	methods.List.Handle(r, s.list)
 	methods.Status.Handle(r, s.status)
-	canceled := store.Progress{Code: uint64(rpc.Canceled), Error: canceledText}
+	canceled := message.Canceled.Progress()
 	methods.Cancel.Handle(r, s.updater(store.Update{To: store.Dead, Progress: canceled}))
 	methods.Retry.Handle(r, s.updater(store.Update{To: store.Pending}))
 	methods.Drop.Handle(r, s.updater(store.Update{To: store.Done, Progress: canceled}))
@@ -110,8 +108,8 @@ func (s *service) add(ctx context.Context, req *messages.Message) (*struct{}, er
 		return nil, rpc.Errorf(rpc.Unavailable, "an earlier message with the id %q has just been deleted; try again", req.ID)
 	case err != nil:
 		return nil, err
-	case old.Status == store.Done && old.Error == messages.DroppedText, IsErased(old):
-		return nil, visibility.Errorf(rpc.FailedPrecondition, "%s", old.Error)
+	case isDropped(old), IsErased(old):
+		return nil, visibility.Errorf(rpc.FailedPrecondition, "%s", message.FailureOf(old.Progress).Message)
 	case old.Method != m.Method || old.Target != m.Target || old.Timer != "" || !bytes.Equal(old.Body, m.Body) || !isSentBy(old, sender):
 		return nil, visibility.Errorf(rpc.FailedPrecondition, "the id %q belongs to a message with another caller, method, key or request", req.ID)
 	}
@@ -147,9 +145,13 @@ func (s *service) isVisible(ctx context.Context, m *store.Message) bool {
 	return ok && s.policy.Allows(info.Caller, m.Method, m.Target.Key)
 }
 
+func isDropped(m *store.Message) bool {
+	return m.Status == store.Done && message.FailureOf(m.Progress).Action == message.Dropped
+}
+
 // attemptsOf returns the Attempts of m, but at least 1 if it was delivered in a batch, which takes no claim.
 func attemptsOf(m *store.Message) int {
-	if m.Claimed || m.Status == store.Done || m.Code != 0 && m.Error != canceledText {
+	if m.Claimed || m.Status == store.Done || m.Code != 0 && message.FailureOf(m.Progress).Action != message.Canceled {
 		return max(m.Attempts, 1)
 	}
 	return m.Attempts
@@ -161,7 +163,13 @@ func (s *service) describe(m *store.Message) *queue.Message {
 		ID: m.ID, Method: m.Method, Key: m.Target.Key, Timer: m.Timer, State: states[m.Status],
 		Sent: s.store.ToWall(m.Created), Due: s.store.ToWall(m.Due), Attempts: attemptsOf(m), Code: rpc.Code(m.Code),
 	}
-	call.Error, call.HTTPStatus, call.ErrorIsPublic = cutMarks(m.Error)
+	latest := message.FailureOf(m.Progress)
+	call.Error = latest.Message
+	call.Dropped = isDropped(m)
+	if m.Status == store.Dead {
+		call.HTTPStatus = int(latest.HTTPStatus)
+		call.ErrorIsPublic = latest.Public
+	}
 	if m.Status == store.Pending {
 		if call.Blocked = m.Blocked; !m.Blocked {
 			call.NextAttempt = s.store.ToWall(m.NextAttempt)
@@ -263,7 +271,7 @@ func (s *service) updater(change store.Update) func(context.Context, *messages.R
 			if err != nil {
 				return nil, err
 			}
-			dropsReply := m.Status == store.Done && change.To == store.Done && m.Error != messages.DroppedText
+			dropsReply := m.Status == store.Done && change.To == store.Done && !isDropped(m)
 			if (m.Status == store.Done || m.Status == change.To) && !dropsReply {
 				return nil, rpc.Errorf(rpc.FailedPrecondition, "the message %q is already %s", m.ID, states[m.Status])
 			}
@@ -271,7 +279,7 @@ func (s *service) updater(change store.Update) func(context.Context, *messages.R
 			u.Target, u.ID, u.Seq, u.From = m.Target, m.ID, m.Seq, m.Status
 			if dropsReply { // The id stays, or a retry of the sender would be delivered again.
 				u.Delay = s.retention
-				u.Progress = store.Progress{Code: uint64(rpc.FailedPrecondition), Error: messages.DroppedText}
+				u.Progress = message.Dropped.Progress()
 			}
 			var report []store.Message
 			if m.Status == store.Pending {

@@ -17,8 +17,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/httpstatus"
-	"github.com/meshnode/meshnode/internal/call/visibility"
+	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -91,7 +90,7 @@ type Evaluation struct {
 // Outcome is what a query returns for as long as its reads are current.
 type Outcome struct {
 	Result  []byte
-	Failure *Failure
+	Failure failure.Failure
 	Reads   []Read
 	// Epoch differs between two results if the later one may be older: after a restore, or if in-memory state has moved.
 	Epoch uint64
@@ -99,35 +98,6 @@ type Outcome struct {
 	Shareable bool
 	// Admitted says which viewers of a Shared evaluation may see Result.
 	Admitted []bool
-}
-
-// Failure is an rpc.Error in a reply.
-type Failure struct {
-	Code       rpc.Code
-	Message    string
-	Detail     []byte
-	HTTPStatus uint16
-	Public     bool
-}
-
-// FailureOf returns nil for nil.
-func FailureOf(err error) *Failure {
-	if err == nil {
-		return nil
-	}
-	e := rpc.AsError(err)
-	return &Failure{Code: e.Code, Message: e.Message, Detail: e.Detail, HTTPStatus: httpstatus.Exact(e), Public: visibility.IsPublic(e)}
-}
-
-// Err is the inverse of FailureOf.
-func (f *Failure) Err() error {
-	if f == nil {
-		return nil
-	}
-	e := &rpc.Error{Code: f.Code, Message: f.Message, Detail: f.Detail}
-	httpstatus.Restore(e, f.HTTPStatus)
-	visibility.Restore(e, f.Public)
-	return e
 }
 
 // ReadType says what a Read covers.
@@ -193,7 +163,7 @@ func Evaluate(ctx context.Context, n Node, e *Evaluation) (outcome *Outcome, err
 			break
 		}
 	}
-	if err == nil && outcome.Failure != nil && dispatch.IsTransient(outcome.Failure.Code) {
+	if err == nil && dispatch.IsTransient(outcome.Failure.Code) {
 		return nil, outcome.Failure.Err()
 	}
 	return outcome, err

@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -36,7 +37,7 @@ func (h *Hub) Serve(ctx context.Context, who rpc.Identity, stream *rpc.ServerStr
 		if err != nil {
 			return err
 		}
-		if err := stream.Send(&Outcome{Result: u.Result.Reply, Failure: FailureOf(u.Result.Err), Epoch: u.Result.Epoch}); err != nil {
+		if err := stream.Send(&Outcome{Result: u.Result.Reply, Failure: failure.Of(u.Result.Err), Epoch: u.Result.Epoch}); err != nil {
 			return err
 		}
 		select {

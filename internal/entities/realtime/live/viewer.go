@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -31,13 +32,13 @@ type Result struct {
 var digestSeed = maphash.MakeSeed()
 
 func newResult(o *Outcome, err error) *Result {
-	if err == nil && o.Failure == nil {
+	if err == nil && o.Failure.Code == rpc.OK {
 		return &Result{Reply: o.Result, Epoch: o.Epoch, digest: maphash.Bytes(digestSeed, o.Result)}
 	}
 	if err == nil {
 		err = o.Failure.Err()
 	}
-	return &Result{Err: err, digest: ^maphash.String(digestSeed, fmt.Sprint(*FailureOf(err)))}
+	return &Result{Err: err, digest: ^maphash.String(digestSeed, fmt.Sprint(failure.Of(err)))}
 }
 
 // Text returns encode(r), which it computes once for all viewers.

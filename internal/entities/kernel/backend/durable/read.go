@@ -129,7 +129,7 @@ func (b *Backend) Timers(c *backend.Call) (timers []entityrpc.Timer, err error) 
 			Method:   m.Method,
 			Due:      b.store.ToWall(m.Due),
 			Schedule: header.Schedule,
-			Error:    m.Error,
+			Error:    message.FailureOf(m.Progress).Message,
 			Dead:     m.Status == store.Dead,
 		})
 	}

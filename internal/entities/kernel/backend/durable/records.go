@@ -9,7 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/httpstatus"
+	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
@@ -211,19 +211,20 @@ func parsePosition(b []byte) entityrpc.Position {
 //
 //   - The fingerprint of its call.
 //   - For an idempotency key, the tag resultCaller and the digest of the caller. Version 0.1 did not record these.
-//   - The tag resultReply and the encoded reply, or the tag resultError and the encoded storedError.
+//   - The tag resultReply and the encoded reply, or the tag resultFailure and the encoded failure.Failure.
 const (
-	resultReply  = 0
-	resultError  = 1
-	resultCaller = 2
+	resultReply      = 0
+	resultOldFailure = 1
+	resultCaller     = 2
+	resultFailure    = 3
 
 	// These sizes are in bytes.
 	fingerprintSize = 8
 	tagSize         = 1
 )
 
-// storedError is the part of an rpc.Error that a retry of its call gets.
-type storedError struct {
+// oldFailure is a failure.Failure as version 0.3 stored it, after the tag resultOldFailure.
+type oldFailure struct {
 	Code       rpc.Code `msgpack:"c"`
 	Message    string   `msgpack:"m"`
 	Detail     []byte   `msgpack:"d,omitempty"`
@@ -257,14 +258,7 @@ func encodeResult(c *backend.Call, outcome backend.Outcome) []byte {
 		return append(b, outcome.Reply...)
 	}
 
-	b = append(b, resultError)
-	b, _ = rpc.Encode(b, &storedError{ // Encoding this type cannot fail.
-		Code:       outcome.Err.Code,
-		Message:    outcome.Err.Message,
-		Detail:     outcome.Err.Detail,
-		HTTPStatus: httpstatus.Exact(outcome.Err),
-		Public:     visibility.IsPublic(outcome.Err),
-	})
+	b, _ = rpc.Encode(append(b, resultFailure), new(failure.Of(outcome.Err))) // Encoding this type cannot fail.
 	return b
 }
 
@@ -311,15 +305,14 @@ func decodeOutcome(b []byte) (outcome backend.Outcome, ok bool) {
 	switch b[0] {
 	case resultReply:
 		return backend.Outcome{Reply: body}, true
-	case resultError:
-		var stored storedError
-		if rpc.Decode(body, &stored) != nil {
-			return backend.Outcome{}, false
-		}
-		err := &rpc.Error{Code: stored.Code, Message: stored.Message, Detail: stored.Detail}
-		httpstatus.Restore(err, stored.HTTPStatus)
-		visibility.Restore(err, stored.Public)
-		return backend.Outcome{Err: err}, true
+	case resultFailure:
+		var stored failure.Failure
+		err := rpc.Decode(body, &stored)
+		return backend.Outcome{Err: stored.RPCError()}, err == nil
+	case resultOldFailure:
+		var stored oldFailure
+		err := rpc.Decode(body, &stored)
+		return backend.Outcome{Err: failure.Failure(stored).RPCError()}, err == nil
 	}
 	return backend.Outcome{}, false
 }
