@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -223,7 +224,7 @@ func (re *restorer) apply(ctx context.Context, txns ...store.Txn) (bool, error) 
 // use the store again.
 func (re *restorer) fenced(txn store.Txn) store.Txn {
 	checked := txn
-	checked.Changes = append(slices.Clip(txn.Changes), store.Change{Entity: marker(), Version: re.version})
+	checked.Changes = append(slices.Clip(txn.Changes), store.Change{Entity: sysrecord.RestoreMarker.ID, Version: re.version})
 	if checked.Size() > store.MaxTxnSize {
 		return txn // a single record of the maximum size goes unfenced
 	}

@@ -23,8 +23,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/meshnode/meshnode/internal/storage/pausetable"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -54,13 +54,10 @@ type Summary struct {
 	Taken int64 `json:"taken_us"`
 }
 
-// storeKind is the kind of the item whose state is Summary.Store, and whose version is the store time.
-const storeKind = "mesh.store"
-
 // isData reports whether an item holds data of the app.
 func isData(item *store.Item) bool {
-	kind := item.Entity.Kind
-	return kind != storeKind && kind != storeclient.ClockKind && kind != storeclient.RestoreKind && kind != storeclient.JobKind && kind != pausetable.Kind
+	_, isSystem := sysrecord.Of(item.Entity)
+	return !isSystem
 }
 
 // Peek describes the start of a backup: its store, and whether it has any entity or message.
@@ -119,8 +116,11 @@ func writeItems(ctx context.Context, s store.Store, w io.Writer) error {
 	out := io.MultiWriter(compressed, sum)
 	var length, data []byte
 	write := func(item store.Item) error {
-		if item.Record != nil && item.Entity == marker() {
-			return errIncomplete()
+		if record, isSystem := sysrecord.Of(item.Entity); isSystem && record.Backup != sysrecord.Include {
+			if record.Backup == sysrecord.Refuse && item.Record != nil {
+				return errIncomplete()
+			}
+			return nil
 		}
 		data = appendItem(data[:0], &item)
 		length = binary.AppendUvarint(length[:0], uint64(len(data)))
@@ -131,7 +131,7 @@ func writeItems(ctx context.Context, s store.Store, w io.Writer) error {
 		return err
 	}
 	origin := &store.Record{Version: store.Version(max(info.Now.UnixMicro(), 0)), State: fmt.Appendf(nil, "%016x", info.ID)}
-	if err := write(store.Item{Entity: store.EntityID{Kind: storeKind}, Record: origin}); err != nil {
+	if err := write(store.Item{Entity: sysrecord.Origin.ID, Record: origin}); err != nil {
 		return err
 	}
 	if err := s.Export(ctx, write); err != nil {
@@ -239,9 +239,9 @@ func (d *decoder) next() (item store.Item, more bool, err error) {
 		d.summary.Taken = max(d.summary.Taken, item.Message.Created.UnixMicro())
 	}
 	switch {
-	case item.Record != nil && item.Entity.Kind == storeKind:
+	case item.Record != nil && item.Entity == sysrecord.Origin.ID:
 		d.summary.Store = string(item.Record.State[:min(len(item.Record.State), 16)])
-	case item.Record != nil && item.Entity.Kind == storeclient.ClockKind:
+	case item.Record != nil && item.Entity == sysrecord.Clock.ID:
 		clock := storeclient.ParseClock(item.Record)
 		d.summary.Offset = clock.Offset
 		d.summary.Shift = clock.Shift

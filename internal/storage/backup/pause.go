@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/storage/pausetable"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -22,7 +23,7 @@ func (re *restorer) pauseAll(ctx context.Context) error {
 		return nil
 	}
 	for range maxRounds {
-		values, err := re.load(ctx, []store.Read{{Entity: pausetable.ID()}, {Entity: storeclient.ClockID()}})
+		values, err := re.load(ctx, []store.Read{sysrecord.Pauses.Read(), sysrecord.Clock.Read()})
 		if err != nil {
 			return err
 		}

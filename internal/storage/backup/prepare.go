@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -26,7 +27,7 @@ func (re *restorer) prepare(ctx context.Context) (err error) {
 		}
 	}
 	for range maxRounds {
-		values, err := re.load(ctx, []store.Read{{Entity: storeclient.ClockID()}})
+		values, err := re.load(ctx, []store.Read{sysrecord.Clock.Read()})
 		if err != nil {
 			return err
 		}
@@ -80,7 +81,7 @@ func (re *restorer) planClock(clock storeclient.Clock, now, resultsExpire time.T
 func (re *restorer) announceClock(ctx context.Context) error {
 	pause.For(ctx, storeclient.RestoreGrace)
 	for range maxRounds {
-		values, err := re.load(ctx, []store.Read{{Entity: storeclient.ClockID()}})
+		values, err := re.load(ctx, []store.Read{sysrecord.Clock.Read()})
 		if err != nil {
 			return err
 		}
@@ -116,9 +117,9 @@ func (re *restorer) empty(ctx context.Context) (expired time.Time, err error) {
 	for {
 		var txns []store.Txn
 		err := re.store.Export(ctx, func(item store.Item) error {
+			record, _ := sysrecord.Of(item.Entity)
 			switch m := item.Message; {
-			case !isData(&item) && item.Entity.Kind != storeclient.JobKind:
-			case item.Entity == storeclient.BackupFilesID():
+			case record.Restore == sysrecord.Keep:
 			case item.Record != nil:
 				txns = append(txns, store.Txn{Changes: []store.Change{{Entity: item.Entity, Version: item.Record.Version, Op: store.Delete}}})
 			case item.Row != nil:

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -29,10 +31,18 @@ type Report struct {
 	Paused bool `json:"paused,omitempty"`
 }
 
-// replaceSuffix follows the checksum in the marker if a repeat must also empty the store first.
-const replaceSuffix = " replace"
+// marker is the state of sysrecord.RestoreMarker, in JSON.
+type marker struct {
+	Checksum string `json:"checksum"` // of the backup
+	Replace  bool   `json:"replace"`  // a repeat must also empty the store first
+}
 
-func marker() store.EntityID { return store.EntityID{Kind: storeclient.RestoreKind} }
+func parseMarker(state []byte) (m marker) {
+	if json.Unmarshal(state, &m) != nil { // Version 0.3 has written it.
+		m.Checksum, m.Replace = strings.CutSuffix(string(state), " replace")
+	}
+	return m
+}
 
 func errIncomplete() error {
 	return rpc.Errorf(rpc.FailedPrecondition, "the store holds an incomplete restore; finish it with the same file, or restore another with --force")
@@ -41,7 +51,7 @@ func errIncomplete() error {
 // restorer copies items into a store. Restoring a batch is idempotent, so it can
 // repeat any part of an earlier restore.
 //
-// Invariant: it writes records only while the marker (see storeclient.RestoreKind) holds the
+// Invariant: it writes records only while the marker (see sysrecord.RestoreMarker) holds the
 // backup's checksum and has this restorer's version. The marker keeps nodes from using the store.
 // A later restore rewrites it, which stops this one.
 type restorer struct {
@@ -113,11 +123,11 @@ func (re *restorer) begin(ctx context.Context) error {
 	old := values[0].Record
 	re.version = old.Version
 	re.report.Resumed = old.Version != 0
-	checksum, wasReplacing := strings.CutSuffix(string(old.State), replaceSuffix)
-	if re.report.Resumed && checksum != re.report.Checksum && !re.replace {
+	interrupted := parseMarker(old.State)
+	if re.report.Resumed && interrupted.Checksum != re.report.Checksum && !re.replace {
 		return errIncomplete()
 	}
-	re.replace = re.replace || wasReplacing
+	re.replace = re.replace || interrupted.Replace
 	if err := re.requireEmpty(ctx); err != nil {
 		return err
 	}
@@ -155,10 +165,8 @@ func (re *restorer) requireEmpty(ctx context.Context) error {
 }
 
 func (re *restorer) setMarker(ctx context.Context, op store.Op, results ...store.Result) error {
-	change := store.Change{Entity: marker(), Version: re.version, Op: op, State: []byte(re.report.Checksum), Results: results}
-	if re.replace {
-		change.State = append(change.State, replaceSuffix...)
-	}
+	state, _ := json.Marshal(marker{Checksum: re.report.Checksum, Replace: re.replace}) // It cannot fail.
+	change := store.Change{Entity: sysrecord.RestoreMarker.ID, Version: re.version, Op: op, State: state, Results: results}
 	outcomes, err := re.commit(ctx, []store.Txn{{Changes: []store.Change{change}}})
 	if err != nil {
 		return err
@@ -174,7 +182,7 @@ func (re *restorer) setMarker(ctx context.Context, op store.Op, results ...store
 func (re *restorer) load(ctx context.Context, reads []store.Read) ([]store.Value, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	values, err := re.store.Load(ctx, append(reads, store.Read{Entity: marker()}))
+	values, err := re.store.Load(ctx, append(reads, sysrecord.RestoreMarker.Read()))
 	if err == nil && re.version != 0 && values[len(reads)].Record.Version != re.version {
 		err = rpc.Errorf(rpc.FailedPrecondition, "another restore has started on this store")
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -296,4 +297,36 @@ func TestRestoresRowsInBoundedMemory(t *testing.T) {
 			t.Errorf("%d of %d rows in %d commits, with a heap that grew from %d to %d bytes", target.rows, report.Rows, target.commits, before, target.peak)
 		}
 	})
+}
+
+func TestSystemRecordsFollowTheirRules(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		survivors := map[sysrecord.Record]string{sysrecord.Pauses: "target", sysrecord.BackupFiles: "target", sysrecord.LastBackup: "", sysrecord.Migration("cart"): ""}
+		storeWith := func(state string) store.Store {
+			s := store.NewMemory()
+			for record := range survivors {
+				_, err := s.Commit(t.Context(), []store.Txn{record.Put(0, []byte(state))})
+				must(t, err)
+			}
+			return s
+		}
+		file, summary := backupOf(t, storeWith("source"))
+		target := storeWith("target")
+		_, err := Restore(t.Context(), target, bytes.NewReader(file), summary, true)
+		must(t, err)
+		for record, want := range survivors {
+			values, err := sysrecord.Load(t.Context(), target, record)
+			if must(t, err); string(values[0].Record.State) != want {
+				t.Errorf("%v has the state %q; want %q", record.ID, values[0].Record.State, want)
+			}
+		}
+	})
+}
+
+func TestMarkerOfTheThirdReleaseIsRead(t *testing.T) {
+	for state, want := range map[string]marker{"12ab": {"12ab", false}, "1234": {"1234", false}, "12ab replace": {"12ab", true}} {
+		if got := parseMarker([]byte(state)); got != want {
+			t.Errorf("%q reads as %+v", state, got)
+		}
+	}
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -16,8 +16,8 @@ import (
 func describeBackups(ctx context.Context, n *node.Node, s store.Store, members []string) *admin.BackupStatus {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	values, err := s.Load(ctx, []store.Read{{Entity: storeclient.BackupsID()}})
-	if err != nil || len(values) != 1 || values[0].Record.Version == 0 {
+	values, err := sysrecord.Load(ctx, s, sysrecord.LastBackup)
+	if err != nil || values[0].Record.Version == 0 {
 		return nil
 	}
 	for _, name := range members {

@@ -8,6 +8,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -110,8 +111,8 @@ func describeDowntime(ctx context.Context, s store.Store, status *admin.StoreSta
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	values, err := s.Load(ctx, []store.Read{{Entity: storeclient.ClockID()}})
-	if err != nil || len(values) != 1 {
+	values, err := sysrecord.Load(ctx, s, sysrecord.Clock)
+	if err != nil {
 		text := fmt.Sprintf("the clocks are unconfirmed, or may be: reading their record has failed: %v", err)
 		status.Warnings = append(status.Warnings, admin.Warning{Type: admin.ClocksUnconfirmed, Text: text})
 		return

@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -83,8 +84,8 @@ func losses(ctx context.Context, n *node.Node) (warnings []admin.Warning) {
 func isRestoring(ctx context.Context, s store.Store) bool {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	values, err := s.Load(ctx, []store.Read{{Entity: store.EntityID{Kind: storeclient.RestoreKind}}})
-	return err == nil && len(values) == 1 && values[0].Record.Version != 0
+	values, err := sysrecord.Load(ctx, s, sysrecord.RestoreMarker)
+	return err == nil && values[0].Record.Version != 0
 }
 
 // firstUsable returns the name of the first member that can use the store, or "".

@@ -6,18 +6,12 @@ import (
 	"encoding/json"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
 
-const (
-	// Kind is that of the record. It belongs to the store: a restore keeps it, and ignores the backup's.
-	Kind = "mesh.pause"
-	// All names the entry for the kinds that have none of their own.
-	All = "*"
-)
-
-// ID identifies the record.
-func ID() store.EntityID { return store.EntityID{Kind: Kind} }
+// All names the entry for the kinds that have none of their own.
+const All = "*"
 
 // Entry is the latest pause of a kind. It is zero if there has been none.
 type Entry struct {
@@ -86,7 +80,7 @@ func Parse(r *store.Record) *Table {
 // Txn returns the transaction that stores t, unless the record has changed since it was read.
 func (t *Table) Txn() store.Txn {
 	state, _ := json.Marshal(t.Entries) // No Duration reaches a year that JSON cannot hold.
-	return store.Txn{Changes: []store.Change{{Entity: ID(), Version: t.Version, Op: store.Put, State: state}}}
+	return sysrecord.Pauses.Put(t.Version, state)
 }
 
 // Of returns the entry that applies to a kind. t may be nil.

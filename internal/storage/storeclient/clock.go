@@ -5,13 +5,9 @@ import (
 	"encoding/json"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
-
-// ClockKind is the kind of the entity, with an empty key, that holds the Clock.
-const ClockKind = "mesh.clock"
-
-func ClockID() store.EntityID { return store.EntityID{Kind: ClockKind} }
 
 // DefaultMaxDowntime limits how much time counts as passed on the word of wall clocks alone.
 const DefaultMaxDowntime = time.Hour
@@ -53,7 +49,7 @@ func ParseClock(r *store.Record) (c Clock) {
 // Txn returns the transaction that saves c, unless another node has done so since c was read.
 func (c Clock) Txn() store.Txn {
 	state, _ := json.Marshal(c) // all its fields can be encoded
-	return store.Txn{Changes: []store.Change{{Entity: ClockID(), Version: c.Version, Op: store.Put, State: state}}}
+	return sysrecord.Clock.Put(c.Version, state)
 }
 
 // Now estimates store time. It lags by the latency of the latest response. Before the first response it
@@ -115,7 +111,7 @@ func (c *Client) observeClock(now time.Time) {
 	c.clock.Store(atStart)
 }
 
-// observeRecord takes note of the Clock and then of store time, from a read of ClockID.
+// observeRecord takes note of the Clock and then of store time, from a read of its record.
 func (c *Client) observeRecord(v *store.Value) Clock {
 	clock := ParseClock(&v.Record)
 	c.adopt(clock)
@@ -129,7 +125,7 @@ func (c *Client) observeRecord(v *store.Value) Clock {
 func (c *Client) Inspect(ctx context.Context) (info store.Info, clock Clock, err error) {
 	values, err := run(ctx, c, opCheck, func(ctx context.Context) (values []store.Value, err error) {
 		if info, err = c.store.Info(ctx); err == nil {
-			values, err = c.store.Load(ctx, []store.Read{{Entity: ClockID()}})
+			values, err = c.store.Load(ctx, []store.Read{sysrecord.Clock.Read()})
 		}
 		return checkLength(values, err, 1)
 	})

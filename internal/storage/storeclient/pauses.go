@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/meshnode/meshnode/internal/storage/pausetable"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -12,7 +13,7 @@ func (c *Client) Pauses() *pausetable.Table { return c.pauses.Load() }
 
 // RefreshPauses reads the pauses now.
 func (c *Client) RefreshPauses(ctx context.Context) error {
-	v, err := c.Load(ctx, store.Read{Entity: pausetable.ID()})
+	v, err := c.Load(ctx, sysrecord.Pauses.Read())
 	if err == nil {
 		c.adoptPauses(&v.Record)
 	}

@@ -5,17 +5,11 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/storage/pausetable"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
 
 const (
-	// RestoreKind is the kind of the restore marker: an entity with an empty key that exists while
-	// a restore is incomplete. A Client that has seen it rejects loads, commits and claims.
-	RestoreKind = "mesh.restore"
-	// JobKind is the kind of the entities that hold the progress of migrations. A restore deletes those of the store, and
-	// skips those of the backup: it may be meant to undo that very migration.
-	JobKind = "mesh.job"
 	// RestoreGrace is how long a restore waits between writing the marker and its first record.
 	// Claim returns messages only if the marker was absent less than maxCheckAge ago, so no message
 	// is delivered from an incomplete restore.
@@ -26,12 +20,6 @@ const (
 	// maxOutageGap is how long before the outage of the marker's shard the latest check may have been.
 	maxOutageGap = time.Minute
 )
-
-// BackupsID names the record of the scheduled backups. It is a job, so a restore resets it.
-func BackupsID() store.EntityID { return store.EntityID{Kind: JobKind, Key: "mesh.backup"} }
-
-// BackupFilesID names the record of the files that the scheduled backups have written. A restore keeps it, like the files.
-func BackupFilesID() store.EntityID { return store.EntityID{Kind: JobKind, Key: "mesh.backup.files"} }
 
 var errRestoring = fmt.Errorf("%w: a restore is in progress; if it was interrupted, run it again", store.ErrUnavailable)
 
@@ -51,9 +39,9 @@ func (c *Client) checkRestore(ctx context.Context, maxAge time.Duration) error {
 	}
 	_, err := do(ctx, c, opLoad, func(ctx context.Context) (any, error) {
 		check := &restoreCheck{began: time.Now()}
-		reads := []store.Read{{Entity: store.EntityID{Kind: RestoreKind}}}
-		if c.checkShard(pausetable.ID()) == nil || c.Pauses() == nil { // The pauses cannot change while their shard is down.
-			reads = append(reads, store.Read{Entity: pausetable.ID()})
+		reads := []store.Read{sysrecord.RestoreMarker.Read()}
+		if c.checkShard(sysrecord.Pauses.ID) == nil || c.Pauses() == nil { // The pauses cannot change while their shard is down.
+			reads = append(reads, sysrecord.Pauses.Read())
 		}
 		values, err := c.store.Load(ctx, reads)
 		if _, err = checkLength(values, err, len(reads)); err != nil {
@@ -80,7 +68,7 @@ func (c *Client) checkRestore(ctx context.Context, maxAge time.Duration) error {
 func (c *Client) extendRestoreCheck() bool {
 	last := c.restore.Load()
 	passedLately := last != nil && last.err == nil && time.Since(last.began) < maxOutageGap
-	if !passedLately || c.checkShard(store.EntityID{Kind: RestoreKind}) == nil {
+	if !passedLately || c.checkShard(sysrecord.RestoreMarker.ID) == nil {
 		return false
 	}
 	return c.restore.CompareAndSwap(last, &restoreCheck{began: time.Now()})

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/archive"
-	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -32,7 +32,7 @@ type ownFiles struct {
 func (o *ownFiles) load(ctx context.Context) (tags []uint32, version store.Version, err error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	values, err := o.store.Load(ctx, []store.Read{{Entity: storeclient.BackupFilesID()}})
+	values, err := sysrecord.Load(ctx, o.store, sysrecord.BackupFiles)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -59,7 +59,7 @@ func (o *ownFiles) announce(ctx context.Context, name string, existing []archive
 			data = binary.BigEndian.AppendUint32(data, tag)
 		}
 	}
-	switch err := put(ctx, o.store, storeclient.BackupFilesID(), version, data); {
+	switch err := commit(ctx, o.store, sysrecord.BackupFiles.Put(version, data)); {
 	case err == nil:
 		o.unsaved = nil
 	case errors.Is(err, store.ErrConflict):

@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -51,11 +52,7 @@ type state struct {
 func load(ctx context.Context, s store.Store) (*state, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	values, err := s.Load(ctx, []store.Read{
-		{Entity: storeclient.BackupsID()},
-		{Entity: storeclient.ClockID()},
-		{Entity: store.EntityID{Kind: storeclient.RestoreKind}},
-	})
+	values, err := sysrecord.Load(ctx, s, sysrecord.LastBackup, sysrecord.Clock, sysrecord.RestoreMarker)
 	if err != nil {
 		return nil, err
 	}
@@ -78,14 +75,13 @@ func (st *state) save(ctx context.Context, s store.Store) error {
 	if err != nil {
 		return err
 	}
-	return put(ctx, s, storeclient.BackupsID(), st.version, data)
+	return commit(ctx, s, sysrecord.LastBackup.Put(st.version, data))
 }
 
-func put(ctx context.Context, s store.Store, id store.EntityID, version store.Version, data []byte) error {
+func commit(ctx context.Context, s store.Store, txn store.Txn) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	change := store.Change{Entity: id, Version: version, Op: store.Put, State: data}
-	outcomes, err := s.Commit(ctx, []store.Txn{{Changes: []store.Change{change}}})
+	outcomes, err := s.Commit(ctx, []store.Txn{txn})
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/archive"
 	"github.com/meshnode/meshnode/internal/storage/backup"
-	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -145,7 +145,7 @@ func TestUnfinishedRestoreStopsBackupsAndPruning(t *testing.T) {
 		f.run(90 * time.Minute)
 		f.folder.fault = func(_ context.Context, r io.Reader) io.Reader {
 			data, _ := io.ReadAll(r)
-			f.create(storeclient.RestoreKind) // after the snapshot
+			f.create(sysrecord.RestoreMarker.ID.Kind) // after the snapshot
 			return strings.NewReader(string(data))
 		}
 		f.run(5 * time.Hour)
@@ -201,7 +201,9 @@ func (c clonedStore) Info(ctx context.Context) (store.Info, error) { return c.or
 func (f *fixture) clone() *fixture {
 	ctx := f.t.Context()
 	s := clonedStore{store.NewMemory(), f.store}
-	must(f.t, f.store.Export(ctx, func(item store.Item) error { return put(ctx, s, item.Entity, 0, item.Record.State) }))
+	must(f.t, f.store.Export(ctx, func(item store.Item) error {
+		return commit(ctx, s, store.Txn{Changes: []store.Change{{Entity: item.Entity, Op: store.Put, State: item.Record.State}}})
+	}))
 	return &fixture{newScheduler(f.cfg, s), f.t, f.folder}
 }
 

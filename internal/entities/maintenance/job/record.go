@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -20,10 +20,6 @@ type record struct {
 	version store.Version
 }
 
-func (r *Runner) recordID() store.EntityID {
-	return store.EntityID{Kind: storeclient.JobKind, Key: r.cfg.Name}
-}
-
 // read returns the record. A damaged one counts as none.
 func (r *Runner) read(ctx context.Context) (record, error) {
 	if r.cfg.Store == nil {
@@ -34,7 +30,7 @@ func (r *Runner) read(ctx context.Context) (record, error) {
 		return m, nil
 	}
 
-	v, err := r.cfg.Store.Load(ctx, store.Read{Entity: r.recordID()})
+	v, err := r.cfg.Store.Load(ctx, sysrecord.Migration(r.cfg.Name).Read())
 	m := record{version: v.Record.Version}
 	if m.version == 0 || rpc.Decode(v.Record.State, &m.Migration) != nil {
 		m.Migration = entityrpc.Migration{Status: entityrpc.NoJob}
@@ -79,8 +75,7 @@ func (r *Runner) save(ctx context.Context, m record) (err error) {
 
 func (r *Runner) commit(ctx context.Context, m record) (store.Version, error) {
 	state, _ := rpc.Encode(nil, &m.Migration) // Encoding this type cannot fail.
-	change := store.Change{Entity: r.recordID(), Version: m.version, Op: store.Put, State: state}
-	outcome, err := r.cfg.Store.Commit(ctx, store.Txn{Changes: []store.Change{change}})
+	outcome, err := r.cfg.Store.Commit(ctx, sysrecord.Migration(r.cfg.Name).Put(m.version, state))
 	return outcome.Version, cmp.Or(err, outcome.Err)
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/pausetable"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -89,7 +90,7 @@ func (s *service) change(ctx context.Context, req *admin.PauseRequest, edit func
 
 func (s *service) save(ctx context.Context, kind string, edit func(*pausetable.Table)) (*pausetable.Table, error) {
 	for {
-		v, err := s.Store.Load(ctx, store.Read{Entity: pausetable.ID()})
+		v, err := s.Store.Load(ctx, sysrecord.Pauses.Read())
 		if err != nil {
 			return nil, rpc.Errorf(rpc.Unavailable, "cannot read the pauses: %v", err)
 		}
