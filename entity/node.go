@@ -35,6 +35,7 @@ func envOf(n *node.Node) entities.Env {
 	return entities.Env{
 		Env:           kernel,
 		Agreement:     storage,
+		Registers:     inside.Registers,
 		Policy:        inside.Policy,
 		Sinks:         sinksOf(n),
 		Disk:          inside.Hooks.FileSystem(),

@@ -139,12 +139,12 @@ func (n *core) wireRecords() {
 	cfg := &n.cfg
 	caller := dispatch.IsolatedCaller{Caller: n}
 	log := ratelog.Limit(n.log, 100)
-	n.planner = planner.New(n.server, planner.Config{
-		Name: cfg.Name, Version: cfg.AppVersion, File: cfg.RolloutFile, Router: n.router, Caller: caller,
-		Services: n.announcer.Services, StateSizes: n.handoffs.Sizes, Stats: n.stats, Log: log,
-	})
 	n.registers = registers.New(n.server, registers.Config{
 		Name: cfg.Name, RolloutFile: cfg.RolloutFile, Router: n.router, Caller: caller, Stats: n.stats, Log: log,
+	})
+	n.planner = planner.New(n.server, planner.Config{
+		Name: cfg.Name, Version: cfg.AppVersion, File: cfg.RolloutFile, Router: n.router, Caller: caller, Node: n, Registers: n.registers,
+		Services: n.announcer.Services, StateSizes: n.handoffs.Sizes, Stats: n.stats, Log: log,
 	})
 	n.syncer = antientropy.New(n.router, log, n.planner, n.registers)
 	n.registers.OnChange(n.syncer.Changed)

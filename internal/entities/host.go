@@ -31,6 +31,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
 	"github.com/meshnode/meshnode/internal/entities/search"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/singleton"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
@@ -59,6 +60,7 @@ type Env struct {
 	Policy    *policy.Enforcer
 	Sinks     *chunks.Sinks
 	Agreement monitor.Storage
+	Registers singleton.Registers
 	Disk      disk.FS          // holds HostConfig.IDFile
 	Wall      func() time.Time // reads the node's wall clock
 	// InterceptStep is node.Interceptors.Step, and may be nil.
@@ -106,14 +108,15 @@ func (h *Host) serveStore(client *storeclient.Client, cfg HostConfig) {
 	env := &h.Env
 	env.Metrics.Add(client.Collect)
 	monitor.Start(env.Lifetime, n, monitor.Config{
-		Client:  client,
-		Backend: cfg.Store,
-		Storage: env.Agreement,
-		Metrics: env.Metrics,
-		Disk:    env.Disk,
-		IDFile:  cfg.IDFile,
-		Wall:    env.Wall,
-		Retime:  delivery.Retime,
+		Client:    client,
+		Backend:   cfg.Store,
+		Storage:   env.Agreement,
+		Registers: env.Registers,
+		Metrics:   env.Metrics,
+		Disk:      env.Disk,
+		IDFile:    cfg.IDFile,
+		Wall:      env.Wall,
+		Retime:    delivery.Retime,
 
 		MaxDowntime: cfg.MaxDowntime,
 	})
@@ -168,7 +171,7 @@ func (h *Host) AddKind(cfg KindConfig) (*Kind, error) {
 	guard := access.NewGuard(kind, h.Env.Policy, h.usage, cfg.Access)
 	holds := pauses.Of(kind)
 	live := h.realtime.NewKind(kind, guard, cfg.Realtime)
-	operator := maintenance.New(kind, maintenance.Config{CheckEdit: cfg.CheckEdit, Describe: describe, PresenceOf: live.PresenceOf})
+	operator := maintenance.New(kind, maintenance.Config{CheckEdit: cfg.CheckEdit, Describe: describe, PresenceOf: live.PresenceOf, Registers: h.Env.Registers})
 
 	hooks := runtime.Hooks{Guard: guard, Holds: holds, Observer: live, Streams: live, Declared: operator.Declared}
 	if err := kind.Start(hooks); err != nil {

@@ -11,7 +11,7 @@ import (
 // compile all of them to call one.
 //
 // Call them with an entity's key. For List and Count, any key will do. Migrate needs the empty key, whose owner runs
-// the kind's jobs.
+// the kind's jobs, or passes the call on to the node that does.
 
 // List returns a page of entities.
 func List(kind string) rpc.Method[ListRequest, Page] {

@@ -22,11 +22,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/importer"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/job"
+	"github.com/meshnode/meshnode/internal/node/singleton"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -38,6 +41,7 @@ type Config struct {
 	Describe func() entityrpc.Kind
 	// PresenceOf returns the presence set of a key.
 	PresenceOf func(key string) []entityrpc.PresenceEntry
+	Registers  singleton.Registers
 }
 
 // Kind serves the operators' methods of one kind, and runs its jobs. It is safe for concurrent use.
@@ -45,19 +49,23 @@ type Kind struct {
 	cfg          Config
 	kind         *runtime.Kind
 	jobs         *job.Runner
-	loggedImport atomic.Uint64 // the latest importer.Request.Import
+	assignment   *singleton.Job // of jobs; its first owner is that of the empty key
+	loggedImport atomic.Uint64  // the latest importer.Request.Import
 }
 
 // New returns the feature for a kind that has not started.
 func New(k *runtime.Kind, cfg Config) *Kind {
 	m := &Kind{cfg: cfg, kind: k}
+	ownsKeys := func(other member.Info) bool { return k.Node().TableOf(k.Name()).Has(other.Name) }
+	m.assignment = &singleton.Job{Node: k.Node(), Registers: cfg.Registers, Service: k.Name(), Eligible: ownsKeys}
 	jobs := job.Config{
-		Name:     k.Name(),
-		Node:     k.Node().Name(),
-		Kind:     jobKind{m},
-		Lifetime: k.Env().Lifetime,
-		Wall:     func() time.Time { return k.Backend().Wall() },
-		Log:      *k.Log(),
+		Assignment: m.assignment,
+		Name:       k.Name(),
+		Node:       k.Node().Name(),
+		Kind:       jobKind{m},
+		Lifetime:   k.Env().Lifetime,
+		Wall:       func() time.Time { return k.Backend().Wall() },
+		Log:        *k.Log(),
 	}
 	if k.Durable() {
 		jobs.Store = k.Store()
@@ -105,6 +113,13 @@ func (m *Kind) migrate(ctx context.Context, req *entityrpc.MigrateRequest) (*ent
 			"%s is a workflow, so it has no schema, and a shorter expire applies to the runs that end from now on", m.kind.Name())
 	}
 	info, _ := rpc.InfoFrom(ctx)
+	if assignee := m.assignment.Assignee(); info.Keyed && !info.Failover && assignee != "" && assignee != m.kind.Node().Name() {
+		caller := dispatch.IsolatedCaller{Caller: m.kind.Node()}
+		reply, err := entityrpc.Migrate(m.kind.Name()).Call(ctx, caller, req, rpc.Peer(assignee), rpc.OnBehalf(info.Caller))
+		if !errors.Is(err, rpc.Unavailable) { // Otherwise the assignee learns of the request from the store, but later.
+			return reply, err
+		}
+	}
 	return m.jobs.Control(ctx, req, cmp.Or(info.Caller.Name, "an operator"))
 }
 

@@ -30,12 +30,6 @@ type jobKind struct{ *Kind }
 
 func (m jobKind) Describe() entityrpc.Kind { return m.cfg.Describe() }
 
-// Assigned selects the owner of the empty key, only so that nodes do not repeat each other's work.
-func (m jobKind) Assigned() bool {
-	_, owner := m.kind.Node().TableOf(m.kind.Name()).Lookup("")
-	return owner == m.kind.Node().Name()
-}
-
 func (m jobKind) List(ctx context.Context, req entityrpc.ListRequest) ([]entityrpc.Summary, error) {
 	return m.kind.Backend().List(ctx, req)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/singleton"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/disk"
@@ -87,10 +88,11 @@ type Storage interface {
 
 // Config configures Start.
 type Config struct {
-	Client  *storeclient.Client
-	Backend store.Store // of Client
-	Storage Storage
-	Metrics *metrics.Registry
+	Client    *storeclient.Client
+	Backend   store.Store // of Client
+	Storage   Storage
+	Metrics   *metrics.Registry
+	Registers singleton.Registers
 	// IDFile, if not empty, is where on Disk the node remembers the store's id across restarts.
 	IDFile string
 	Disk   disk.FS
@@ -124,7 +126,8 @@ func Start(ctx context.Context, n *node.Node, cfg Config) {
 	readClockVersion.Handle(n, m.serveClockVersion)
 	admin.StoreConfirmTime.Handle(n, m.confirmTime)
 	go m.run(ctx)
-	go (&timekeeper{monitor: m, retime: cfg.Retime}).run(ctx)
+	job := &singleton.Job{Node: n, Registers: cfg.Registers, Service: "mesh", Key: "timekeeper", Eligible: canUseStore}
+	go (&timekeeper{monitor: m, job: job, retime: cfg.Retime}).run(ctx)
 }
 
 func (m *monitor) loadID() {

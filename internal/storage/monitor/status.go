@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
@@ -15,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -39,7 +41,7 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 		}
 	}
 	status.Warnings = append(status.Warnings, silentMembers(ctx, n, members, names)...)
-	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (agreement.Of(self).Store != 0 || firstUsable(n) == "") {
+	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (agreement.Of(self).Store != 0 || !slices.ContainsFunc(n.Members().Members, canUseStore)) {
 		status.Problem = storage.Refusal("")
 	}
 	if status.Problem == "" {
@@ -88,15 +90,8 @@ func isRestoring(ctx context.Context, s store.Store) bool {
 	return err == nil && values[0].Record.Version != 0
 }
 
-// firstUsable returns the name of the first member that can use the store, or "".
-func firstUsable(n *node.Node) string {
-	for _, m := range n.Members().Members {
-		if agreement.Of(m).Usable {
-			return m.Name
-		}
-	}
-	return ""
-}
+// canUseStore reports what a member has announced.
+func canUseStore(m member.Info) bool { return agreement.Of(m).Usable }
 
 var readStoreID = rpc.NewMethod[struct{}, uint64]("mesh.StoreID", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 

@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/singleton"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -92,9 +93,10 @@ func (m *monitor) resume(ctx context.Context, info store.Info, clock storeclient
 type retimeFunc = func(ctx context.Context, c *storeclient.Client, cursor uint64) (uint64, error)
 
 // timekeeper makes the offset follow the wall clocks of the majority. One runs on each node, but only that
-// of the first member that can use the store acts. The version of the clock's entity resolves any overlap.
+// of the job's assignee acts. The version of the clock's entity resolves any overlap.
 type timekeeper struct {
 	*monitor
+	job    *singleton.Job
 	retime retimeFunc
 
 	stepped         bool      // step has run
@@ -116,16 +118,19 @@ func (k *timekeeper) run(ctx context.Context) {
 			k.shortSince = time.Time{}
 			select {
 			case <-changed:
+			case <-time.After(pollInterval): // The assignee may give up.
 			case <-ctx.Done():
 			}
 			continue
 		}
 		// Before Clock.Restored, the offset anticipates a step of store time.
-		if info, clock, err := k.client.Inspect(ctx); err == nil && k.gateOpen.Load() && !info.Now.Before(clock.Restored) {
-			k.step(ctx, clock, serverReading(info))
+		info, clock, err := k.client.Inspect(ctx)
+		if err == nil && k.gateOpen.Load() && !info.Now.Before(clock.Restored) {
+			err = k.step(ctx, clock, serverReading(info))
 			k.stepped = true
 			k.recordTime(ctx, info)
 		}
+		k.job.Report(ctx, err)
 		pause.For(ctx, pollInterval)
 	}
 }
@@ -141,7 +146,7 @@ func (k *timekeeper) recordTime(ctx context.Context, info store.Info) {
 
 func (k *timekeeper) isResponsible() bool {
 	ready, _ := k.node.Ready()
-	return ready && firstUsable(k.node) == k.node.Name()
+	return ready && k.job.Assigned()
 }
 
 // lasted reports whether a condition has held for d, and maintains the time since which it holds.
@@ -156,7 +161,7 @@ func lasted(since *time.Time, holds bool, d time.Duration) bool {
 
 // step updates the clock's entity. It does not wait for followAfter if the store is new, or may have resumed
 // without its downtime.
-func (k *timekeeper) step(ctx context.Context, clock storeclient.Clock, server readings) {
+func (k *timekeeper) step(ctx context.Context, clock storeclient.Clock, server readings) error {
 	r, now, members := k.poll(ctx)
 	next := clock
 	if lasted(&k.shortSince, members < clock.Members, shrinkAfter) || members > max(clock.Members, 1) {
@@ -185,10 +190,10 @@ func (k *timekeeper) step(ctx context.Context, clock storeclient.Clock, server r
 		next.Changed = time.Time{}
 	}
 	if next == clock {
-		return
+		return checkMostAnswer(r, members)
 	}
 	if _, err := k.client.SaveClock(ctx, next); err != nil {
-		return // The next step retries.
+		return err // The next step retries.
 	}
 	if next.Unconfirmed > clock.Unconfirmed {
 		k.log.Warn().Dur("step_ms", next.Unconfirmed).Msg("the majority's wall clocks have leapt ahead; correct them, or run 'meshnode store confirm-time'")
@@ -197,6 +202,15 @@ func (k *timekeeper) step(ctx context.Context, clock storeclient.Clock, server r
 		k.log.Warn().Dur("step_ms", next.Offset-clock.Offset).Msg("the majority's wall clocks have moved; timers with a time of day follow them")
 		k.retimeTimers(ctx, next.Changed)
 	}
+	return nil
+}
+
+// checkMostAnswer fails if this node has read too few of the live members' clocks, where another may read more.
+func checkMostAnswer(r readings, members int) error {
+	if 2*len(r) < members {
+		return fmt.Errorf("only %d of %d members have told their time", len(r), members)
+	}
+	return nil
 }
 
 // retimeTimers works for up to pollInterval on the timers, after the offset has changed at the given store

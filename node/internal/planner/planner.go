@@ -21,6 +21,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/singleton"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
@@ -33,12 +34,14 @@ import (
 
 // Config configures a Planner.
 type Config struct {
-	Name     string
-	Version  string // see node.Config.AppVersion
-	File     string // see node.Config.RolloutFile
-	Router   *routing.Router
-	Caller   rpc.Caller
-	Services func() []string // those that the node has handlers for
+	Name      string
+	Version   string // see node.Config.AppVersion
+	File      string // see node.Config.RolloutFile
+	Router    *routing.Router
+	Caller    rpc.Caller
+	Node      singleton.Node
+	Registers singleton.Registers
+	Services  func() []string // those that the node has handlers for
 	// StateSizes returns the bytes of in-memory state in some partitions of a service, or nil.
 	StateSizes func(service uint64, partitions []uint32) map[uint32]int
 	Stats      *stats.Stats
@@ -49,6 +52,7 @@ type Config struct {
 type Planner struct {
 	Config
 	last       atomic.Pointer[services] // the result of the latest round; nil unless this node is the planner
+	job        *singleton.Job
 	previewing atomic.Bool
 	schemas    sync.Map // kind → the uint32 of DeclareSchema
 
@@ -59,6 +63,7 @@ type Planner struct {
 // New registers the methods of placement with srv.
 func New(srv rpc.Registrar, cfg Config) *Planner {
 	p := &Planner{Config: cfg, saving: make(chan struct{}, 1), saved: "[]"}
+	p.job = &singleton.Job{Node: cfg.Node, Registers: cfg.Registers, Service: routing.MeshName, Key: plannerKey, Eligible: p.canPlan}
 	Exchange.Handle(srv, p.serveExchange)
 	Measure.Handle(srv, p.serveMeasure)
 	admin.SetRollout.Handle(srv, p.setRollout)
@@ -158,7 +163,7 @@ func (p *Planner) requireJoined() error {
 
 func (p *Planner) status() *adminrpc.PlacementReply {
 	v := p.Router.View()
-	reply := &adminrpc.PlacementReply{Planner: plannerOf(v), Paused: v.Records.Paused(), Plans: map[string]placement.Plan{}, Rollouts: map[string]placement.Rollout{}}
+	reply := &adminrpc.PlacementReply{Planner: p.job.Assignee(), Paused: v.Records.Paused(), Plans: map[string]placement.Plan{}, Rollouts: map[string]placement.Rollout{}}
 	for _, r := range v.Records.All() {
 		if len(r.Plan.Overrides)+len(r.Plan.Weights) > 0 {
 			reply.Plans[r.Service] = r.Plan

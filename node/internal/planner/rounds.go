@@ -2,6 +2,7 @@ package planner
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -28,17 +29,9 @@ type MeasureRequest struct {
 // plannerKey is the reserved key whose owner plans.
 const plannerKey = "mesh/planner"
 
-// plannerOf returns the first owner of plannerKey that has balancing on, or "".
-func plannerOf(v *routing.View) string {
-	if !slices.ContainsFunc(v.Members.Members, func(m member.Info) bool { return m.Placement.Rebalance }) {
-		return ""
-	}
-	for _, name := range v.Owners(v.Table.Partition(plannerKey), v.Table.Len()) {
-		if m, _ := v.Members.Find(name); m.Placement.Rebalance {
-			return name
-		}
-	}
-	return ""
+// canPlan reports whether a member owns keys, and has balancing on.
+func (p *Planner) canPlan(m member.Info) bool {
+	return m.Placement.Rebalance && p.Router.View().Table.Has(m.Name)
 }
 
 // services is what the planner keeps between two rounds, by name. It is immutable once stored.
@@ -80,6 +73,9 @@ func (p *Planner) serveMeasure(_ context.Context, req *MeasureRequest) (*map[str
 // table is still the same, and whether there were others.
 func (p *Planner) collect(ctx context.Context, req *MeasureRequest, since *routing.View) (inputs map[string]rebalance.Input, stale bool) {
 	results, _ := Measure.Gather(ctx, p.Caller, req) // none on an error
+	if !req.Preview {
+		p.job.Report(ctx, checkMostAnswer(results))
+	}
 	inputs = map[string]rebalance.Input{}
 	for _, result := range results {
 		if result.Err != nil {
@@ -108,6 +104,20 @@ func (p *Planner) collect(ctx context.Context, req *MeasureRequest, since *routi
 	return inputs, stale
 }
 
+// checkMostAnswer fails if this node knows too little to plan, where another may know more.
+func checkMostAnswer(results []rpc.Result[map[string]rebalance.Report]) error {
+	silent := 0
+	for _, r := range results {
+		if r.Err != nil {
+			silent++
+		}
+	}
+	if 2*silent > len(results) {
+		return fmt.Errorf("%d of %d members have sent no load report", silent, len(results))
+	}
+	return nil
+}
+
 // Balance runs a round at each interval at which this node is the planner, until ctx is done.
 func (p *Planner) Balance(ctx context.Context) {
 	since := p.Router.View()
@@ -126,7 +136,7 @@ func (p *Planner) Balance(ctx context.Context) {
 
 func (p *Planner) mayPlan() bool {
 	v := p.Router.View()
-	return v.Ready && !v.Records.Paused() && plannerOf(v) == p.Name
+	return v.Ready && !v.Records.Paused() && p.job.Assigned()
 }
 
 // decide returns the plans that succeed those in the view since.

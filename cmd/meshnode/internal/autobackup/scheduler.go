@@ -1,7 +1,7 @@
 // Package autobackup backs up the store on a schedule.
 //
-// Every node with a schedule polls one record in the store. When a backup is due, the first owner of a reserved key
-// among them takes it. Nothing excludes a second uploader: names are unique, and archive.Prune is safe beside another.
+// Every node with a schedule polls one record in the store. When a backup is due, the assignee of a singleton.Job
+// takes it. Nothing excludes a second uploader: names are unique, and archive.Prune is safe beside another.
 package autobackup
 
 import (
@@ -25,9 +25,11 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/singleton"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/backup"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -69,18 +71,24 @@ type Config struct {
 	Recipients []age.Recipient
 }
 
+// job is a singleton.Job.
+type job interface {
+	Assigned() bool
+	Report(context.Context, error)
+}
+
 // scheduler takes one node's backups.
 //
 // Invariant: it prunes only after it has verified a new backup, and has then found neither a restore in progress
 // nor a backup from a copy of the store.
 type scheduler struct {
-	cfg        Config
-	store      store.Store
-	files      ownFiles
-	name       string
-	log        zerolog.Logger
-	isUploader func(context.Context) bool
-	latest     atomic.Pointer[state] // never nil, and immutable
+	cfg    Config
+	store  store.Store
+	files  ownFiles
+	name   string
+	log    zerolog.Logger
+	job    job
+	latest atomic.Pointer[state] // never nil, and immutable
 
 	// unsaved is an outcome that the store has not accepted yet. Without it, a full store would be backed up
 	// continuously, and the copies would displace all older backups.
@@ -91,9 +99,8 @@ type scheduler struct {
 }
 
 // Start backs up s until stop is called. n must not have started.
-func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.Registry, cfg Config) (stop func()) {
+func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.Registry, registers singleton.Registers, cfg Config) (stop func()) {
 	sch := &scheduler{cfg: cfg, store: s, files: ownFiles{store: s}, name: n.Name(), log: n.Logger()}
-	sch.isUploader = func(ctx context.Context) bool { return isUploader(ctx, n) }
 	now := instant{Wall: time.Now()}
 	sch.latest.Store(&state{record: record{Began: now}, now: now, read: now.Wall})
 	registry.Add(sch.collect)
@@ -105,6 +112,8 @@ func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.R
 		return st.status(&cfg), nil
 	})
 	ctx, cancel := context.WithCancel(ctx)
+	eligible := func(m member.Info) bool { return canUpload(ctx, n, m) }
+	sch.job = &singleton.Job{Node: n, Registers: registers, Service: "mesh", Key: uploaderKey, Eligible: eligible}
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for pause.For(ctx, sch.nextPoll()) {
@@ -117,28 +126,13 @@ func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.R
 	}
 }
 
-// isUploader reports whether n can use the store, and no earlier owner of the key both can and has a schedule.
-func isUploader(ctx context.Context, n *node.Node) bool {
-	canUseStore := func(name string) bool {
-		m, _ := n.Members().Find(name)
-		return agreement.Of(m).Usable
+// canUpload reports whether a member can use the store, and has a schedule.
+func canUpload(ctx context.Context, n *node.Node, m member.Info) bool {
+	if usable := agreement.Of(m).Usable; !usable || m.Name == n.Name() {
+		return usable
 	}
-	if !canUseStore(n.Name()) {
-		return false
-	}
-	table := n.ClusterTable()
-	for _, name := range table.Owners(table.Partition(uploaderKey), table.Len(), nil) {
-		if name == n.Name() {
-			break
-		}
-		if !canUseStore(name) {
-			continue
-		}
-		if _, err := adminrpc.StoreBackups.Call(ctx, n, nil, rpc.Peer(name), rpc.Timeout(peerTimeout)); err == nil {
-			return false
-		}
-	}
-	return true
+	_, err := adminrpc.StoreBackups.Call(ctx, n, nil, rpc.Peer(m.Name), rpc.Timeout(peerTimeout))
+	return err == nil
 }
 
 func (s *scheduler) collect(out *metrics.Sink) {
@@ -176,7 +170,7 @@ func (s *scheduler) poll(ctx context.Context) {
 		s.checkLast(ctx, st)
 		return
 	}
-	if time.Now().Before(s.retryAt) || !s.isUploader(ctx) {
+	if time.Now().Before(s.retryAt) || !s.job.Assigned() {
 		return
 	}
 	next := *st
@@ -190,7 +184,7 @@ func (s *scheduler) poll(ctx context.Context) {
 // checkLast forgets the last backup if the destination lacks it, which makes the next one due. An outage of the
 // destination is only reported, because each extra backup displaces an older one.
 func (s *scheduler) checkLast(ctx context.Context, st *state) {
-	if time.Now().Before(s.checkAt) || !s.isUploader(ctx) {
+	if time.Now().Before(s.checkAt) || !s.job.Assigned() {
 		return
 	}
 	s.checkAt = time.Now().Add(checkInterval)
@@ -238,6 +232,7 @@ func (s *scheduler) attempt(ctx context.Context, st *state) {
 	err := s.backUp(ctx, st)
 	if err == nil || ctx.Err() != nil {
 		s.backoff = 0
+		s.job.Report(ctx, nil)
 		return
 	}
 	s.log.Error().Err(err).Msg("scheduled backup failed")
@@ -247,6 +242,7 @@ func (s *scheduler) attempt(ctx context.Context, st *state) {
 	}
 	s.backoff = backoff.Next(s.backoff, retryInterval, maxRetryInterval)
 	s.retryAt = time.Now().Add(s.backoff)
+	s.job.Report(ctx, err)
 }
 
 func (s *scheduler) backUp(ctx context.Context, st *state) error {

@@ -11,13 +11,13 @@ import (
 	"sync"
 	"testing"
 	"testing/iotest"
-	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/archive"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
@@ -44,7 +44,7 @@ type fixture struct {
 
 // withScheduler runs test with an hourly schedule that keeps two backups of an empty store.
 func withScheduler(t *testing.T, test func(*testing.T, *fixture)) {
-	synctest.Test(t, func(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
 		dir, err := archive.NewFolder(t.TempDir())
 		must(t, err)
 		hourly, err := ParseSchedule("1h")
@@ -55,8 +55,13 @@ func withScheduler(t *testing.T, test func(*testing.T, *fixture)) {
 }
 
 func newScheduler(cfg Config, s store.Store) *scheduler {
-	return &scheduler{cfg: cfg, store: s, files: ownFiles{store: s}, log: zerolog.Nop(), isUploader: func(context.Context) bool { return true }}
+	return &scheduler{cfg: cfg, store: s, files: ownFiles{store: s}, log: zerolog.Nop(), job: onlyNode{}}
 }
+
+type onlyNode struct{}
+
+func (onlyNode) Assigned() bool                { return true }
+func (onlyNode) Report(context.Context, error) {}
 
 func must(t *testing.T, err error) {
 	t.Helper()

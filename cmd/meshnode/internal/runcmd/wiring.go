@@ -55,5 +55,5 @@ func scheduleBackups(ctx context.Context, n *node.Node, s store.Store, cfg autob
 	if cfg.Folder == nil {
 		return func() {}
 	}
-	return autobackup.Start(ctx, n, s, extension.Of(n).Metrics, cfg)
+	return autobackup.Start(ctx, n, s, extension.Of(n).Metrics, extension.Of(n).Registers, cfg)
 }

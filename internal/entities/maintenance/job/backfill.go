@@ -28,7 +28,7 @@ func (r *Runner) watch(ctx context.Context) {
 	var nextBackfill, nextCount time.Time
 	wait := minPause
 	for pause.For(ctx, minPause) {
-		if !r.cfg.Kind.Assigned() {
+		if !r.cfg.Assignment.Assigned() {
 			r.mu.Lock()
 			r.forgetProgressLocked()
 			r.mu.Unlock()
@@ -102,6 +102,7 @@ func (r *Runner) refresh(ctx context.Context, kind *entityrpc.Kind) error {
 // which those are. It reports whether some have failed, or have a schema that is not this node's.
 func (r *Runner) backfill(ctx context.Context, kind *entityrpc.Kind) (stuck bool) {
 	incomplete, err := r.countMissing(ctx, kind)
+	r.cfg.Assignment.Report(ctx, err)
 	if err != nil {
 		return false // The store's client has logged it.
 	}
@@ -170,7 +171,7 @@ func (r *Runner) fill(ctx context.Context, kind *entityrpc.Kind, name string) (s
 			r.countFilled(name, selected-batch.Failed, batch.Failures)
 			selected = 0
 			stuck = stuck || batch.Failed > 0
-			return r.cfg.Kind.Assigned()
+			return r.cfg.Assignment.Assigned()
 		},
 	})
 	return stuck

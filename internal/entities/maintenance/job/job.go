@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/singleton"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 )
 
@@ -21,8 +22,6 @@ import (
 type Kind interface {
 	// Describe returns this node's declaration.
 	Describe() entityrpc.Kind
-	// Assigned reports whether this node is to run the jobs now.
-	Assigned() bool
 	// List returns at most req.Limit entities, ordered by key.
 	List(ctx context.Context, req entityrpc.ListRequest) ([]entityrpc.Summary, error)
 	// Visit makes one attempt to visit an entity. It may run users' code.
@@ -33,13 +32,14 @@ type Kind interface {
 
 // Config configures a Runner.
 type Config struct {
-	Name     string // of the kind
-	Node     string
-	Kind     Kind
-	Store    *storeclient.Client // nil for an in-memory kind
-	Lifetime context.Context     // done when the node closes
-	Wall     func() time.Time
-	Log      zerolog.Logger
+	Name       string // of the kind
+	Node       string
+	Kind       Kind
+	Assignment *singleton.Job      // only keeps the nodes from repeating each other's work
+	Store      *storeclient.Client // nil for an in-memory kind
+	Lifetime   context.Context     // done when the node closes
+	Wall       func() time.Time
+	Log        zerolog.Logger
 }
 
 // Runner runs the jobs of one kind on one node, while they are assigned to it. It is safe for concurrent use.
@@ -84,7 +84,7 @@ func (r *Runner) AddProgress(kind *entityrpc.Kind) {
 	defer r.mu.Unlock()
 	kind.Outstanding = r.outstanding
 	kind.Indexes = r.withProgressLocked(kind.Indexes)
-	if r.latest.Status != entityrpc.NoJob && r.cfg.Kind.Assigned() {
+	if r.latest.Status != entityrpc.NoJob && r.cfg.Assignment.Assigned() {
 		kind.Migration = new(r.latest.Migration)
 		kind.Migration.Next = ""
 		kind.Migration.Failures = nil

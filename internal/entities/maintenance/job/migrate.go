@@ -75,7 +75,11 @@ func (r *Runner) preview(ctx context.Context, from string) (*entityrpc.Migration
 // migrate works on the latest migration until it has ended, or belongs to another node.
 func (r *Runner) migrate(ctx context.Context) {
 	for r.keepMigrating() {
-		if r.step(ctx) != nil && !pause.For(ctx, stepTime) { // The store's client has logged the error.
+		err := r.step(ctx)
+		if r.cfg.Store != nil { // The record of an in-memory kind cannot move.
+			r.cfg.Assignment.Report(ctx, err)
+		}
+		if err != nil && !pause.For(ctx, stepTime) { // The store's client has logged the error.
 			return
 		}
 	}
@@ -98,7 +102,7 @@ func (r *Runner) shouldMigrate() bool {
 }
 
 func (r *Runner) shouldMigrateLocked() bool {
-	return r.latest.Status == entityrpc.Running && r.cfg.Kind.Assigned() && r.cfg.Lifetime.Err() == nil
+	return r.latest.Status == entityrpc.Running && r.cfg.Assignment.Assigned() && r.cfg.Lifetime.Err() == nil
 }
 
 // step advances the stored migration, and saves it.
