@@ -21,11 +21,13 @@ import (
 
 // ToJSON converts the one msgpack value in b to compact JSON. b may be untrusted. It fails if b is
 // invalid, or if an array or map used as a map key contains another such key.
-func ToJSON(b []byte) (json.RawMessage, error) {
+func ToJSON(b []byte) (json.RawMessage, error) { return toJSON(b, false) }
+
+func toJSON(b []byte, exact bool) ([]byte, error) {
 	if err := wire.Scan(b, wire.MaxBodyDepth); err != nil {
 		return nil, cmp.Or(rpc.Decode(b, new(msgpack.RawMessage)), err) // it words the error
 	}
-	r := reader{dec: msgpack.GetDecoder()}
+	r := reader{dec: msgpack.GetDecoder(), exact: exact}
 	defer msgpack.PutDecoder(r.dec)
 	r.dec.Reset(bytes.NewReader(b))
 	text, err := r.value(make([]byte, 0, len(b)+16))
@@ -38,6 +40,7 @@ func ToJSON(b []byte) (json.RawMessage, error) {
 // reader converts msgpack values to JSON. ToJSON has already validated depth and lengths.
 type reader struct {
 	dec   *msgpack.Decoder
+	exact bool
 	inKey bool // reading a map key that is itself a map or array
 }
 
@@ -51,6 +54,12 @@ func (r *reader) value(dst []byte) ([]byte, error) {
 		return r.array(dst)
 	case msgpcode.IsFixedMap(code), code == msgpcode.Map16, code == msgpcode.Map32:
 		return r.object(dst)
+	case r.exact:
+		packed, err := r.dec.DecodeRaw()
+		if err != nil {
+			return dst, err
+		}
+		return append(dst, exactScalar(packed)...), nil
 	case msgpcode.IsString(code):
 		s, err := r.dec.DecodeString()
 		return appendString(dst, s), err
@@ -105,6 +114,9 @@ func (r *reader) object(dst []byte) ([]byte, error) {
 	n, err := r.dec.DecodeMapLen()
 	if err != nil {
 		return dst, err
+	}
+	if r.exact {
+		return r.exactObject(dst, n)
 	}
 	dst = append(dst, '{')
 	for i := range n {

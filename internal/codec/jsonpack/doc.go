@@ -16,8 +16,13 @@
 // Timestamps of the years 0 to 9999 become RFC 3339 strings, and all other extension values {"ext":
 // type, "data": base64}. Map keys that are not strings become strings.
 //
+// # The exact form
+//
+// Those conversions lose types. Stored data that an operator exports or edits needs them, so ToExactJSON turns each value
+// that JSON lacks into an object with one member, whose name is a tag such as "$bytes". FromExactJSON reverses that.
+//
 // # Concurrency and failures
 //
-// Both functions are pure. Both accept untrusted input: they check declared lengths and depth
+// All functions are pure. They accept untrusted input: they check declared lengths and depth
 // before they allocate anything for them.
 package jsonpack

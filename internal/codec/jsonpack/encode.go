@@ -17,13 +17,15 @@ import (
 
 // FromJSON converts the one JSON value in text to msgpack. The error is one line. Only a syntax
 // error includes the byte offset.
-func FromJSON(text []byte) ([]byte, error) {
+func FromJSON(text []byte) ([]byte, error) { return fromJSON(text, false) }
+
+func fromJSON(text []byte, exact bool) ([]byte, error) {
 	if !utf8.Valid(text) {
 		return nil, errors.New("the text is not UTF-8")
 	}
 	in := jsonscan.Open(text)
 	defer in.Close()
-	packed, err := appendValue(nil, in, 0)
+	packed, err := parser{in, exact}.value(nil, 0)
 	if err = cmp.Or(err, in.End()); err != nil {
 		return nil, cmp.Or(syntaxError(text), err)
 	}
@@ -65,9 +67,15 @@ func hasUnpairedSurrogate(text []byte) bool {
 	return false
 }
 
-// appendValue appends the next value of in, which is nested in depth containers.
-func appendValue(dst []byte, in *jsonscan.Decoder, depth int) ([]byte, error) {
-	token, err := in.ReadToken()
+// parser converts JSON values to msgpack.
+type parser struct {
+	in    *jsonscan.Decoder
+	exact bool
+}
+
+// value appends the next value, which is nested in depth containers.
+func (p parser) value(dst []byte, depth int) ([]byte, error) {
+	token, err := p.in.ReadToken()
 	if err != nil {
 		return nil, err
 	}
@@ -81,13 +89,15 @@ func appendValue(dst []byte, in *jsonscan.Decoder, depth int) ([]byte, error) {
 	case '0':
 		return appendNumber(dst, token.String())
 	}
-	if depth == wire.MaxBodyDepth {
+	mayBeScalar := p.exact && token.Kind() == '{'
+	if depth > wire.MaxBodyDepth || depth == wire.MaxBodyDepth && !mayBeScalar {
 		return nil, fmt.Errorf("it nests deeper than %d levels", wire.MaxBodyDepth)
 	}
-	if token.Kind() == '[' {
-		return appendArray(dst, in, depth+1)
+	if token.Kind() == '{' {
+		return p.object(dst, depth+1)
 	}
-	return appendObject(dst, in, depth+1)
+	elems, count, err := p.elements(depth + 1)
+	return append(wire.AppendArrayHeader(dst, count), elems...), err
 }
 
 // appendNumber appends an integer as an integer and anything else as a float.
@@ -109,37 +119,41 @@ func appendNumber(dst []byte, text string) ([]byte, error) {
 	return wire.AppendUint(dst, n), nil
 }
 
-// appendArray appends the elements after an opening bracket. It collects them first, as msgpack puts
-// their number in front.
-func appendArray(dst []byte, in *jsonscan.Decoder, depth int) (_ []byte, err error) {
-	elems := make([]byte, 0, 64)
-	count := 0
-	for ; in.PeekKind() != ']'; count++ {
-		if elems, err = appendValue(elems, in, depth); err != nil {
-			return nil, err
+// elements returns those after an opening bracket, and their number, which msgpack puts in front.
+func (p parser) elements(depth int) (elems []byte, count int, err error) {
+	elems = make([]byte, 0, 64)
+	for ; p.in.PeekKind() != ']'; count++ {
+		if elems, err = p.value(elems, depth); err != nil {
+			return nil, 0, err
 		}
 	}
-	_, err = in.ReadToken() // the closing bracket
-	return append(wire.AppendArrayHeader(dst, count), elems...), err
+	_, err = p.in.ReadToken() // the closing bracket
+	return elems, count, err
 }
 
-func appendObject(dst []byte, in *jsonscan.Decoder, depth int) ([]byte, error) {
+func (p parser) object(dst []byte, depth int) ([]byte, error) {
 	pairs := make([]byte, 0, 64)
 	seen := make(map[string]struct{})
-	for in.PeekKind() != '}' {
-		token, err := in.ReadToken()
+	for p.in.PeekKind() != '}' {
+		token, err := p.in.ReadToken()
 		if err != nil {
 			return nil, err
 		}
 		name := token.String()
+		if p.exact && strings.HasPrefix(name, "$") {
+			if len(seen) > 0 {
+				return nil, errNotAlone(name)
+			}
+			return p.tagged(dst, name, depth)
+		}
 		if _, twice := seen[name]; twice {
 			return nil, fmt.Errorf("the name %q comes twice in one object", name)
 		}
 		seen[name] = struct{}{}
-		if pairs, err = appendValue(wire.AppendStr(pairs, name), in, depth); err != nil {
+		if pairs, err = p.value(wire.AppendStr(pairs, name), depth); err != nil {
 			return nil, err
 		}
 	}
-	_, err := in.ReadToken() // the closing brace
+	_, err := p.in.ReadToken() // the closing brace
 	return append(wire.AppendMapHeader(dst, len(seen)), pairs...), err
 }

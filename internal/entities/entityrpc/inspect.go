@@ -85,9 +85,13 @@ type Printable struct {
 	Written     time.Time        `json:"written,omitzero"`
 }
 
-// Printable converts the state for encoding/json.
+// Printable converts the state for encoding/json. That of a Go kind is in the exact form, so that Edit can take it back.
 func (d *Details) Printable() Printable {
-	return Printable{d.Summary, d.State.Printable(), d.Collections, append([]Timer{}, d.Timers...), PrintablePresence(d.Presence), d.Written}
+	state := d.State.Printable()
+	if !d.State.JSON && state != nil {
+		state = json.RawMessage(jsonpack.ToExactJSON(d.State.Data))
+	}
+	return Printable{d.Summary, state, d.Collections, append([]Timer{}, d.Timers...), PrintablePresence(d.Presence), d.Written}
 }
 
 // RowsRequest selects a page of a collection. Large rows end a page before Limit.

@@ -19,7 +19,7 @@ func TestPrintableState(t *testing.T) {
 		{`{"z":123456789012345678901234567890,"a":1.0}`, true, `{"z":123456789012345678901234567890,"a":1.0}`},
 		{"\x81\xa1n\x07", false, `{"n":7}`},
 		{"{", true, `"ew=="`},
-		{"\xc1", false, `"wQ=="`},
+		{"\xc1", false, `{"$raw":"wQ=="}`},
 		{"", true, "null"},
 	} {
 		text, err := json.Marshal((&Details{State: Value{[]byte(c.state), c.isJSON}}).Printable())

@@ -1,6 +1,7 @@
 package entitycmd
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -12,7 +13,6 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -119,7 +119,7 @@ func TestEditKeepsUntouchedValuesAndUpdatesIndexes(t *testing.T) {
 	f.must(swap.Call(ctx, f.node, "k", &want))
 	details, err := entityrpc.Inspect("profile").Call(ctx, f.node, nil, key)
 	f.must(nil, err)
-	text, _ := jsonpack.ToJSON(details.State.Data)
+	text, _ := json.Marshal(details.Printable().State)
 
 	for _, c := range []struct {
 		replace []string
@@ -129,10 +129,11 @@ func TestEditKeepsUntouchedValuesAndUpdatesIndexes(t *testing.T) {
 		{[]string{`"Name"`, `"Nmae"`}, "rejects"},
 		{[]string{`"Ann"`, `Ann`}, "invalid state"},
 		{[]string{`/w==`, `?`}, "base64"},
-		{[]string{`"Photos"`, `"Other"`}, "cannot move"},
+		{[]string{`"Photos"`, `"Other"`}, "rejects"},
+		{[]string{`"Icon":null`, `"Icon":"Aw=="`}, "wants bytes"},
 		{[]string{
-			"Ann", "Eve", `"/w=="`, `"Ag==","/w=="`, `"-3"`, `"4":1,"-3"`, ":05.", ":06.",
-			`"Icon":null`, `"Icon":"Aw=="`, `"Files":null`, `"Files":{"a":["BA=="]}`,
+			"Ann", "Eve", `"/w=="`, `"Ag=="},{"$bytes":"/w=="`, `[-3,`, `[4,1],[-3,`, ":05.", ":06.",
+			`"Icon":null`, `"Icon":{"$bytes":"Aw=="}`, `"Files":null`, `"Files":{"a":[{"$bytes":"BA=="}]}`,
 		}, "<nil>"},
 		{[]string{"Ann", "Late"}, "has changed since"},
 	} {

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/exactjson"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
@@ -176,7 +176,7 @@ func (s *spool) addTimer(e *spooled, kind string, m *store.Message) error {
 		t.Due = time.UnixMicro(header.At).UTC()
 	}
 	if len(m.Body) > 0 {
-		t.Request = exactjson.ToJSON(m.Body)
+		t.Request = jsonpack.ToExactJSON(m.Body)
 	}
 	data, err := json.Marshal(t)
 	e.timers = append(e.timers, s.save(data))

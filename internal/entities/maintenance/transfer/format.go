@@ -12,14 +12,13 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/meshnode/meshnode/internal/codec/exactjson"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// packedEncoding marks a state or a row that is stored as MessagePack, and written by package exactjson.
+// packedEncoding marks a state or a row that is stored as MessagePack, and written by jsonpack.ToExactJSON.
 const packedEncoding = "msgpack"
 
 // line is an entity, or a row if it has a Collection.
@@ -64,11 +63,11 @@ type timer struct {
 type text string
 
 func (t text) MarshalJSON() ([]byte, error) {
-	return exactjson.ToJSON(wire.AppendStr(nil, string(t))), nil
+	return jsonpack.ToExactJSON(wire.AppendStr(nil, string(t))), nil
 }
 
 func (t *text) UnmarshalJSON(b []byte) error {
-	packed, err := exactjson.FromJSON(b)
+	packed, err := jsonpack.FromExactJSON(b)
 	if err != nil {
 		return err
 	}
@@ -80,14 +79,14 @@ func printValue(data []byte) (value json.RawMessage, encoding string) {
 	if document, ok := entityrpc.CutDocument(data); ok && json.Valid(document) && utf8.Valid(document) {
 		return document, ""
 	}
-	return exactjson.ToJSON(data), packedEncoding
+	return jsonpack.ToExactJSON(data), packedEncoding
 }
 
 // parseValue reverses printValue. Go handlers get MessagePack in any case.
 func parseValue(k *entityrpc.Kind, value json.RawMessage, encoding string, schema uint32) ([]byte, error) {
 	switch {
 	case encoding == packedEncoding:
-		return exactjson.FromJSON(value)
+		return jsonpack.FromExactJSON(value)
 	case encoding != "":
 		return nil, fmt.Errorf("unknown encoding %.32q", encoding)
 	case k.App:

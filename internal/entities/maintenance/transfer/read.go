@@ -15,7 +15,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/meshnode/meshnode/internal/codec/exactjson"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/importer"
@@ -159,7 +159,7 @@ func parseTimers(all []timer) (parsed []importer.Timer, err error) {
 		}
 		next := importer.Timer{Name: string(t.Name), Method: t.Method, Due: t.Due, Wall: t.Wall, Schedule: t.Schedule}
 		if t.Request != nil {
-			if next.Body, err = exactjson.FromJSON(t.Request); err != nil {
+			if next.Body, err = jsonpack.FromExactJSON(t.Request); err != nil {
 				return nil, err
 			}
 		}

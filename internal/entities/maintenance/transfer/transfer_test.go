@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/codec/exactjson"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/importer"
@@ -211,10 +211,10 @@ func FuzzStoredValuesSurviveJSON(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		_, _ = exactjson.FromJSON(data) // It must not panic.
-		printed := exactjson.ToJSON(data)
-		back, err := exactjson.FromJSON(printed)
-		if err != nil || !bytes.Equal(exactjson.ToJSON(back), printed) {
+		_, _ = jsonpack.FromExactJSON(data) // It must not panic.
+		printed := jsonpack.ToExactJSON(data)
+		back, err := jsonpack.FromExactJSON(printed)
+		if err != nil || !bytes.Equal(jsonpack.ToExactJSON(back), printed) {
 			t.Errorf("%x became %s, and then %x: %v", data, printed, back, err)
 		}
 	})

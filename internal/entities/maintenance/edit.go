@@ -1,55 +1,30 @@
 package maintenance
 
 import (
-	"context"
+	"bytes"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"unicode/utf8"
+
+	"github.com/vmihailenco/msgpack/v5"
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
-	"github.com/meshnode/meshnode/internal/entities/maintenance/purge"
-	"github.com/meshnode/meshnode/internal/entities/maintenance/stateedit"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/transport/wire"
 )
-
-func (m *Kind) purge(ctx context.Context, req *entityrpc.PurgeRequest) (*entityrpc.Purged, error) {
-	c, err := m.kind.Admit(ctx)
-	if err != nil {
-		return nil, err
-	}
-	p := purge.Purge{Entity: store.EntityID{Kind: m.kind.Name(), Key: c.Key}, Store: m.kind.Store(), Retention: m.kind.Retention()}
-	p.Delete = func(ctx context.Context) error {
-		_, err := entityrpc.Delete(m.kind.Name()).Call(ctx, dispatch.IsolatedCaller{Caller: m.kind.Node()}, nil, rpc.Key(c.Key), rpc.Timeout(m.kind.Env().CallTimeout))
-		return err
-	}
-	missing := m.readExisting(c, func(backend.Snapshot) {})
-	if missing != nil && !errors.Is(missing, rpc.NotFound) {
-		return nil, missing
-	}
-	run := p.Run
-	if req.DryRun {
-		run = p.Preview
-	}
-	counts, err := run(ctx)
-	if err != nil {
-		e := rpc.AsError(err)
-		return nil, rpc.Errorf(e.Code, "the purge of %s %.128q is incomplete, and can be repeated: %s", m.kind.Name(), c.Key, e.Message)
-	}
-	counts.Existed = missing == nil
-	if !req.DryRun {
-		m.kind.Log().Info().Str("caller", c.Info.Caller.Name).Str("key", c.Key).Interface("erased", counts).Msg("admin purged an entity")
-	}
-	return &counts, nil
-}
 
 func (m *Kind) edit(r runtime.SystemRun, request any) (any, error) {
 	req := request.(*entityrpc.EditRequest)
 	if err := m.checkEditable(r, req.Version); err != nil {
 		return nil, err
 	}
-	data, err := stateedit.Apply(r.Input().Data, r.Input().Schema, []byte(req.State), m.cfg.CheckEdit)
+	data, err := m.encodeEdit(r.State(), []byte(req.State))
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "invalid state for %s: %v", r, err)
 	}
@@ -94,6 +69,52 @@ func (m *Kind) checkEditable(r runtime.SystemRun, expected uint64) error {
 	return rpc.Errorf(rpc.FailedPrecondition, "%s cannot be edited: %s", r, reason)
 }
 
-func deleteTimer(r *runtime.Run, req any) (any, error) {
-	return new(struct{}), r.SetTimer(backend.Timer{Name: req.(*entityrpc.TimerRequest).Name})
+// encodeEdit returns the stored form of text, which is the edited entityrpc.Printable.State of stored.
+func (m *Kind) encodeEdit(stored backend.State, text []byte) ([]byte, error) {
+	if !utf8.Valid(text) {
+		return nil, errors.New("the state is not UTF-8")
+	}
+	if _, isApp := entityrpc.CutDocument(stored.Data); isApp {
+		var compact bytes.Buffer
+		err := json.Compact(&compact, text)
+		return entityrpc.NewDocument(compact.Bytes(), stored.Schema), err
+	}
+	edited, err := jsonpack.FromExactJSON(text)
+	if err != nil || m.cfg.CheckEdit == nil {
+		return edited, err
+	}
+	typed, invalid := m.cfg.CheckEdit(edited)
+	if invalid != nil {
+		return nil, fmt.Errorf("the app rejects it, because it %s", invalid.Message)
+	}
+	return edited, checkBytes(edited, typed)
+}
+
+// checkBytes fails if the kind would take a string of the edit for bytes, because the operator may have meant base64. typed
+// is the kind's own encoding of edited.
+func checkBytes(edited, typed []byte) error {
+	given := countScalars(edited)
+	for value, count := range countScalars(typed) {
+		var data []byte
+		isNewBytes := count > given[value] && msgpcode.IsBin(value[0]) && msgpack.Unmarshal([]byte(value), &data) == nil
+		if isNewBytes && len(data) > 0 && given[string(wire.AppendStr(nil, string(data)))] > 0 {
+			return fmt.Errorf(`%.64q is a string, but the app wants bytes; write them in base64, as in {"$bytes": "AP8="}`, data)
+		}
+	}
+	return nil
+}
+
+// countScalars returns how often each encoded scalar occurs in a value, at any depth.
+func countScalars(packed []byte) map[string]int {
+	counts := map[string]int{}
+	for {
+		size, children, err := wire.ScanHead(packed)
+		if err != nil || size > len(packed) { // the end
+			return counts
+		}
+		if children == 0 {
+			counts[string(packed[:size])]++
+		}
+		packed = packed[size:]
+	}
 }
