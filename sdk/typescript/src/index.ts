@@ -25,6 +25,8 @@ export {
   JsonError,
 } from "./common/errors.js";
 export { parse, stringify } from "./common/json.js";
+export { type Definition, type Entity, entity, type IndexValue } from "./entity/entity.js";
+export type { Schema } from "./entity/schema.js";
 export type {
   Access,
   Audience,
@@ -41,10 +43,8 @@ export type {
   RowList,
   RowMap,
   Schedule,
-} from "./entity/context.js";
-export { type Definition, type Entity, entity, type IndexValue } from "./entity/entity.js";
-export type { Schema } from "./entity/schema.js";
-export type { IndexValues, Participant, Signatures } from "./entity/types.js";
+} from "./types/context.js";
+export type { IndexValues, Participant, Signatures } from "./types/signatures.js";
 export {
   type Attempt,
   type BranchHandle,

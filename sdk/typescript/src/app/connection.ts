@@ -5,10 +5,10 @@ import { shared } from "../common/shared.js";
 import { clearTimeout, setTimeout } from "../common/timers.js";
 import type { Result } from "../entity/host.js";
 import { Run } from "../entity/run.js";
-import { Instances } from "../workflow/instances.js";
 import type { App } from "./app.js";
 import { Cache } from "./cache.js";
 import { Call, canceled, type Output } from "./call.js";
+import { Instances } from "./instances.js";
 import { watchRejections } from "./process.js";
 import { type Lane, Scheduler } from "./scheduler.js";
 

@@ -2,8 +2,8 @@ import { duration } from "../common/duration.js";
 import { EffectError } from "../common/errors.js";
 import { randomToken, stringify } from "../common/json.js";
 import { runningHandler } from "../common/shared.js";
-import type { Authority } from "../entity/context.js";
 import { type Entity, rejectOptions } from "../entity/entity.js";
+import type { Authority } from "../types/context.js";
 import type {
   Arguments,
   ChunkOf,
@@ -12,7 +12,7 @@ import type {
   MethodName,
   QueryName,
   ReplyOf,
-} from "../entity/types.js";
+} from "../types/signatures.js";
 import type { Workflow, WorkflowHandle } from "../workflow/workflow.js";
 import { type Filter, findAsCaller, findTarget, type Page, parametersOf } from "./find.js";
 import { workflowHandle } from "./handle.js";

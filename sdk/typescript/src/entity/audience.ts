@@ -1,5 +1,5 @@
 import { stringify } from "../common/json.js";
-import type { Audience } from "./context.js";
+import type { Audience } from "../types/context.js";
 
 /**
  * Returns an audience as JSON, or undefined for everyone. Unlike other options, undefined is an

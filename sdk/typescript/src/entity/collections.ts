@@ -1,6 +1,6 @@
 import { EffectError, markPermanent } from "../common/errors.js";
 import { isText, stringify } from "../common/json.js";
-import type { ListRange, MapRange, RowList, RowMap } from "./context.js";
+import type { ListRange, MapRange, RowList, RowMap } from "../types/context.js";
 
 // The node's limits. Sizes are in bytes.
 const maxName = 128;

@@ -1,8 +1,6 @@
 import { type Duration, duration } from "../common/duration.js";
 import { parse, stringify } from "../common/json.js";
-import type { Access, Context, QueryContext } from "./context.js";
-import type { ParticipantField } from "./participants.js";
-import type { InputOf, OutputOf, Schema } from "./schema.js";
+import type { Access, Context, QueryContext } from "../types/context.js";
 import type {
   Empty,
   Handles,
@@ -10,7 +8,9 @@ import type {
   OwnHandle,
   Signatures,
   ValidParticipants,
-} from "./types.js";
+} from "../types/signatures.js";
+import type { ParticipantField } from "./participants.js";
+import type { InputOf, OutputOf, Schema } from "./schema.js";
 
 const maxIndexes = 8;
 

@@ -1,4 +1,4 @@
-import type { Access, Caller } from "./context.js";
+import type { Access, Caller } from "../types/context.js";
 
 /** A call, as the node sends it. */
 export interface Envelope {

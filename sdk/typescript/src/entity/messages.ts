@@ -4,7 +4,7 @@ import type { App } from "../app/app.js";
 import { type Duration, duration } from "../common/duration.js";
 import { EffectError } from "../common/errors.js";
 import { stringify } from "../common/json.js";
-import type { Authority } from "./context.js";
+import type { Authority } from "../types/context.js";
 import { type Entity, rejectOptions } from "./entity.js";
 import { keysIn } from "./participants.js";
 

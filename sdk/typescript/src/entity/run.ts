@@ -1,10 +1,10 @@
 import { type App, indexState, type Route } from "../app/app.js";
 import { EffectError, isError } from "../common/errors.js";
 import { stringify } from "../common/json.js";
+import type { Audience, Authority, Caller, Context } from "../types/context.js";
 import { encodeAudience } from "./audience.js";
 import { callerOf, Guard } from "./authorize.js";
 import { isWrite, ListHandle, MapHandle } from "./collections.js";
-import type { Audience, Authority, Caller, Context } from "./context.js";
 import { Effects } from "./effects.js";
 import { rejectOptions } from "./entity.js";
 import type { Envelope, Host, Result } from "./host.js";

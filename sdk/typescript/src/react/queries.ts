@@ -11,7 +11,7 @@ import type {
   MethodName,
   QueryName,
   ReplyOf,
-} from "../entity/types.js";
+} from "../types/signatures.js";
 import { loadingState, type QueryState, type Store, storeOf } from "./store.js";
 
 /** The options of `useQuery` and `useFind`. */

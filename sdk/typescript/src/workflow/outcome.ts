@@ -2,7 +2,7 @@
 import { format } from "node:util";
 import { Canceled, EntityError, isError } from "../common/errors.js";
 import { stringify } from "../common/json.js";
-import type { Caller } from "../entity/context.js";
+import type { Caller } from "../types/context.js";
 
 /** The end of an operation, or without `op`, the run's start. */
 export interface Event {

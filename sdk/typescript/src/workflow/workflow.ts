@@ -2,10 +2,10 @@ import type { CallOptions, SubscribeOptions } from "../client/options.js";
 import type { Notice } from "../client/subscription.js";
 import type { Duration } from "../common/duration.js";
 import type { Canceled } from "../common/errors.js";
-import type { Caller } from "../entity/context.js";
 import { type Entity, entity, rejectOptions } from "../entity/entity.js";
 import type { InputOf, OutputOf, Schema } from "../entity/schema.js";
-import type { Arguments, Empty, ReplyOf, Target, TargetName } from "../entity/types.js";
+import type { Caller } from "../types/context.js";
+import type { Arguments, Empty, ReplyOf, Target, TargetName } from "../types/signatures.js";
 
 /** Applies to each key, across the cluster. It needs a `concurrency`, a `rate`, or both. */
 export interface Limit<Input = any> {

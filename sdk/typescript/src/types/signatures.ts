@@ -1,9 +1,9 @@
 // Derives the types of calls from the definitions of entities.
 
+import type { Entity, IndexValue } from "../entity/entity.js";
+import type { InputOf } from "../entity/schema.js";
 import type { Kinds } from "../index.js";
 import type { Outcome } from "./context.js";
-import type { Entity, IndexValue } from "./entity.js";
-import type { InputOf } from "./schema.js";
 
 // biome-ignore lint/complexity/noBannedTypes: it vanishes from intersections
 export type Empty = {};

@@ -1,11 +1,11 @@
-import type { Call } from "../app/call.js";
-import { watchRejections } from "../app/process.js";
 import { clearTimeout, setTimeout } from "../common/timers.js";
 import { validate } from "../entity/schema.js";
-import { StepAttempt } from "./attempt.js";
-import { Instance } from "./instance.js";
-import { encode, failure, success } from "./outcome.js";
-import type { Workflow } from "./workflow.js";
+import { StepAttempt } from "../workflow/attempt.js";
+import { Instance } from "../workflow/instance.js";
+import { encode, failure, success } from "../workflow/outcome.js";
+import type { Workflow } from "../workflow/workflow.js";
+import type { Call } from "./call.js";
+import { watchRejections } from "./process.js";
 
 const maxIdle = 60_000; // milliseconds
 

@@ -1,5 +1,12 @@
 import type { Duration } from "../common/duration.js";
-import type { Arguments, ReplyOf, ReplyTo, Target, TargetName, TimerRequest } from "./types.js";
+import type {
+  Arguments,
+  ReplyOf,
+  ReplyTo,
+  Target,
+  TargetName,
+  TimerRequest,
+} from "./signatures.js";
 
 /** When a timer fires. `cron` has five fields, and `zone` is an IANA name. */
 export type Schedule =
