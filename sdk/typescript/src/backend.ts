@@ -2,8 +2,7 @@
 // and HTTP at a fraction of the cost of `fetch`.
 import { request as plainRequest } from "node:http";
 import { request as secureRequest } from "node:https";
-import type { Fetch } from "./client/http.js";
-import { shared } from "./common/shared.js";
+import { type Fetch, transports } from "./client/http.js";
 
 export * from "./index.js";
 
@@ -45,7 +44,7 @@ const fetch: Fetch = (url, { method, headers, body }, watchdog) =>
     request.end(body && Buffer.from(body)); // with a string, the headers would take its encoding
   });
 
-shared.backend ??= {
+transports.backend ??= {
   fetch,
   async connect(url) {
     // A process that only serves entities never loads it.

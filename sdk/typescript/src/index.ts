@@ -7,6 +7,7 @@
 // This entry imports nothing from Node.js, so that it runs in browsers.
 export { Client, type Stream } from "./client/client.js";
 export type { Filter, Page } from "./client/find.js";
+export type { WorkflowHandle } from "./client/handle.js";
 export type {
   CallOptions,
   ClientOptions,
@@ -25,8 +26,7 @@ export {
   JsonError,
 } from "./common/errors.js";
 export { parse, stringify } from "./common/json.js";
-export { type Definition, type Entity, entity, type IndexValue } from "./entity/entity.js";
-export type { Schema } from "./entity/schema.js";
+export { type Definition, entity } from "./entity/entity.js";
 export type {
   Access,
   Audience,
@@ -35,7 +35,6 @@ export type {
   Context,
   ListRange,
   MapRange,
-  Outcome,
   PresenceEntry,
   QueryContext,
   ReadonlyRowList,
@@ -44,33 +43,23 @@ export type {
   RowMap,
   Schedule,
 } from "./types/context.js";
-export type { IndexValues, Participant, Signatures } from "./types/signatures.js";
-export {
-  type Attempt,
-  type BranchHandle,
-  type BranchOutcome,
-  type ChildOptions,
-  type Limit,
-  type OperationOptions,
-  type RunStatus,
-  type SignalWithCaller,
-  type StepOptions,
-  type TakenSignal,
-  type Winner,
-  type Workflow,
-  type WorkflowHandle,
-  type WorkflowOptions,
-  type WorkflowRun,
-  workflow,
-} from "./workflow/workflow.js";
-
-/**
- * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query` and `ctx.setTimer`.
- * Give the type `Entity` to a kind that is written in another language.
- *
- *     declare module "meshnode" {
- *       interface Kinds { cart: typeof cart; stock: typeof stock }
- *     }
- */
-// biome-ignore lint/suspicious/noEmptyInterface: apps add to it
-export interface Kinds {}
+export type { Entity, IndexValue } from "./types/entity.js";
+export type { Schema } from "./types/schema.js";
+export type { IndexValues, Kinds, Outcome, Participant, Signatures } from "./types/signatures.js";
+export type {
+  Attempt,
+  BranchHandle,
+  BranchOutcome,
+  ChildOptions,
+  Limit,
+  OperationOptions,
+  RunStatus,
+  SignalWithCaller,
+  StepOptions,
+  TakenSignal,
+  Winner,
+  Workflow,
+  WorkflowOptions,
+  WorkflowRun,
+} from "./types/workflow.js";
+export { workflow } from "./workflow/workflow.js";

@@ -10,7 +10,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { App } from "./app/app.js";
 import { Connection, helloOf } from "./app/connection.js";
 import { register } from "./app/process.js";
-import { type Entity, rejectOptions } from "./entity/entity.js";
+import { rejectOptions } from "./common/options.js";
+import type { Entity } from "./types/entity.js";
 
 const fatalReasons = ["wrong-secret", "unsupported-protocol", "invalid-hello"];
 const minBackoff = 50; // milliseconds

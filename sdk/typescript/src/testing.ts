@@ -11,11 +11,12 @@ import { adaptResponse, errorOf } from "./client/http.js";
 import type { ClientOptions } from "./client/options.js";
 import { type Duration, milliseconds } from "./common/duration.js";
 import { stringify } from "./common/json.js";
+import { rejectOptions } from "./common/options.js";
 import { shared } from "./common/shared.js";
-import { type Entity, rejectOptions } from "./entity/entity.js";
 import { TestApp } from "./harness/app.js";
 import { TestEntity } from "./harness/entity.js";
 import { TestNode } from "./harness/node.js";
+import type { Entity } from "./types/entity.js";
 
 export type { RecordedEvent, TestEntity, Timer } from "./harness/entity.js";
 

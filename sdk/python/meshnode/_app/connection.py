@@ -196,22 +196,25 @@ class _Call:
         self._task = connection.loop.create_task(self._serve(call, line))
 
     async def _serve(self, call: dict[str, Any], line: bytes) -> None:
+        kind, _, method = str(self.method).rpartition(".")
         try:
-            is_workflow = call["method"].rpartition(".")[0] in self._connection.instances.workflows
+            is_workflow = kind in self._connection.instances.workflows
             result = await (
-                self._serve_workflow(call) if is_workflow else self._serve_entity(call, line)
+                self._serve_workflow(call, method)
+                if is_workflow
+                else self._serve_entity(call, line)
             )
         except Denied:
             result = b'"done":{"denied":true}'
         except BaseException as error:
             # Even a child's CancelledError, or SystemExit, does not concern the other calls.
-            result = b"" if self._cancelled else b'"error":' + problem(error, call)
+            result = b"" if self._cancelled else b'"error":' + problem(error, call, method)
         self._run = self._attempt = None  # frees the state without the cycle collector
         if not self._cancelled:
             self._finish(result)
 
-    async def _serve_workflow(self, call: dict[str, Any]) -> bytes:
-        if call["method"].endswith(".Step"):
+    async def _serve_workflow(self, call: dict[str, Any], method: str) -> bytes:
+        if method == "Step":
             self._attempt = Attempt(
                 call["request"]["id"],
                 call["request"]["attempt"],
@@ -314,7 +317,7 @@ def _complete(future: "asyncio.Future[Any]") -> None:
         future.set_result(None)
 
 
-def problem(error: BaseException, call: dict[str, Any]) -> bytes:
+def problem(error: BaseException, call: dict[str, Any], method: str) -> bytes:
     """Return the JSON of a handler's error, and log it unless it has a status."""
     causes = [error]
     if type(error).__name__ == "ExceptionGroup":  # of a TaskGroup
@@ -331,7 +334,7 @@ def problem(error: BaseException, call: dict[str, Any]) -> bytes:
     is_ours = isinstance(error, (JsonError, EffectError))
     detail = str(error) if is_ours else "the handler failed; see the app's log"
     # Only jobs ask about a stored state, and only admins see their failures.
-    is_for_admin = call.get("schema") and call.get("method", "").endswith(".IndexState")
+    is_for_admin = call.get("schema") and method == "IndexState"
     if is_for_admin and not is_ours:
         detail = f"{type(error).__name__}: {error}"
     permanent = b',"permanent":true' if isinstance(error, JsonError) and error._permanent else b""

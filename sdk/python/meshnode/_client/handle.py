@@ -91,7 +91,9 @@ class AsyncWorkflowHandle(Generic[T]):
         failed = False
         start_unresolved = False
         while True:
-            call = start or Call(f"{self._kind}.Result", self.id, ABSENT, call_params(False))
+            call = start or Call(
+                f"{self._kind}.Result", self.id, ABSENT, call_params(False), awaits_run=True
+            )
             try:
                 wait = min(deadline - time.monotonic(), _RESULT_TIMEOUT)
                 reply = await self._client._requests.reply(call, wait)

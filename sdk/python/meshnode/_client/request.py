@@ -41,12 +41,13 @@ class Call:
         params: Params,
         idempotency_key: str | None = None,
         stream: bool = False,
+        awaits_run: bool = False,
     ) -> None:
         self.method = check_text(method, "method")
         self.params = params
         self.stream = stream
         # A node limits the waits for runs separately.
-        self.allowance = "waits" if "wait" in params or method.endswith(".Result") else "calls"
+        self.allowance = "waits" if "wait" in params or awaits_run else "calls"
         self._key = check_text(key, "key")
         self._body = b"" if request is ABSENT else export(request, "request")
         if idempotency_key is not None:

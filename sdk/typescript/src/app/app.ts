@@ -1,18 +1,10 @@
 import { EffectError, EntityError, isError } from "../common/errors.js";
 import { parse } from "../common/json.js";
-import type { Entity, Handler } from "../entity/entity.js";
+import { indexState, type Route } from "../entity/route.js";
 import { jsonSchemaOf, validate } from "../entity/schema.js";
-import { isWorkflow, type Workflow } from "../workflow/workflow.js";
-
-/** A handler under its full name, such as "cart.Add". */
-export interface Route {
-  readonly name: string;
-  readonly entity: Entity;
-  readonly handler: Handler;
-}
-
-/** Handles the node's request for the index values of a stored state. */
-export const indexState: Handler = { run() {}, query: true };
+import type { Entity } from "../types/entity.js";
+import type { Workflow } from "../types/workflow.js";
+import { isWorkflow } from "../workflow/workflow.js";
 
 /** The entities of one process, whose kinds are distinct. It never changes. */
 export class App {

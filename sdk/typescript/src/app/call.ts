@@ -3,6 +3,7 @@ import { EffectError, isDeliberate, isPermanent, problemOf } from "../common/err
 import { parse, stringify } from "../common/json.js";
 import type { Scope } from "../common/shared.js";
 import type { Envelope, Host } from "../entity/host.js";
+import { indexState, type Route } from "../entity/route.js";
 
 // The protocol's window of unanswered requests, and the limits of the queue behind it.
 const windowCount = 64;
@@ -40,6 +41,8 @@ export interface Output {
  */
 export class Call implements Host {
   run?: Scope & { cancel(): void };
+  /** Is set once the app has found the handler of an entity. */
+  route?: Route;
   onClose?: () => void;
   finished = false;
   transaction?: string;
@@ -142,7 +145,7 @@ export class Call implements Host {
       );
     }
     // Only jobs ask about a stored state, and only admins see their failures.
-    const isForAdmin = this.envelope.schema > 0 && this.envelope.method.endsWith(".IndexState");
+    const isForAdmin = this.envelope.schema > 0 && this.route?.handler === indexState;
     const { status, detail, data } = problemOf(error, isForAdmin);
     try {
       this.finish(problem(status, detail, data, isPermanent(error)));

@@ -180,6 +180,7 @@ export class Connection implements Output {
       if (workflow) return this.#instances.serve(workflow, call);
       const route = this.app.route(method);
       watchRejections();
+      call.route = route;
       const cached = route.handler.query
         ? undefined
         : this.#cache.take(route.entity.kind, key, envelope.cache);

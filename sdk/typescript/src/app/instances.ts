@@ -1,9 +1,9 @@
 import { clearTimeout, setTimeout } from "../common/timers.js";
 import { validate } from "../entity/schema.js";
+import type { Workflow } from "../types/workflow.js";
 import { StepAttempt } from "../workflow/attempt.js";
 import { Instance } from "../workflow/instance.js";
 import { encode, failure, success } from "../workflow/outcome.js";
-import type { Workflow } from "../workflow/workflow.js";
 import type { Call } from "./call.js";
 import { watchRejections } from "./process.js";
 

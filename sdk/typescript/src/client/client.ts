@@ -1,9 +1,10 @@
 import { duration } from "../common/duration.js";
 import { EffectError } from "../common/errors.js";
 import { randomToken, stringify } from "../common/json.js";
+import { rejectOptions } from "../common/options.js";
 import { runningHandler } from "../common/shared.js";
-import { type Entity, rejectOptions } from "../entity/entity.js";
 import type { Authority } from "../types/context.js";
+import type { Entity } from "../types/entity.js";
 import type {
   Arguments,
   ChunkOf,
@@ -13,8 +14,9 @@ import type {
   QueryName,
   ReplyOf,
 } from "../types/signatures.js";
-import type { Workflow, WorkflowHandle } from "../workflow/workflow.js";
+import type { Workflow } from "../types/workflow.js";
 import { type Filter, findAsCaller, findTarget, type Page, parametersOf } from "./find.js";
+import type { WorkflowHandle } from "./handle.js";
 import { workflowHandle } from "./handle.js";
 import { percentEncode, quote } from "./http.js";
 import { Nodes } from "./nodes.js";
@@ -250,19 +252,22 @@ export class Client<E extends Entity = Entity> {
   ): WorkflowHandle<Input, Result> {
     const kind = typeof workflow === "string" ? workflow : workflow.kind;
     this.#nodes.socket?.queries.add(`${kind}.Result`).add(`${kind}.Status`);
-    const startAndWait = async (input: unknown, options: CallOptions) =>
-      await this.#requests.reply(
-        new Call(`${kind}.Start`, id, bodyOf(input), { wait: "true" }),
-        options,
-      );
-    // On an ordered socket, the run's signals would queue behind such a call.
-    const ordered = this.#nodes.socket !== undefined;
-    return workflowHandle(
-      this as Client<any> as Client,
-      kind,
-      id,
-      ordered ? undefined : startAndWait,
-    );
+    return workflowHandle({
+      call: async (method, request, options = {}) =>
+        await this.#requests.reply(new Call(`${kind}.${method}`, id, bodyOf(request), {}), options),
+      wait: async (method, request, options) => {
+        const call = new Call(
+          `${kind}.${method}`,
+          id,
+          bodyOf(request),
+          method === "Start" ? { wait: "true" } : {},
+        );
+        call.awaitsRun = true;
+        return await this.#requests.reply(call, options);
+      },
+      subscribe: (options) => (this as Client<any> as Client).subscribe(kind, id, options),
+      isOrdered: this.#nodes.socket !== undefined,
+    });
   }
 }
 

@@ -1,5 +1,6 @@
+import { rejectOptions } from "../common/options.js";
 import { runningHandler } from "../common/shared.js";
-import { type IndexValue, rejectOptions } from "../entity/entity.js";
+import type { IndexValue } from "../types/entity.js";
 import { Target } from "./watch.js";
 
 /**

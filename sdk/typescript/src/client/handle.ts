@@ -1,32 +1,35 @@
 // A client's handle of one run of a workflow.
 import { CallError, Canceled } from "../common/errors.js";
-import { rejectOptions } from "../entity/entity.js";
-import type { WorkflowHandle } from "../workflow/workflow.js";
-import type { Client } from "./client.js";
-import type { CallOptions } from "./options.js";
+import { rejectOptions } from "../common/options.js";
+import type { Arguments } from "../types/signatures.js";
+import type { RunStatus } from "../types/workflow.js";
+import type { CallOptions, SubscribeOptions } from "./options.js";
 import { isOverload, isTransient } from "./retry.js";
 import type { Notice } from "./subscription.js";
 
 const resultTimeout = 30_000; // milliseconds, of the query Result
 const runCanceled = 410;
 
-/** Without `startAndWait`, `run` makes two calls. */
-export function workflowHandle(
-  client: Client,
-  kind: string,
-  id: string,
-  startAndWait?: (input: unknown, options: CallOptions) => Promise<unknown>,
-): WorkflowHandle {
-  const call = (method: string, request: unknown, options?: CallOptions) =>
-    client.call(`${kind}.${method}`, id, request, options);
+/** How a handle reaches its run. */
+export interface RunCalls {
+  call(method: string, request: unknown, options?: CallOptions): Promise<any>;
+  /** Makes a call that answers with the run's result. */
+  wait(method: "Start" | "Result", request: unknown, options: CallOptions): Promise<any>;
+  subscribe(options?: SubscribeOptions): AsyncGenerator<Notice, void>;
+  /** Whether the calls are ordered, so that signals would queue behind a start that waits. */
+  isOrdered: boolean;
+}
+
+export function workflowHandle({ call, wait, subscribe, isOrdered }: RunCalls): WorkflowHandle {
   return {
     start: (...args) => call("Start", args[0], args[1]),
     run(...[input, { timeout = Infinity, signal, ...unknown } = {}]) {
       rejectOptions("run", unknown);
-      const result = (timeout?: number) => call("Result", undefined, { timeout, signal });
+      const result = (timeout?: number) => wait("Result", undefined, { timeout, signal });
       const first = (timeout?: number) =>
-        startAndWait?.(input, { timeout, signal }) ??
-        call("Start", input, { timeout, signal }).then(() => result(timeout));
+        isOrdered
+          ? call("Start", input, { timeout, signal }).then(() => result(timeout))
+          : wait("Start", input, { timeout, signal });
       return awaitResult(result, timeout, first);
     },
     signal: (name, value, { start, ...options } = {}) =>
@@ -34,8 +37,8 @@ export function workflowHandle(
     cancel: ({ force, ...options } = {}) => call("Cancel", { force }, options),
     status: (options) => call("Status", undefined, options),
     result: ({ timeout = Infinity, signal } = {}) =>
-      awaitResult((timeout) => call("Result", undefined, { timeout, signal }), timeout),
-    events: (options) => untilEnd(client.subscribe(kind, id, options)),
+      awaitResult((timeout) => wait("Result", undefined, { timeout, signal }), timeout),
+    events: (options) => untilEnd(subscribe(options)),
   };
 }
 
@@ -77,4 +80,31 @@ async function awaitResult(ask: Ask, timeout: number, start?: Ask): Promise<any>
       failedBefore = !stillRunning;
     }
   }
+}
+
+/** Controls one run. */
+export interface WorkflowHandle<Input = any, Result = any> {
+  /** Changes nothing if the run exists. */
+  start(...args: Arguments<(input: Input) => void, CallOptions>): Promise<RunStatus>;
+  /** Is `start` and then `result`, in one request. */
+  run(
+    ...args: Arguments<(input: Input) => void, Pick<CallOptions, "timeout" | "signal">>
+  ): Promise<Result>;
+  /** With `start`, it first starts the run if there is none, in the same commit. */
+  signal(
+    name: string,
+    value?: unknown,
+    options?: CallOptions & { start?: { input?: Input } },
+  ): Promise<RunStatus>;
+  /** With `force`, the function cannot compensate. That needs the role "admin". */
+  cancel(options?: CallOptions & { force?: boolean }): Promise<RunStatus>;
+  /** Returns the run's status and progress, without waiting for its end. */
+  status(options?: CallOptions): Promise<RunStatus>;
+  /**
+   * Waits for the run's end, by default without a limit. It throws Canceled, or a CallError if the
+   * run has failed or stays paused.
+   */
+  result(options?: Pick<CallOptions, "timeout" | "signal">): Promise<Result>;
+  /** Yields what the steps emit, like `client.subscribe`. It ends with the run. */
+  events<T = any>(options?: SubscribeOptions): AsyncGenerator<Notice<T>, void>;
 }

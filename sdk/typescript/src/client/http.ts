@@ -1,6 +1,7 @@
 // Requests over HTTP, whichever API of the runtime makes them.
 import { CallError } from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
+import { shared } from "../common/shared.js";
 import { problemError } from "./failures.js";
 import type { Watchdog } from "./watchdog.js";
 
@@ -8,6 +9,12 @@ import type { Watchdog } from "./watchdog.js";
 export const ndjson = "application/x-ndjson";
 
 const maxLine = 64 << 20;
+
+/** The client's part of what exists once per process. */
+export const transports = shared as {
+  /** Those of Node.js, Bun and Deno. `connect` returns a WebSocket. */
+  backend?: { fetch: Fetch; connect(url: string): Promise<object> };
+};
 
 export interface HttpRequest {
   method: "GET" | "POST";

@@ -1,7 +1,8 @@
 import { CallError } from "../common/errors.js";
 import { runningHandler, shared } from "../common/shared.js";
 import { closedError } from "./failures.js";
-import { adaptFetch, errorOf, type Fetch, type HttpRequest, type HttpResponse } from "./http.js";
+import type { Fetch, HttpRequest, HttpResponse } from "./http.js";
+import { adaptFetch, errorOf, transports } from "./http.js";
 import { Monitor } from "./monitor.js";
 import type { Operation, Start } from "./operation.js";
 import type { ClientOptions } from "./options.js";
@@ -58,7 +59,7 @@ export class Nodes {
     const env = options.addresses ? {} : (globalThis.process?.env ?? {});
     this.#token = new Token(options.token ?? env.MESHNODE_APP_TOKEN, () => this.#switchUser());
     const inBrowser = "document" in globalThis || "importScripts" in globalThis;
-    const backend = inBrowser || options.fetch ? undefined : shared.backend;
+    const backend = inBrowser || options.fetch ? undefined : transports.backend;
     this.#fetch = backend?.fetch ?? adaptFetch(options.fetch ?? ((url, init) => fetch(url, init)));
     this.#hasDefaultAddress = !options.addresses;
     const addresses = options.addresses ?? (env.MESHNODE_HTTP || devAddress);

@@ -1,6 +1,8 @@
 // One request, in the terms of both transports.
+
 import { parse } from "../common/json.js";
-import { type HttpRequest, type HttpResponse, lines, ndjson, quote } from "./http.js";
+import type { HttpRequest, HttpResponse } from "./http.js";
+import { lines, ndjson, quote } from "./http.js";
 
 /** A longer line can close a socket, depending on the node's limits. It would also delay others. */
 const maxLineBytes = 16 << 10;
@@ -42,6 +44,8 @@ export class Get {
 
 /** A call or a message. */
 export class Call {
+  /** Whether it may wait for the end of a run. A node has a separate allowance for those. */
+  awaitsRun = false;
   #members: string; // of its line, except for the parameters
 
   constructor(
@@ -55,11 +59,6 @@ export class Call {
     this.#members = `"method":${quote(method, "method")},"key":${quote(key, "key")}`;
     if (stream) this.#members += `,"stream":true`;
     if (body) this.#members += `,"request":${body}`;
-  }
-
-  /** Whether it may wait for the end of a run. A node has a separate allowance for those. */
-  get awaitsRun(): boolean {
-    return "wait" in this.params || this.method.endsWith(".Result");
   }
 
   get fitsSocket(): boolean {

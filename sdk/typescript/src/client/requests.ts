@@ -1,7 +1,7 @@
 import { duration } from "../common/duration.js";
 import type { CallError } from "../common/errors.js";
+import { rejectOptions } from "../common/options.js";
 import { runningHandler, shared } from "../common/shared.js";
-import { rejectOptions } from "../entity/entity.js";
 import { Attempts } from "./attempts.js";
 import { closedError, failure, problemError, switchedError } from "./failures.js";
 import { quote } from "./http.js";

@@ -1,7 +1,8 @@
 import { CallError } from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
 import { problemError, switchedError } from "./failures.js";
-import { type HttpResponse, lines, percentEncode } from "./http.js";
+import type { HttpResponse } from "./http.js";
+import { lines, percentEncode } from "./http.js";
 import type { Nodes } from "./nodes.js";
 import type { Operation, Start } from "./operation.js";
 import { backoff, isTransient, sleep } from "./retry.js";

@@ -1,7 +1,7 @@
 // Runs a kind's Authorize; see "Authorize" in docs/reference/app-protocol.md.
 import { EffectError, EntityError, isDeliberate, isError } from "../common/errors.js";
 import type { Access, Caller, QueryContext } from "../types/context.js";
-import type { Handler } from "./entity.js";
+import type { Handler } from "../types/entity.js";
 
 /** The statuses of the errors that mean "no". */
 const denials = new Set([401, 403, 404]);

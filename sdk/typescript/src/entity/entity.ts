@@ -1,6 +1,9 @@
 import { type Duration, duration } from "../common/duration.js";
 import { parse, stringify } from "../common/json.js";
+import { rejectOptions } from "../common/options.js";
 import type { Access, Context, QueryContext } from "../types/context.js";
+import type { Entity, Handler, Index, IndexValue } from "../types/entity.js";
+import type { InputOf, OutputOf, Schema } from "../types/schema.js";
 import type {
   Empty,
   Handles,
@@ -9,8 +12,6 @@ import type {
   Signatures,
   ValidParticipants,
 } from "../types/signatures.js";
-import type { ParticipantField } from "./participants.js";
-import type { InputOf, OutputOf, Schema } from "./schema.js";
 
 const maxIndexes = 8;
 
@@ -19,9 +20,6 @@ const hooks = new Map([
   ["authorize", { name: "Authorize", type: "query" }],
   ["presencechanged", { name: "PresenceChanged", type: "method" }],
 ]);
-
-/** What an entity can be found by. */
-export type IndexValue = string | number;
 
 type IndexFunction<S> = (state: S) => IndexValue | null | undefined;
 type Indexes<S> = Record<string, IndexFunction<S> | { version?: number; value: IndexFunction<S> }>;
@@ -131,44 +129,6 @@ export interface Definition<
    * `meshnode entity migrate` converts all stored states, after which you can drop old cases.
    */
   migrate?: (state: any, schema: number) => NoInfer<S>;
-}
-
-/** A method or a query, with its options. */
-export interface Handler {
-  readonly run: (ctx: any, request: unknown, participants: unknown) => any;
-  readonly query: boolean;
-  readonly internal?: boolean;
-  readonly cachedRead?: boolean;
-  readonly participants?: readonly ParticipantField[];
-  readonly request?: Schema;
-  readonly timeout?: string;
-  readonly attempts?: number;
-  readonly backoff?: string;
-}
-
-/** A validated index. */
-export interface Index {
-  readonly name: string;
-  readonly version: number;
-  readonly value: (state: any) => unknown;
-}
-
-/** A validated kind of entity. It holds no per-key state. */
-export interface Entity<K extends string = string, S = any, M = any, Q = any, I = any> {
-  readonly kind: K;
-  readonly state: S;
-  readonly storage: "durable" | "memory";
-  readonly expire?: string;
-  readonly concurrency?: number;
-  readonly schema: number;
-  /** See {@link Definition.migrate}. */
-  readonly migrate?: (state: any, schema: number) => S;
-  /** @internal */
-  readonly handlers: ReadonlyMap<string, Handler>;
-  /** @internal */
-  readonly indexes: readonly Index[];
-  /** @internal Exists only for the compiler. */
-  readonly types?: { methods: M; queries: Q; indexes: I };
 }
 
 /** Defines a kind of entity. Pass the result to `serve`. */
@@ -361,16 +321,4 @@ function participantsOf(
       : { field, kind };
   });
   return participants.length > 0 ? participants : undefined;
-}
-
-/**
- * Throws for the options that remain after the known ones, because ignoring them would hide a
- * mistake.
- */
-export function rejectOptions(where: string, unknown: object) {
-  for (const [name, value] of Object.entries(unknown)) {
-    if (value === undefined) continue;
-    const hint = name === "delay" ? "; use after" : "";
-    throw new TypeError(`${where}: there is no option ${name}${hint}`);
-  }
 }

@@ -1,6 +1,6 @@
 import { EffectError, markPermanent } from "../common/errors.js";
 import { isText, stringify } from "../common/json.js";
-import type { Entity, Index, IndexValue } from "./entity.js";
+import type { Entity, Index, IndexValue } from "../types/entity.js";
 
 const maxIndexValue = 512; // bytes
 

@@ -1,12 +1,14 @@
 // Encodes timers and messages. A mistake fails the sender, because a delivery has no caller to
 // tell.
-import type { App } from "../app/app.js";
+
 import { type Duration, duration } from "../common/duration.js";
 import { EffectError } from "../common/errors.js";
 import { stringify } from "../common/json.js";
+import { rejectOptions } from "../common/options.js";
 import type { Authority } from "../types/context.js";
-import { type Entity, rejectOptions } from "./entity.js";
+import type { Entity } from "../types/entity.js";
 import { keysIn } from "./participants.js";
+import type { Routes } from "./route.js";
 
 export interface MessageOptions extends Authority {
   after?: Duration;
@@ -27,7 +29,7 @@ interface Sender {
 
 /** Returns the JSON of a timer that calls a method of the entity. */
 export function encodeTimer(
-  app: App,
+  app: Routes,
   { kind, handlers }: Entity,
   name: string,
   method: string,
@@ -55,7 +57,7 @@ export function encodeTimer(
 
 /** Returns the JSON of a message. Errors name it by its `index` among the run's messages. */
 export function encodeMessage(
-  app: App,
+  app: Routes,
   sender: Sender,
   index: number,
   message: Message,
@@ -74,7 +76,7 @@ export function encodeMessage(
  * Throws if the method would reject the report of the message's failure, for which it could then
  * never compensate.
  */
-function checkReplyTo(app: App, sender: Sender, method: string, message: Message) {
+function checkReplyTo(app: Routes, sender: Sender, method: string, message: Message) {
   const where = "ctx.send: replyTo";
   const { kind, handlers, storage } = sender.entity;
   const handler = handlers.get(method);

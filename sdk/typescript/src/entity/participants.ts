@@ -1,9 +1,6 @@
-import type { App, Route } from "../app/app.js";
 import { EntityError, isError } from "../common/errors.js";
-import type { Entity } from "./entity.js";
-
-/** A field of a request that holds keys of a kind, as the manifest lists it. */
-export type ParticipantField = { field: string; kind: string; optional?: boolean };
+import type { Entity, ParticipantField } from "../types/entity.js";
+import type { Route, Routes } from "./route.js";
 
 /**
  * Returns what the field holds, unchecked, or undefined if it is optional and names no participant.
@@ -20,7 +17,7 @@ type Send = (
 ) => Promise<unknown>;
 
 /** Returns the handler's third argument. The node has checked the kinds and the keys. */
-export function handlesOf(app: App, route: Route, request: any, send: Send): object {
+export function handlesOf(app: Routes, route: Route, request: any, send: Send): object {
   const fields = route.handler.participants!.map((participant) => {
     const { field, kind } = participant;
     const entity = app.entity(kind);

@@ -1,17 +1,18 @@
-import { type App, indexState, type Route } from "../app/app.js";
 import { EffectError, isError } from "../common/errors.js";
 import { stringify } from "../common/json.js";
+import { rejectOptions } from "../common/options.js";
+import type { RunningHandler } from "../common/shared.js";
 import type { Audience, Authority, Caller, Context } from "../types/context.js";
 import { encodeAudience } from "./audience.js";
 import { callerOf, Guard } from "./authorize.js";
 import { isWrite, ListHandle, MapHandle } from "./collections.js";
 import { Effects } from "./effects.js";
-import { rejectOptions } from "./entity.js";
 import type { Envelope, Host, Result } from "./host.js";
 import { encodeIndexes, encodeIndexState } from "./indexes.js";
 import { encodeMessage, encodeTimer, type MessageOptions } from "./messages.js";
 import { microtasksDone, Operations, type OperationType, pendingError } from "./operations.js";
 import { handlesOf, rethrow } from "./participants.js";
+import { indexState, type Route, type Routes } from "./route.js";
 import { validate } from "./schema.js";
 import { isFrozenError, readOnly, WorkingState } from "./state.js";
 
@@ -21,10 +22,10 @@ import { isFrozenError, readOnly, WorkingState } from "./state.js";
  * Invariant: once the run has returned or is canceled, every effect throws, and the decoded state
  * is frozen.
  */
-export class Run implements Context<unknown> {
+export class Run implements Context<unknown>, RunningHandler {
   readonly key: string;
   readonly callId: string;
-  #app: App;
+  #app: Routes;
   #route: Route;
   #call: Envelope;
   #host: Host;
@@ -42,7 +43,7 @@ export class Run implements Context<unknown> {
   #abort?: AbortController; // created on first use, because it is expensive
   #committed?: Promise<number>;
 
-  constructor(app: App, route: Route, call: Envelope, host: Host, cache?: unknown) {
+  constructor(app: Routes, route: Route, call: Envelope, host: Host, cache?: unknown) {
     this.key = call.key;
     this.callId = call.call_id;
     this.#app = app;
@@ -100,7 +101,6 @@ export class Run implements Context<unknown> {
     return this.track("ctx.committed", "read", this.#awaitCommit());
   }
 
-  /** Waits until a client may make a request, and returns the token of the run's transaction. */
   async admitRequest(): Promise<string | undefined> {
     await this.#awaitCommit(); // the request must not reveal uncommitted state
     return this.#host.transaction;
@@ -127,7 +127,6 @@ export class Run implements Context<unknown> {
     return this.read("ctx.query", { method, key, request, as_caller: asCaller });
   }
 
-  /** Makes a query or a find through the node. */
   read(
     name: string,
     query: { method: string; key: string; request: unknown; as_caller?: boolean },

@@ -1,33 +1,9 @@
 import { EntityError } from "../common/errors.js";
 import { pathSegment } from "../common/json.js";
+import type { PathStep, Schema, Verdict } from "../types/schema.js";
 
 const maxIssues = 20; // with maxText, this keeps an error below the node's limit
 const maxText = 300;
-
-type PathStep = PropertyKey | { readonly key: PropertyKey };
-type Issue = {
-  readonly message: string;
-  readonly path?: readonly PathStep[] | undefined;
-};
-type Verdict = { readonly value?: unknown; readonly issues?: readonly Issue[] | undefined };
-
-/** A validator that implements Standard Schema, as those of zod and valibot do. */
-export interface Schema {
-  /** @internal */
-  readonly "~standard": {
-    readonly validate: (value: unknown) => Verdict | Promise<Verdict>;
-    readonly types?: { readonly input: unknown; readonly output: unknown } | undefined;
-    readonly jsonSchema?: {
-      readonly input: (options: {
-        target: "draft-2020-12";
-        libraryOptions?: Record<string, unknown>;
-      }) => unknown;
-    };
-  };
-}
-
-export type InputOf<S> = S extends Schema ? NonNullable<S["~standard"]["types"]>["input"] : never;
-export type OutputOf<S> = S extends Schema ? NonNullable<S["~standard"]["types"]>["output"] : never;
 
 /**
  * Returns the schema's output, or throws an EntityError with status 400. It returns a promise if

@@ -1,6 +1,6 @@
 import { EntityError, markPermanent } from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
-import type { Entity } from "./entity.js";
+import type { Entity } from "../types/entity.js";
 import type { Envelope, Host } from "./host.js";
 
 /**

@@ -1,5 +1,6 @@
-import { App, type Route } from "../app/app.js";
+import { App } from "../app/app.js";
 import { EntityError } from "../common/errors.js";
+import type { Route } from "../entity/route.js";
 import type { Context } from "../types/context.js";
 
 /** The method of each kind that runs a test's function. The manifest does not list it. */

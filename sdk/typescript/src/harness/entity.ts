@@ -1,9 +1,10 @@
 import type { Client } from "../client/client.js";
 import { EntityError } from "../common/errors.js";
 import { randomToken } from "../common/json.js";
-import { type Entity, rejectOptions } from "../entity/entity.js";
+import { rejectOptions } from "../common/options.js";
 import { loadState } from "../entity/state.js";
 import type { Audience, Context } from "../types/context.js";
+import type { Entity } from "../types/entity.js";
 import { isWorkflow } from "../workflow/workflow.js";
 import { runMethod, type TestApp } from "./app.js";
 import type { TestNode } from "./node.js";

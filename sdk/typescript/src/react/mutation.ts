@@ -2,7 +2,7 @@ import { useCallback, useEffect, useRef, useState } from "react";
 import type { Client } from "../client/client.js";
 import type { Page } from "../client/find.js";
 import type { CallOptions } from "../client/options.js";
-import type { Entity } from "../entity/entity.js";
+import type { Entity } from "../types/entity.js";
 import type { Arguments, HandlerOf, MethodName, ReplyOf, RequestOf } from "../types/signatures.js";
 import { type Entry, type Guess, type Store, storeOf } from "./store.js";
 

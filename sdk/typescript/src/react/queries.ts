@@ -3,7 +3,7 @@ import type { Client, PageOf } from "../client/client.js";
 import { type Filter, findTarget } from "../client/find.js";
 import type { ConnectionStatus } from "../client/nodes.js";
 import { Target } from "../client/watch.js";
-import type { Entity } from "../entity/entity.js";
+import type { Entity } from "../types/entity.js";
 import type {
   Arguments,
   HandlerOf,

@@ -71,26 +71,6 @@ export interface Audience {
 }
 
 /**
- * What the `replyTo` method of a message receives: the message, with its reply or its final
- * failure. One that would exceed the limit on a request is `truncated`, and has neither `reply` nor
- * `data`.
- */
-export type Outcome<Request = any, Reply = any> = {
-  id: string;
-  method: string;
-  key: string;
-  request: Request;
-} & (
-  | { reply: Reply; error?: undefined; truncated?: undefined }
-  | { reply?: undefined; error?: undefined; truncated: true }
-  | {
-      reply?: undefined;
-      error: { status: number; code: string; detail: string; data?: unknown };
-      truncated?: true;
-    }
-);
-
-/**
  * Selects rows of a list. A range of over 10,000 rows or 8 MiB fails, so read a large one in pages.
  */
 export interface ListRange {

@@ -1,9 +1,7 @@
 // Derives the types of calls from the definitions of entities.
 
-import type { Entity, IndexValue } from "../entity/entity.js";
-import type { InputOf } from "../entity/schema.js";
-import type { Kinds } from "../index.js";
-import type { Outcome } from "./context.js";
+import type { Entity, IndexValue } from "./entity.js";
+import type { InputOf } from "./schema.js";
 
 // biome-ignore lint/complexity/noBannedTypes: it vanishes from intersections
 export type Empty = {};
@@ -217,3 +215,34 @@ export type Arguments<H, Options> =
   undefined extends RequestOf<H>
     ? [request?: RequestOf<H>, options?: Options]
     : [request: RequestOf<H>, options?: Options];
+
+/**
+ * What the `replyTo` method of a message receives: the message, with its reply or its final
+ * failure. One that would exceed the limit on a request is `truncated`, and has neither `reply` nor
+ * `data`.
+ */
+export type Outcome<Request = any, Reply = any> = {
+  id: string;
+  method: string;
+  key: string;
+  request: Request;
+} & (
+  | { reply: Reply; error?: undefined; truncated?: undefined }
+  | { reply?: undefined; error?: undefined; truncated: true }
+  | {
+      reply?: undefined;
+      error: { status: number; code: string; detail: string; data?: unknown };
+      truncated?: true;
+    }
+);
+
+/**
+ * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query` and `ctx.setTimer`.
+ * Give the type `Entity` to a kind that is written in another language.
+ *
+ *     declare module "meshnode" {
+ *       interface Kinds { cart: typeof cart; stock: typeof stock }
+ *     }
+ */
+// biome-ignore lint/suspicious/noEmptyInterface: apps add to it
+export interface Kinds {}

@@ -1,6 +1,6 @@
 import { stringify } from "../common/json.js";
 import { type Scope, shared } from "../common/shared.js";
-import type { Attempt } from "./workflow.js";
+import type { Attempt } from "../types/workflow.js";
 
 /**
  * The argument and the scope of a step's function. Invariant: it emits nothing once it has ended.

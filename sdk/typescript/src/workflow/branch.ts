@@ -1,8 +1,8 @@
 import { Canceled, isError } from "../common/errors.js";
 import { type Scope, shared } from "../common/shared.js";
+import type { BranchOutcome, TakenSignal } from "../types/workflow.js";
 import type { Instance } from "./instance.js";
 import type { Operation } from "./operation.js";
-import type { BranchOutcome, TakenSignal } from "./workflow.js";
 
 /**
  * A concurrent part of a run, and the scope of its tasks. The root is the workflow's function.

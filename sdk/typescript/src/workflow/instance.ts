@@ -8,6 +8,7 @@ import { setImmediate } from "../common/timers.js";
 import { callerOf } from "../entity/authorize.js";
 import { validate } from "../entity/schema.js";
 import type { Caller } from "../types/context.js";
+import type { Workflow } from "../types/workflow.js";
 import type { StepAttempt } from "./attempt.js";
 import { Branch } from "./branch.js";
 import type { Operation } from "./operation.js";
@@ -21,7 +22,6 @@ import {
   valueIn,
 } from "./outcome.js";
 import { Run } from "./run.js";
-import type { Workflow } from "./workflow.js";
 
 // A reply to Advance takes no further event after this many milliseconds or characters.
 const turnSlice = 100;

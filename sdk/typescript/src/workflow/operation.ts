@@ -1,8 +1,8 @@
 import { callerOf } from "../entity/authorize.js";
+import type { Attempt } from "../types/workflow.js";
 import type { StepAttempt } from "./attempt.js";
 import type { Branch } from "./branch.js";
 import { type Event, errorOf, valueIn } from "./outcome.js";
-import type { Attempt } from "./workflow.js";
 
 export type StepFunction = (attempt: Attempt) => unknown;
 

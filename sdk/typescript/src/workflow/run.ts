@@ -1,12 +1,7 @@
 import { type Duration, milliseconds } from "../common/duration.js";
 import { EffectError } from "../common/errors.js";
+import { rejectOptions } from "../common/options.js";
 import { shared } from "../common/shared.js";
-import { rejectOptions } from "../entity/entity.js";
-import { StepAttempt } from "./attempt.js";
-import { Branch, unwrap } from "./branch.js";
-import type { Instance } from "./instance.js";
-import { Operation, type StepFunction } from "./operation.js";
-import { Continuation } from "./outcome.js";
 import type {
   BranchHandle,
   BranchOutcome,
@@ -15,7 +10,12 @@ import type {
   StepOptions,
   Workflow,
   WorkflowRun,
-} from "./workflow.js";
+} from "../types/workflow.js";
+import { StepAttempt } from "./attempt.js";
+import { Branch, unwrap } from "./branch.js";
+import type { Instance } from "./instance.js";
+import { Operation, type StepFunction } from "./operation.js";
+import { Continuation } from "./outcome.js";
 
 type BranchFunction = (run: WorkflowRun) => any;
 
