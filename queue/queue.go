@@ -49,11 +49,7 @@ func (q *Queue) Show(ctx context.Context, id string) (*Message, error) {
 
 // List returns a page of messages and timers. It needs rpc.RoleRead.
 func (q *Queue) List(ctx context.Context, query Query) (*Page, error) {
-	page, err := methods.List.Call(ctx, q.caller, &query)
-	if err == nil && query.Caller != "" { // A node of version 0.2 would ignore it, and match everyone's messages.
-		page.Messages = slices.DeleteFunc(page.Messages, func(m Message) bool { return m.Caller != query.Caller })
-	}
-	return page, err
+	return methods.List.Call(ctx, q.caller, &query)
 }
 
 // Select returns the ids of all messages that match query, for Retry or Drop. It ignores After and Limit, and

@@ -155,7 +155,7 @@ func (s *search) everyKind(r *store.ClaimRequest) iter.Seq[turns.Queue] {
 // candidates returns the messages that r would claim without a limit on bytes, and the Next and Cursor of that result.
 //
 // Without a backlog, the earliest messages of the store decide it, which takes one query however many kinds there
-// are. They also have to do while a store of release 0.2 lacks the index by kind.
+// are.
 func (s *Store) candidates(
 	ctx context.Context, r *store.ClaimRequest, now int64,
 ) (docs []*document, next time.Time, cursor string, err error) {
@@ -165,7 +165,7 @@ func (s *Store) candidates(
 
 	isSelectedAndLater := func(d *document) bool { return d.Message.Next > now && r.KindLimit(d.ID.entity().Kind) > 0 }
 	decisive := len(first) <= r.Limit || slices.ContainsFunc(first, isSelectedAndLater)
-	if decisive || !s.hasKindIndex() {
+	if decisive {
 		next, cursor = claim.Run(search.among(first, r.Cursor))
 	} else {
 		claim.MaxKinds = store.MaxKinds

@@ -109,7 +109,6 @@ func (s *Store) readClock(ctx context.Context) (r clock.Reading, err error) {
 	if err != nil {
 		return r, err
 	}
-	s.format.Store(meta.Format)
 	s.skip.Store(&meta.Skip)
 	found.sharded = sharded
 	s.identity.CompareAndSwap(nil, &found)

@@ -17,7 +17,6 @@ import (
 //
 // It finds its candidates outside a transaction, so that idle polling writes nothing. A stale answer only delays them.
 func (s *Store) Claim(ctx context.Context, r store.ClaimRequest) (claims store.Claims, err error) {
-	s.claiming.Store(true)
 	r.Limit = min(max(r.Limit, 0), math.MaxInt32-1)
 	if r.MaxBytes <= 0 || r.MaxBytes > maxBytes {
 		r.MaxBytes = maxBytes
@@ -206,7 +205,7 @@ func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 			b.Oldest = timeOf(oldest.Message.Next)
 			b.Due = count(byAttempt, bson.M{"m.class": unblocked(), "m.next": bson.M{"$lte": now}})
 		}
-		if b.Due == 0 || !s.hasKindIndex() || err != nil {
+		if b.Due == 0 || err != nil {
 			return b, err
 		}
 

@@ -31,7 +31,7 @@ import (
 	"github.com/meshnode/meshnode/store/internal/clock"
 )
 
-// ErrUnsupported means that the servers cannot give the guarantees of a store, or hold one in a newer format.
+// ErrUnsupported means that the servers cannot give the guarantees of a store, or hold one in another format.
 // Retrying does not help, so store.ErrIncompatible accompanies it.
 var ErrUnsupported = errors.New("mongodb: unsupported deployment")
 
@@ -69,10 +69,8 @@ type Store struct {
 
 	// identity is nil before the first contact, and never changes afterwards.
 	identity atomic.Pointer[identity]
-	// format is that of the store, as of the latest reading of the clock.
-	format atomic.Int64
-	// claiming means that Claim has been called, so this process is a node.
-	claiming atomic.Bool
+	// hasAllKinds means that addKinds has nothing left to do.
+	hasAllKinds atomic.Bool
 	// chunks is nil unless the store is sharded, and its chunks have been read.
 	chunks atomic.Pointer[chunkMap]
 	// health is never nil, and lists no shard unless chunks is set.
@@ -119,7 +117,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		s.repeat(time.Second, connectTimeout, "abort abandoned transactions", s.abortAbandoned)
 		s.repeat(time.Second, time.Minute, "read the chunks of the shards", s.refreshChunks)
 		s.repeat(probeInterval, time.Minute, "probe the shards", s.watchShards)
-		s.repeat(time.Second, time.Hour, "upgrade the format", s.upgrade)
+		s.repeat(time.Second, time.Hour, "index old messages by kind", s.addKinds)
 	}
 	return s, err
 }

@@ -189,7 +189,9 @@ func (s *Store) identify(ctx context.Context) (found identity, meta metadata, er
 			store.ErrNotInitialized, s.db.Name())
 	case err != nil:
 		return found, meta, err
-	case meta.Format < formatFirst || meta.Format > format:
+	case meta.Format < format:
+		return found, meta, fmt.Errorf("%w: the store is from meshnode 0.2; first run version 0.3 on it, until that logs the upgrade of its format", ErrUnsupported)
+	case meta.Format > format:
 		return found, meta, fmt.Errorf("%w: the store has format %d, but this release supports %d; upgrade meshnode",
 			ErrUnsupported, meta.Format, format)
 	}

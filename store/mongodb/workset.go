@@ -90,7 +90,7 @@ func (w *workset) flush(ctx context.Context, s *Store) error {
 	for _, id := range slices.SortedFunc(maps.Keys(w.dirty), compare) {
 		d := w.docs[id]
 		if d != nil && d.Message != nil {
-			d.Message.Kind = kindOf(id.Entity) // also for a message of formatFirst
+			d.Message.Kind = kindOf(id.Entity) // also for a message of release 0.2
 		}
 		switch {
 		case d != nil && w.stored[id]:

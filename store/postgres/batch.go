@@ -28,7 +28,7 @@ func hash(s string) uint32 { return crc32.ChecksumIEEE([]byte(s)) }
 func callHash(call string) []byte { return binary.BigEndian.AppendUint32(nil, hash(call)) }
 
 // batch holds the arguments of commit_batch. The fields of each record are those of its type in
-// migrations/3.sql.
+// migrations/4.sql.
 type batch struct {
 	// txns counts the transactions. It is also the number of the one that is being added.
 	txns int
@@ -148,7 +148,7 @@ func (b *batch) add(t *store.Txn) {
 }
 
 // statusUnattempted replaces Pending as the old status of an update with Unattempted. A new field in the type
-// message_update would stop release 0.2.
+// message_update would need a migration.
 const statusUnattempted store.Status = 0
 
 func (b *batch) addUpdate(u *store.Update) {

@@ -17,23 +17,24 @@ var sqlFiles embed.FS
 // migration is a schema version. Its file in migrations/ changes the tables and types, and then all of routines/ is
 // installed again. Any change to the tables or routines of a release needs one.
 //
-// After release 0.2, it must add before it removes: the previous release keeps running, so a routine or column that it
+// It must add before it removes: the previous release keeps running, so a routine or column that it
 // uses may be dropped only by the migration after, which then raises oldestClient.
 type migration struct {
 	oldestClient int // the oldest schema version whose release can use the result
 }
 
 var migrations = [...]migration{
-	{oldestClient: 1},
-	{oldestClient: 2}, // Release 0.1 does not confirm store time.
-	{oldestClient: 3}, // Older releases would leave rows and index entries behind, and miss logged results.
-	{oldestClient: 3}, // Release 0.2 keeps running, but each of its claims reads all ready messages.
+	{oldestClient: firstVersion},
 }
 
-const schemaVersion = len(migrations)
+const (
+	// firstVersion is that of migrations[0], which creates the store. Older ones must be upgraded by release 0.3.
+	firstVersion  = 4
+	schemaVersion = firstVersion + len(migrations) - 1
+)
 
 // migrationScript is one transaction in one message, so a client that stalls holds no lock. Its
-// arguments are the schema version, the steps, the quoted schema name, and whether to create the store.
+// arguments are the schema version, the steps, the quoted schema name, whether to create the store, and firstVersion.
 const migrationScript = `
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 SET LOCAL statement_timeout = 0;
@@ -54,6 +55,8 @@ BEGIN
   SELECT coalesce(max(version), 0) INTO installed FROM %[3]s.migrations;
   IF installed > %[1]d THEN -- only a routine that this release needs and that is gone leads here
     RAISE 'found version %%, but this release supports %[1]d', installed USING ERRCODE = 'MN002';
+  ELSIF installed > 0 AND installed < %[5]d THEN
+    RAISE 'found version %%', installed USING ERRCODE = 'MN005';
   END IF;
   %[2]s
 END $script$`
@@ -79,26 +82,6 @@ func (s *Store) checkName(ctx context.Context) error {
 		store.ErrIncompatible, ErrRenamedSchema, name, s.schema)
 }
 
-// upgrade migrates an existing store. The migration outlives ctx, because it may take longer than any call waits.
-func (s *Store) upgrade(ctx context.Context) error {
-	select {
-	case s.upgrading <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	done := make(chan error, 1)
-	go func() {
-		done <- s.migrate(s.closed, false)
-		<-s.upgrading
-	}()
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return fmt.Errorf("its tables are being migrated: %w", ctx.Err())
-	}
-}
-
 // migrate brings the schema to schemaVersion, and creates it if create is set. Nodes that do so at once wait for each
 // other's lock on the table migrations. Before that table exists, all but one fail to create it, and try again.
 func (s *Store) migrate(ctx context.Context, create bool) error {
@@ -107,7 +90,7 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 		codeDuplicateTable  = "42P07"
 		codeDuplicateType   = "42710"
 	)
-	script := fmt.Sprintf(migrationScript, schemaVersion, s.migrationSteps(), s.schema, create)
+	script := fmt.Sprintf(migrationScript, schemaVersion, s.migrationSteps(), s.schema, create, firstVersion)
 	run := func(ctx context.Context, conn *pgx.Conn) error { return conn.PgConn().Exec(ctx, script).Close() }
 	return s.retry(ctx, run, codeUnique, codeDeadlock, codeDuplicateSchema, codeDuplicateTable, codeDuplicateType)
 }
@@ -122,14 +105,10 @@ func (s *Store) migrationSteps() string {
 	}
 
 	for i, m := range migrations {
-		version := i + 1
+		version := firstVersion + i
 		fmt.Fprintf(&steps, "IF installed < %d THEN\n", version)
 		execute(fmt.Sprintf("migrations/%d.sql", version))
-		fmt.Fprintf(&steps, "INSERT INTO %s.migrations VALUES (%d);\n", s.schema, version)
-		if version > 1 { // Migration 2 adds the column.
-			fmt.Fprintf(&steps, "UPDATE %s.migrations SET oldest_client = %d WHERE version = %d;\n",
-				s.schema, m.oldestClient, version)
-		}
+		fmt.Fprintf(&steps, "INSERT INTO %s.migrations VALUES (%d, %d);\n", s.schema, version, m.oldestClient)
 		if version == schemaVersion {
 			routines, _ := sqlFiles.ReadDir("routines")
 			for _, file := range routines {

@@ -61,8 +61,6 @@ type Store struct {
 
 	clock    clockSync
 	failover failover
-	// upgrading is held during a migration that a call has started.
-	upgrading chan struct{}
 	// skipPuts, if positive, is the number of rounds that skip commit_puts.
 	skipPuts atomic.Int64
 }
@@ -102,11 +100,10 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 	applyDefaults(poolConfig, cfg)
 
 	s := &Store{
-		schema:    `"` + schema + `"`,
-		log:       cfg.Logger,
-		clock:     clockSync{lock: make(chan struct{}, 1)},
-		failover:  failover{acked: map[uint32]uint64{}},
-		upgrading: make(chan struct{}, 1),
+		schema:   `"` + schema + `"`,
+		log:      cfg.Logger,
+		clock:    clockSync{lock: make(chan struct{}, 1)},
+		failover: failover{acked: map[uint32]uint64{}},
 	}
 	poolConfig.BeforeConnect = s.beforeConnect
 	poolConfig.ConnConfig.ValidateConnect = s.requirePrimary

@@ -4,7 +4,6 @@ package postgres
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"os"
 	"strconv"
@@ -52,39 +51,22 @@ func exported(t *testing.T, s *Store) (n int) {
 	return n
 }
 
-func testMigrationKeepsData(t *testing.T, db *pgtest.Server) {
-	for version := 1; version < schemaVersion; version++ {
-		install(db, version)
-		exec := session(t, db)
-		exec(`INSERT INTO meshnode.entities VALUES (7, 0, 'kind', 'a', 'old');
-			INSERT INTO meshnode.results VALUES (4e15, 'call', 'kind', 'a', 'reply');
-			INSERT INTO meshnode.messages (seq, created, due, next_attempt, ordered, blocked, id, kind, key, method, timer, header, body)
-			VALUES (nextval('meshnode.message_seq'), 1, 1, 1, false, false, 'm', 'kind', 'a', 'M', 'T', '', '')`)
-		s, err := newStore(t.Context(), Config{URL: db.URL(), Password: pgtest.Password})
-		wantError(t, err, nil)
-		t.Cleanup(s.Close)
-
-		exec("BEGIN; LOCK meshnode.entities") // the migration outlasts the call that starts it
-		ctx, cancel := context.WithCancel(t.Context())
-		done := commitAsync(ctx, s, check("a", 7))
-		db.Await(oneWaitsForLock)
-		cancel()
-		wantError(t, <-done, store.ErrUnavailable)
-		exec("ROLLBACK")
-		db.Await(fmt.Sprintf("SELECT max(version) = %d FROM meshnode.migrations", schemaVersion))
-
-		wantError(t, s.run(t.Context(), "SELECT", "check_call", new(args).int(2), nil), ErrNewerSchema)
-		wantError(t, s.run(t.Context(), "SELECT", "check_call", new(args).int(3), nil), nil) // release 0.2
-		wantConflict(t, s, put("a", 7, "new", "call"))
-		if page, err := s.Scan(t.Context(), store.ScanQuery{Kind: "kind", Without: "i", Limit: 9}); len(page) != 1 {
-			t.Errorf("without the index: %v, %v", page, err)
-		}
-		commit(t, s, withEntry(change("a", 7, store.Reindex), "x"), withRows(change("a", 7, store.Patch), 0, 2),
-			store.Txn{Updates: []store.Update{{Target: entity("a"), ID: "m", Seq: 1, From: store.Pending, To: store.Dead}}})
-		wantState(t, s, "a", "old")
-		if n := exported(t, s); n != 5 {
-			t.Errorf("%d records; want an entity, two rows, a result and a message", n)
-		}
+// These are the columns that version 0.1 has filled.
+func testOldRecords(t *testing.T, db *pgtest.Server) {
+	s := openWithoutPruner(t, db.URL(), "")
+	db.Query(`INSERT INTO meshnode.entities VALUES (7, 0, 'kind', 'a', 'old');
+		INSERT INTO meshnode.results VALUES (4e15, 'call', 'kind', 'a', 'reply');
+		INSERT INTO meshnode.messages (seq, created, due, next_attempt, ordered, blocked, id, kind, key, method, timer, header, body)
+		VALUES (nextval('meshnode.message_seq'), 1, 1, 1, false, false, 'm', 'kind', 'a', 'M', 'T', '', '')`)
+	wantConflict(t, s, put("a", 7, "new", "call"))
+	if page, err := s.Scan(t.Context(), store.ScanQuery{Kind: "kind", Without: "i", Limit: 9}); len(page) != 1 {
+		t.Errorf("without the index: %v, %v", page, err)
+	}
+	commit(t, s, withEntry(change("a", 7, store.Reindex), "x"), withRows(change("a", 7, store.Patch), 0, 2),
+		store.Txn{Updates: []store.Update{{Target: entity("a"), ID: "m", Seq: 1, From: store.Pending, To: store.Dead}}})
+	wantState(t, s, "a", "old")
+	if n := exported(t, s); n != 5 {
+		t.Errorf("%d records; want an entity, two rows, a result and a message", n)
 	}
 }
 

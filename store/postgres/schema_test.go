@@ -90,33 +90,11 @@ func testOnlyInitCreatesTheStore(t *testing.T, db *pgtest.Server) {
 	}
 }
 
-// install creates the tables of an earlier schema version.
-func install(db *pgtest.Server, version int) {
-	db.Query("DROP SCHEMA IF EXISTS meshnode CASCADE; CREATE SCHEMA meshnode; CREATE TABLE meshnode.migrations (version bigint PRIMARY KEY)")
-	for i := 1; i <= version; i++ {
-		sql, _ := sqlFiles.ReadFile(fmt.Sprintf("migrations/%d.sql", i))
-		db.Query(fmt.Sprintf("%s INSERT INTO meshnode.migrations VALUES (%d)", sql, i))
-	}
-}
-
-// Version 0.1 has left its clock standing a day ahead.
-func testMigrationFromFirstVersion(t *testing.T, db *pgtest.Server) {
-	install(db, 1)
-	ahead := time.Now().Add(24 * time.Hour)
-	db.Query(fmt.Sprintf("INSERT INTO meshnode.entities VALUES (7, 0, 'kind', 'a', 'old'); UPDATE meshnode.prune_horizon SET expires = %d", ahead.UnixMicro()))
-	s := attach(t, db.URL(), "")
-	wantState(t, s, "a", "old")
-	testkit.Eventually(t, testTimeout, "the clock to run", func() bool { return info(t, s).Now.Sub(ahead) > 50*time.Millisecond })
-}
-
-func testMigrationKeepsMessages(t *testing.T, db *pgtest.Server) {
-	install(db, 3)
-	db.Query(`INSERT INTO meshnode.messages (seq, created, due, next_attempt, ordered, blocked, id, kind, key, method, timer, header, body)
-		SELECT i, 0, i, i, false, false, int4send(i), CASE WHEN i < 10 THEN 'a' ELSE 'b' END::bytea, '', 'M', '', '', '' FROM generate_series(1, 10) i`)
-	c, err := attach(t, db.URL(), "").Claim(t.Context(), store.ClaimRequest{Limit: 2, DefaultKindLimit: 2, Lease: time.Minute})
-	if err != nil || len(c.Messages) != 2 || c.Messages[0].Seq != 1 || c.Messages[1].Seq != 10 {
-		t.Errorf("claimed %+v, %v", c, err)
-	}
+func testOlderSchema(t *testing.T, db *pgtest.Server) {
+	running := openWithoutPruner(t, db.URL(), "")
+	db.Query("UPDATE meshnode.migrations SET version = 3, oldest_client = 3")
+	wantAllFail(t, running, testTimeout, store.ErrIncompatible)
+	wantError(t, running.Init(t.Context()), store.ErrIncompatible)
 }
 
 func testTwoSchemas(t *testing.T, db *pgtest.Server) {

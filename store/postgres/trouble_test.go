@@ -28,7 +28,7 @@ func TestOneServer(t *testing.T) {
 		"BlockedCommit":                    testBlockedCommit,
 		"WriteSkew":                        testWriteSkew,
 		"LockDelaysOnlyItsTransaction":     testLockDelaysOnlyItsTransaction,
-		"MigrationKeepsData":               testMigrationKeepsData,
+		"OldRecords":                       testOldRecords,
 		"ReclaimResumes":                   testReclaimResumes,
 		"LoggedResults":                    testLoggedResults,
 		"ReceiptsLastAsLongAsTheirResults": testReceiptsLastAsLongAsTheirResults,
@@ -60,8 +60,7 @@ func TestOneServer(t *testing.T) {
 		"ClockJumps":                       testClockJumps,
 		"ClockAfterDowntime":               testClockAfterDowntime,
 		"OnlyInitCreatesTheStore":          testOnlyInitCreatesTheStore,
-		"MigrationKeepsMessages":           testMigrationKeepsMessages,
-		"MigrationFromFirstVersion":        testMigrationFromFirstVersion,
+		"OlderSchema":                      testOlderSchema,
 		"RestoredDumpIsAnotherStore":       testRestoredDumpIsAnotherStore,
 		"PlansSurviveGrowth":               testPlansSurviveGrowth,
 	} {

@@ -4,7 +4,6 @@
 // in the order of Store.Export, each after its length as a uvarint; then a length of 0; and then
 // the SHA-256 of all the stream's bytes before it. fields defines the encoding of an item.
 // The first item names the store and its time, and one may hold its storeclient.Clock. Neither is restored.
-// Format 1 is the same without rows, Meta and index entries.
 package backup
 
 import (
@@ -39,6 +38,8 @@ const (
 // ErrDamaged is wrapped by the errors for a backup that is truncated or has changed.
 var ErrDamaged = errors.New("the backup is damaged or incomplete")
 
+var errTooOld = errors.New("the backup is from meshnode 0.1 or 0.2; restore it with version 0.3, and back that store up")
+
 type Summary struct {
 	Entities   int           `json:"entities"`
 	Rows       int           `json:"rows"`
@@ -46,11 +47,10 @@ type Summary struct {
 	Messages   int           `json:"messages"`
 	MaxVersion store.Version `json:"max_version"`
 	Checksum   string        `json:"checksum"`        // in hex; it identifies the backup
-	Store      string        `json:"store,omitempty"` // the id of its store, 16 hex digits; empty in a backup of version 0.1
+	Store      string        `json:"store,omitempty"` // the id of its store, 16 hex digits
 	Offset     time.Duration `json:"offset_ns"`       // its store time plus Offset is wall time
 	Shift      time.Duration `json:"shift_ns"`        // its store time minus Shift is data time
-	// Taken is the latest store time that had certainly passed, in Unix microseconds. Before version 0.3, only the
-	// backup's last write tells.
+	// Taken is the latest store time that had certainly passed, in Unix microseconds.
 	Taken int64 `json:"taken_us"`
 }
 
@@ -130,7 +130,7 @@ func writeItems(ctx context.Context, s store.Store, w io.Writer) error {
 		_, err := out.Write(data)
 		return err
 	}
-	origin := &store.Record{Version: store.Version(max(info.Now.UnixMicro(), 0)), State: fmt.Appendf(nil, "%016x", info.ID)}
+	origin := &store.Record{Version: store.Version(max(info.Now.UnixMicro(), 1)), State: fmt.Appendf(nil, "%016x", info.ID)}
 	if err := write(store.Item{Entity: sysrecord.Origin.ID, Record: origin}); err != nil {
 		return err
 	}
@@ -169,6 +169,9 @@ func Read(r io.Reader, yield func(store.Item) error) (Summary, error) {
 		if !isData(&item) {
 			continue
 		}
+		if !d.hasTime {
+			return Summary{}, errTooOld
+		}
 		if err := yield(item); err != nil {
 			return d.summary, err
 		}
@@ -181,7 +184,9 @@ func readHeader(r io.Reader) error {
 	switch found, ok := strings.CutPrefix(string(header[:n]), magic); {
 	case !ok || n < len(header):
 		return errors.New("not a meshnode backup")
-	case found != version && found != "1\n":
+	case found == "1\n":
+		return errTooOld
+	case found != version:
 		return fmt.Errorf("the backup has the format %q, which needs a newer meshnode", strings.TrimSpace(found))
 	}
 	return nil
@@ -206,6 +211,7 @@ type decoder struct {
 	in      *bufio.Reader
 	sum     hash.Hash
 	summary Summary
+	hasTime bool // the first item has the store time, as it does since version 0.3
 }
 
 // next returns the next item. After the last one it verifies the checksum, and returns false.
@@ -240,6 +246,7 @@ func (d *decoder) next() (item store.Item, more bool, err error) {
 	}
 	switch {
 	case item.Record != nil && item.Entity == sysrecord.Origin.ID:
+		d.hasTime = item.Record.Version != 0
 		d.summary.Store = string(item.Record.State[:min(len(item.Record.State), 16)])
 	case item.Record != nil && item.Entity == sysrecord.Clock.ID:
 		clock := storeclient.ParseClock(item.Record)

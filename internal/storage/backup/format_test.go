@@ -34,13 +34,13 @@ func (s fixed) Export(_ context.Context, yield func(store.Item) error) error {
 }
 
 func sample() []store.Item {
-	items := format1Sample()
+	items := sampleWithoutRows()
 	r := items[0].Record
 	r.Meta, r.Indexes = []byte("meta"), []store.IndexEntry{{Index: "a"}, {Index: "b", Value: "\x00\xff"}}
 	return slices.Insert(items, 1, store.Item{Entity: r.Entity, Row: &store.Row{Key: "\x00\xff", Value: []byte("row")}})
 }
 
-func format1Sample() []store.Item {
+func sampleWithoutRows() []store.Item {
 	id := store.EntityID{Kind: "cart", Key: "a\x00\xff"}
 	at := func(second int) time.Time { return time.Date(2030, 1, 1, 0, 0, second, 1000, time.UTC) }
 	return []store.Item{
@@ -71,29 +71,24 @@ func backupOf(t testing.TB, s store.Store) ([]byte, Summary) {
 	return file.Bytes(), summary
 }
 
-// The files in testdata must stay readable in all later releases.
+// The file of version 0.3 must stay readable in all later releases.
 func TestReadsAllFormats(t *testing.T) {
-	old, err := os.ReadFile("testdata/format1.backup")
-	must(t, err)
-	second, err := os.ReadFile("testdata/format2.backup")
+	saved, err := os.ReadFile("testdata/0.3.backup")
 	must(t, err)
 	current, _ := backupOf(t, fixed{items: sample()})
-	for _, c := range []struct {
-		file  []byte
-		items []store.Item
-		rows  int
-	}{{old, format1Sample(), 0}, {second, sample(), 1}, {current, sample(), 1}} {
+	items := sample()
+	for _, file := range [][]byte{saved, current} {
 		var got []store.Item
-		summary, err := Read(bytes.NewReader(c.file), func(item store.Item) error {
+		summary, err := Read(bytes.NewReader(file), func(item store.Item) error {
 			got = append(got, item)
 			return nil
 		})
 		must(t, err)
-		if !reflect.DeepEqual(got, c.items) {
+		if !reflect.DeepEqual(got, items) {
 			t.Errorf("got %+v", got)
 		}
-		lastWrite := c.items[len(c.items)-1].Message.Created.UnixMicro()
-		if want := (Summary{1, c.rows, 1, 2, 1 << 50, summary.Checksum, summary.Store, 0, 0, lastWrite}); summary != want || len(summary.Checksum) != 64 {
+		lastWrite := items[len(items)-1].Message.Created.UnixMicro()
+		if want := (Summary{1, 1, 1, 2, 1 << 50, summary.Checksum, summary.Store, 0, 0, lastWrite}); summary != want || len(summary.Checksum) != 64 {
 			t.Errorf("got %+v", summary)
 		}
 	}
@@ -166,3 +161,13 @@ func FuzzParseItem(f *testing.F) {
 }
 
 func (fixed) Info(context.Context) (store.Info, error) { return store.Info{ID: 1}, nil }
+
+func TestOlderBackupsNeedTheThirdRelease(t *testing.T) {
+	for _, name := range []string{"testdata/0.1.backup", "testdata/0.2.backup"} {
+		file, err := os.ReadFile(name)
+		must(t, err)
+		if _, err := Read(bytes.NewReader(file), func(store.Item) error { return io.EOF }); err != errTooOld {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -25,10 +25,8 @@ func fields(c *codec, item *store.Item) {
 		number(c, &r.Version)
 		number(c, &r.Schema)
 		text(c, &r.State)
-		if len(c.data) > 0 { // in format 1, the item ends here
-			text(c, &r.Meta)
-			c.indexes(&r.Indexes)
-		}
+		text(c, &r.Meta)
+		c.indexes(&r.Indexes)
 	case item.Row != nil:
 		text(c, &item.Row.Key)
 		text(c, &item.Row.Value)

@@ -81,9 +81,6 @@ func Restore(ctx context.Context, s store.Store, r io.Reader, want Summary, repl
 }
 
 func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report, error) {
-	if want.Taken == 0 && want.MaxVersion != 0 {
-		return Report{}, rpc.Errorf(rpc.FailedPrecondition, "this command is older than the node; restore with the node's version of meshnode")
-	}
 	re.report.Summary = want
 	if err := re.begin(ctx); err != nil {
 		return Report{}, err

@@ -128,11 +128,6 @@ func (d *delays) resumeRestore(advances bool) {
 	})
 }
 
-// timeless makes a backup that lacks its time, like those of version 0.2.
-type timeless struct{ store.Store }
-
-func (timeless) Info(context.Context) (store.Info, error) { return store.Info{ID: 1}, nil }
-
 func TestRestoreShortensNoDelay(t *testing.T) {
 	for name, restore := range map[string]func(*delays){
 		"forced":                  func(d *delays) { d.restore(nil) },
@@ -141,15 +136,6 @@ func TestRestoreShortensNoDelay(t *testing.T) {
 		"resumed after the step":  func(d *delays) { d.resumeRestore(true) },
 		"store ahead":             func(d *delays) { d.restore(func([]byte, backup.Summary) { d.replaceStore(0) }) },
 		"all clocks ahead":        func(d *delays) { d.restore(func([]byte, backup.Summary) { d.replaceStore(year) }) },
-		"version 0.2": func(d *delays) {
-			var file bytes.Buffer
-			must(d.t, backup.Write(d.t.Context(), timeless{d.store}, &file))
-			summary, err := backup.Verify(bytes.NewReader(file.Bytes()))
-			must(d.t, err)
-			d.replaceStore(year)
-			_, err = backup.Upload(d.t.Context(), d.c.Node("a"), &file, summary, false)
-			must(d.t, err)
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {

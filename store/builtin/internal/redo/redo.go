@@ -31,12 +31,11 @@ import (
 	"github.com/meshnode/meshnode/internal/storage/disk"
 )
 
-// ErrNewerFormat means that a later version of meshnode wrote the file.
-var ErrNewerFormat = errors.New("written by a newer version")
+// ErrFormat means that the file is intact, but too new or too old for this version.
+var ErrFormat = errors.New("unsupported format")
 
 const (
-	magic = "mnraft\x00"
-	// Format 2 has the layout of 1, but locks out version 0.1, which skips entries that it cannot read.
+	magic  = "mnraft\x00"
 	format = 2
 
 	// These are the offsets of the header's fields, and its size.
@@ -233,8 +232,11 @@ func Read(fsys disk.FS, path string) (c Contents, err error) {
 	if !hasValidHeader(content) {
 		return c, fmt.Errorf("%s: %w: invalid header", path, disk.ErrCorrupt)
 	}
-	if found := content[formatOffset]; found > format {
-		return c, fmt.Errorf("%s: %w: format %d, this version reads %d", path, ErrNewerFormat, found, format)
+	switch found := content[formatOffset]; {
+	case found > format:
+		return c, fmt.Errorf("%s: %w %d: written by a newer version; this one reads %d", path, ErrFormat, found, format)
+	case found < format:
+		return c, fmt.Errorf("%s: %w %d: written by version 0.1; run version 0.3 on this directory first", path, ErrFormat, found)
 	}
 
 	unread := content[headerSize:]

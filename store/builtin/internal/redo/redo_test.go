@@ -145,7 +145,7 @@ func TestNewerFormatIsNotDamage(t *testing.T) {
 	fsys, header := newDisk(t), (&Log{size: headerSize}).encodeHeader(nil)
 	header[len(magic)]++
 	fsys.Put(path, binary.LittleEndian.AppendUint32(header[:24], checksum(header[:24])))
-	if _, err := Read(fsys, path); !errors.Is(err, ErrNewerFormat) || errors.Is(err, disk.ErrCorrupt) {
+	if _, err := Read(fsys, path); !errors.Is(err, ErrFormat) || errors.Is(err, disk.ErrCorrupt) {
 		t.Fatal(err)
 	}
 }

@@ -143,7 +143,7 @@ func Retire(cfg *Config, by Group) error {
 }
 
 // Peek returns the latest group that the directory knows, without verifying its state. The group is zero
-// if the directory is empty or the log is unreadable. It fails only with redo.ErrNewerFormat.
+// if the directory is empty or the log is unreadable. It fails only with redo.ErrFormat.
 func Peek(cfg *Config) (Group, error) {
 	group, err := peekLog(cfg)
 	if text, missing := disk.ReadFile(cfg.FS, cfg.path(retiredFile)); missing == nil {
@@ -154,7 +154,7 @@ func Peek(cfg *Config) (Group, error) {
 
 func peekLog(cfg *Config) (Group, error) {
 	log, err := redo.Read(cfg.FS, cfg.path(logFile))
-	if errors.Is(err, redo.ErrNewerFormat) {
+	if errors.Is(err, redo.ErrFormat) {
 		return Group{}, err
 	}
 	var c contents
