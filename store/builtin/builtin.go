@@ -1,16 +1,3 @@
-// Package builtin implements store.Store without a database: some nodes of the cluster keep copies
-// of the data in their directories, and replicate it with Raft over the mesh's own port.
-//
-//	s, err := builtin.Open(n, builtin.Config{Dir: "/var/lib/app/store"})
-//	defer s.Close()
-//	host := entity.NewHost(n, entity.WithStore(s))
-//	// Register the handlers, and start n. Then, once in the life of the cluster:
-//	err = s.Init(ctx) // or: meshnode store init
-//
-// A write is acknowledged when a majority of the voters has synced it to disk. The leader chooses the
-// voters among the nodes that have a directory, and replaces those that are lost. Without a majority,
-// the methods of Store fail with store.ErrUnavailable, and nothing else in the node is affected.
-// docs/how-to/run-builtin-store.md describes how to operate it.
 package builtin
 
 import (

@@ -4,6 +4,18 @@
 // one. A Limiter rejects excess calls at once, which keeps the latency low but refuses bursts. Plain services can opt
 // in to it.
 //
+// # Where work waits
+//
+// Work waits where it can be dropped or postponed. Slots and windows are a Queue.
+//
+//  1. In the store, a message waits until package delivery expects its kind's owners to have room.
+//  2. For a slot on the executing node (server/slots.go). The calls of each method have a queue, and so have the
+//     deliveries of each service, and the steps of each name (engine/slots.go). A call that a slot's holder waits for is
+//     marked as nested (wire.Origin), and needs none.
+//  3. In its entity's mailbox, with its slot. That time does not count as latency.
+//  4. For the window of its app's process (appconn/call.go), which holds only the calls that are sent and not started. The
+//     SDK's scheduler reads and writes between handlers that block.
+//
 // # Queue
 //
 // The queue predicts each wait by Little's law, and rejects work that would miss its deadline. While rejections go

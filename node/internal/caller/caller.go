@@ -1,5 +1,3 @@
-// Package caller makes the outbound calls of a node or client. For each call it picks the
-// destination, sends attempts, follows redirects, fails over, hedges and retries.
 package caller
 
 import (

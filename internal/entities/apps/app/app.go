@@ -1,5 +1,3 @@
-// Package app is the handler of the kinds that an app in another process serves. It sends the state and
-// the request to the app, and turns the response into effects.
 package app
 
 import (

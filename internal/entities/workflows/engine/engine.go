@@ -1,10 +1,3 @@
-// Package engine runs workflows, for Go and for the SDKs. A run is a durable entity with a journal, an inbox and one
-// timer. Its function runs outside the entity's mailbox, in an execution:
-//
-//	Start, Signal, Cancel, timer → entity ⇄ execution ⇄ Instance (the function and its steps)
-//
-// Package machine decides what an execution does. execution.go is its loop, which drives the function (turn.go), the
-// steps (attempt.go) and the entity (commit.go). methods.go, inbox.go, children.go and retry.go have the entity's handlers.
 package engine
 
 import (

@@ -1,3 +1,11 @@
+// A backend's call passes through these modules:
+//
+// 1. `requests` waits for room in the method's window. `attempts` gives the call its id, and decides
+//    what follows each failure.
+// 2. `nodes` picks the address, and `pool` its `link`: one unordered socket, which writes all calls
+//    of a turn of the event loop in one frame.
+// 3. Without an open link, or if the call is large, the same `request` goes over HTTP.
+
 import { duration } from "../common/duration.js";
 import { EffectError } from "../common/errors.js";
 import { randomToken, stringify } from "../common/json.js";

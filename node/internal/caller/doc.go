@@ -1,0 +1,24 @@
+// Package caller makes the outbound calls of a node or client. For each call it picks the
+// destination, sends attempts, follows redirects, fails over, hedges and retries.
+//
+// # The path of a keyed call
+//
+// Hello.Call(ctx, a, req, rpc.Key(k)), where node b owns k:
+//
+//  1. On a, rpc/method.go builds an rpc.Call. caller.go and clientcall.go run the interceptors, set the deadline, and
+//     encode the request once.
+//  2. keyed.go maps the key to its owner in the current view. For a local key it calls Server.ServeLocal.
+//  3. attempt.go appends the frame to the write buffer of the partition's connection (transport/call.go), and waits.
+//  4. On b, transport/read.go checks the limits, and queues the call for the worker pool.
+//  5. server/serve.go checks the caller's role, the access policy, ownership, the partition gate and the concurrency
+//     limit.
+//  6. server/inbound.go decodes the request, runs the interceptors and the handler, and writes the reply, which the
+//     caller's goroutine decodes.
+//
+// After a failed attempt, route.next in route.go decides what follows. It is a pure function, tested by the transcripts in
+// testdata.
+//
+// A fallback owner probes the owner before it takes over (routing/probe.go). If the owner answers, it relays the call
+// (server/takeover.go). The timeouts of pings, dials and probes follow each peer's measured round trip
+// (transport/roundtrip.go). Other short timeouts between nodes add it with outbound.PlusLatency.
+package caller
