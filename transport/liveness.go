@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
@@ -128,7 +129,7 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 		return q.measureIfDue(now, last)
 	}
 	if q.last == last { // the peer is alive and its handlers are slow, so back off
-		q.threshold = min(2*q.threshold, maxProbeBackoff*q.after)
+		q.threshold = backoff.Delay(1, q.threshold, maxProbeBackoff*q.after)
 	}
 	q.pinged = true
 	q.mark = lastRead

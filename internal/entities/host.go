@@ -144,7 +144,8 @@ type KindConfig struct {
 	Realtime realtime.Config
 	// CheckEdit is maintenance.Config.CheckEdit.
 	CheckEdit func(state []byte) ([]byte, *rpc.Error)
-	// App and Workflow describe the kind to clients and operators; see entityrpc.Kind.
+	// App and Workflow describe the kind to clients and operators; see entityrpc.Kind. By that description, package
+	// maintenance refuses to edit, import or migrate runs.
 	App      bool
 	Workflow bool
 }

@@ -5,7 +5,7 @@ package backoff
 import "time"
 
 // Delay returns first, doubled once for each earlier retry, but at most limit. It never overflows.
-func Delay(retries int, first, limit time.Duration) time.Duration {
+func Delay[D ~int | ~int64](retries int, first, limit D) D {
 	retries = max(retries, 0)
 	if first > limit>>retries {
 		return limit

@@ -10,7 +10,7 @@ func TestDelaysDoubleUpToTheLimit(t *testing.T) {
 	var previous time.Duration
 	for retries, want := range []time.Duration{3, 6, 12, 13, 13} {
 		previous = Next(previous, 3, 13)
-		if got := Delay(retries, 3, 13); got != want || previous != want {
+		if got := Delay[time.Duration](retries, 3, 13); got != want || previous != want {
 			t.Errorf("after %d retries: Delay is %d, and Next %d; want %d", retries, got, previous, want)
 		}
 	}

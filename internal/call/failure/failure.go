@@ -36,7 +36,7 @@ func (f Failure) Err() error {
 	return f.RPCError()
 }
 
-// RPCError is Err for a failure that is known to be one. Each call returns a new error, which shares Detail.
+// RPCError is like Err, but f.Code must not be rpc.OK. Each call returns a new error, which shares Detail.
 func (f Failure) RPCError() *rpc.Error {
 	e := &rpc.Error{Code: f.Code, Message: f.Message, Detail: f.Detail}
 	rpcstate.OfError(e).HTTPStatus = f.HTTPStatus

@@ -88,7 +88,7 @@ type Answer struct {
 	Node string `json:"node"`
 	Body []byte `json:"body"` // the encoded reply, if Code is OK
 	failure.Failure
-	Pushback    uint32 `json:"pushback,omitempty"`     // rpc.Error.Pushback
+	Pushback    uint32 `json:"pushback,omitempty"`     // dispatch.Pushback
 	NotExecuted bool   `json:"not_executed,omitempty"` // see rpc.NotExecuted
 	ElapsedUS   int64  `json:"elapsed_us"`             // as measured by the forwarding node
 	StoreTime   uint64 `json:"store_time,omitempty"`   // see Request.OwnID and wire.Meta

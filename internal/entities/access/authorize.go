@@ -24,7 +24,7 @@ type Question struct {
 
 // HasAuthorize reports whether the kind may have Authorize. A deploy may change that.
 func (g *Guard) HasAuthorize() bool {
-	_, possible := g.kind.Find(g.authorizeName)
+	_, possible := g.kind.FindMethod(g.authorizeName)
 	return possible
 }
 
@@ -35,7 +35,7 @@ func (g *Guard) Authorizes(caller *rpc.Identity) bool {
 
 // isInline reports whether the kind's handlers ask Authorize by themselves, with QuestionFor.
 func (g *Guard) isInline() bool {
-	m, _ := g.kind.Find(g.authorizeName)
+	m, _ := g.kind.FindMethod(g.authorizeName)
 	return m.Inline
 }
 

@@ -2,10 +2,11 @@
 //
 // Two checks guard each way in which a user reaches an entity. The policy checks names and keys, and needs no state: the
 // node's server applies it to the called key, and Guard.CheckCaller to the rest of the request. The kind's Authorize checks
-// the state: Guard.CheckRun applies it before each handler, unless an SDK does so in the handler's own trip. Where no
+// the state: Guard.CheckRun applies it before each handler, unless an SDK does so in the handler's request. Where no
 // handler runs, the built-in query CheckAccess asks it.
 //
 // Package verdicts keeps its answers about subscribers current, and usage counts the bytes that are stored for each user.
+// Package blocks keeps the blocked users. Messages and runs have further limits for users, in a users.go of their features.
 package access
 
 import (

@@ -37,8 +37,8 @@ func (m *Kind) importPart(r runtime.SystemRun, request any) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if schema := effects.State.Schema; schema > r.Input().Schema && m.kind.IsHeld(schema) {
-		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s", m.kind.WhyHeld())
+	if schema := effects.State.Schema; schema > r.Input().Schema && m.kind.RolloutForbids(schema) {
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s", m.kind.WhyRolloutForbids())
 	}
 	if !req.DryRun {
 		r.Replace(effects)

@@ -1,6 +1,8 @@
 // Package maintenance has what operators do with entities: inspect, count, migrate, edit, import and purge them. It is the
-// owner's side, and changes an entity only in a system method, which takes its turn like any call. The packages below it
-// have each task's logic, and the command line's side.
+// owner's side, and changes an entity only in a system method, which takes its turn like any call.
+//
+// Package job runs migrations and backfills, and importer and purge change one entity. Package stored exports and drops a
+// kind without its owners, transfer is the command line's side of export and import, and schemacount counts for rollouts.
 //
 // # The path of a migration
 //

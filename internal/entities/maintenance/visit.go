@@ -45,8 +45,8 @@ func (m jobKind) CheckMigration(context.Context) error {
 				m.kind.Name(), own, m.kind.Node().Name(), other.Target, other.Member)
 		}
 	}
-	if m.kind.IsHeld(own.Schema) {
-		return rpc.Errorf(rpc.FailedPrecondition, "%s", m.kind.WhyHeld())
+	if m.kind.RolloutForbids(own.Schema) {
+		return rpc.Errorf(rpc.FailedPrecondition, "%s", m.kind.WhyRolloutForbids())
 	}
 	return nil
 }
@@ -153,8 +153,8 @@ func (m *Kind) refuseVisit(d *runtime.Declaration, req *entityrpc.VisitRequest) 
 		return fmt.Sprintf("%s has %v on node %s, and not %v; finish the deploy first", m.kind.Name(), d.Target(), m.kind.Node().Name(), req.Target)
 	case !req.Migrate && !slices.Equal(d.Indexes, req.Indexes):
 		return fmt.Sprintf("%s has other indexes on node %s", m.kind.Name(), m.kind.Node().Name())
-	case req.Migrate && !req.DryRun && m.kind.IsHeld(d.Schema):
-		return m.kind.WhyHeld()
+	case req.Migrate && !req.DryRun && m.kind.RolloutForbids(d.Schema):
+		return m.kind.WhyRolloutForbids()
 	}
 	return ""
 }

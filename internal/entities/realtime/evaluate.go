@@ -100,7 +100,7 @@ func (rt *Kind) evaluate(ctx context.Context, req *live.Evaluation) (*live.Outco
 // callOf returns the call of an evaluation, unless that could have effects.
 func (rt *Kind) callOf(e *evaluation) (*rpc.Call, error) {
 	name := e.Target.Method
-	declared, _ := rt.kind.Find(name)
+	declared, _ := rt.kind.FindMethod(name)
 	isBuiltin := name == rt.findName || name == rt.checkAccessName
 	switch {
 	case !declared.Query && !isBuiltin, wire.ServiceOf(name) != rt.kind.Name(), e.Purpose == live.Shared && len(e.Viewers) == 0:

@@ -1,6 +1,9 @@
 // Package realtime is the owner's side of all that a client follows: events, presence sets, watched queries, and the chunks
 // of a streamed reply. Packages live and chunks have the caller's side.
 //
+// entityrpc.Watch subscribes to events, and live.Methods.Watch watches a query. A subscription may also join its key's
+// presence set, which the owner keeps in memory.
+//
 // # The path of an event
 //
 // After its commit, an event enters the kernel's feed. Each subscription reads that at its own pace (subscription.go). It

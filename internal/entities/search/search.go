@@ -1,8 +1,9 @@
 // Package search serves the listings of a kind, and finds entities by their indexes.
 //
 // Handlers compute the index entries, and the kernel commits them with the state. Package index encodes and reads them. If
-// Authorize applies to the caller, or a find names a query, each match needs a visit (visit.go). Package pages then fills
-// the page, and hides the refused keys in its cursor.
+// Authorize applies to the caller, or a find names a query, each match needs a visit: a query at its owner (visit.go).
+// Package pages then fills the page, and hides the refused keys in its cursor. Package realtime watches pages, and
+// maintenance/job backfills new indexes.
 package search
 
 import (

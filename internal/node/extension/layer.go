@@ -6,20 +6,20 @@ import (
 	"github.com/meshnode/meshnode/membership/member"
 )
 
-// Layer is the part that a layer above the mesh has in what a node announces, and in its readiness.
+// Layer lets the code above the mesh add to a node's announcement, and fail its readiness probe.
 type Layer interface {
-	// Review returns the layer's position, given the services that the node has handlers for. members is nil until the
+	// Review returns the layer's announcement, given the services that the node has handlers for. members is nil until the
 	// node has joined. The node calls it before it routes by a changed list of members. It must not block, or call the node.
-	Review(served []string, members *member.Snapshot) Position
+	Review(served []string, members *member.Snapshot) Announcement
 	// Problem returns why the node must fail its readiness probe, or "".
 	Problem() string
 }
 
-// AttributeBytes is the room in gossip that is reserved for Position.Attributes. Each hidden service adds five bytes.
+// AttributeBytes is the room in gossip that is reserved for Announcement.Attributes. Each hidden service adds five bytes.
 const AttributeBytes = 24
 
-// Position is what a Layer adds to a node's announcement.
-type Position struct {
+// Announcement is what a Layer adds to a node's announcement.
+type Announcement struct {
 	Hidden       member.Services // are not announced, so that the node never owns their keys
 	Down         member.Services // cannot be served for now
 	Deduplicated member.Services // see member.Meta
@@ -30,7 +30,7 @@ type Position struct {
 type Announcer interface {
 	// SetLayer sets the node's one layer.
 	SetLayer(Layer)
-	// Announce asks the layer for its position again, and gossips any change. It fails once the node has left.
+	// Announce asks the layer for its announcement again, and gossips any change. It fails once the node has left.
 	Announce() error
 }
 

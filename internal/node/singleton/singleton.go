@@ -17,7 +17,7 @@ import (
 const (
 	// registerKind is that of the jobs' registers. Each names the member that has last given its job up.
 	registerKind = "singleton"
-	// A member gives a job up after so many failures in a row, over at least so long.
+	// A member gives up a job after maxFailures consecutive failures that span at least maxFailing.
 	maxFailures = 3
 	maxFailing  = 30 * time.Second
 )

@@ -138,11 +138,11 @@ func (s *Storage) Problem() string {
 }
 
 // Review implements extension.Layer. It also publishes the verdict.
-func (s *Storage) Review(served []string, members *member.Snapshot) extension.Position {
+func (s *Storage) Review(served []string, members *member.Snapshot) extension.Announcement {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.state == nil && len(s.kinds) == 0 {
-		return extension.Position{}
+		return extension.Announcement{}
 	}
 	othersUsable := members != nil && s.observe(members)
 	v := &verdict{store: s.storeRefusal(), services: make(map[string]string)}
@@ -159,16 +159,16 @@ func (s *Storage) Review(served []string, members *member.Snapshot) extension.Po
 		s.unusableSince = time.Now()
 	}
 
-	position := s.position(served, v, healthy)
+	announcement := s.announcement(served, v, healthy)
 	if v.store == "" && len(v.services) == 0 {
 		v = nil
 	}
 	s.logVerdict(s.verdict.Swap(v), v)
-	return position
+	return announcement
 }
 
-// position returns what to announce. healthy means that the node can use its store.
-func (s *Storage) position(served []string, v *verdict, healthy bool) extension.Position {
+// announcement returns what to announce. healthy means that the node can use its store.
+func (s *Storage) announcement(served []string, v *verdict, healthy bool) extension.Announcement {
 	a := Attributes{
 		objectsToStore: s.store.Objects(),
 		inMemory:       s.kindsWith(func(k *kind) bool { return k.Announced && k.class == classMemory }),
@@ -185,7 +185,7 @@ func (s *Storage) position(served []string, v *verdict, healthy bool) extension.
 		return (classConflict || k.class == classDurable && storeConflict) && v.services[k.name] != ""
 	})
 	announced := slices.DeleteFunc(slices.Clone(served), hidden.HasName)
-	return extension.Position{
+	return extension.Announcement{
 		Hidden:       hidden,
 		Down:         s.kindsWith(func(k *kind) bool { return k.class == classDurable && !healthy }),
 		Deduplicated: s.kindsWith(func(k *kind) bool { return k.Announced && k.class == classDurable }),

@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// Record is an entity that the mesh keeps for itself. A restore never writes that of the backup.
+// Record is an entity that meshnode stores for its own use. A restore never copies a record from the backup into the store.
 type Record struct {
 	ID      store.EntityID
 	Backup  BackupRule

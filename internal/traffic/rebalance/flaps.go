@@ -1,6 +1,10 @@
 package rebalance
 
-import "time"
+import (
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/backoff"
+)
 
 // flapDamping suspends the lowering of weights while that keeps being undone, because the load shifts faster than
 // weights can follow. Times are round numbers.
@@ -37,7 +41,7 @@ func (f *flapDamping) note(name string, step int) {
 	} else if f.lowered[name] != 0 {
 		clear(f.lowered) // one shift of the load undoes them all
 		if f.count, f.last = f.count+1, f.now; f.count > 1 {
-			f.until = f.now + patience<<min(f.count, 4)
+			f.until = f.now + backoff.Delay(f.count, patience, 16*patience)
 		}
 	}
 }

@@ -1,5 +1,5 @@
 // Package announce decides what a node tells the cluster about itself: its state, weight and services, the
-// health of its app, and the position of the layer above.
+// health of its app, and the announcement of the layer above.
 package announce
 
 import (
@@ -62,7 +62,7 @@ type announcement struct {
 	appUnhealthy bool
 	cordoned     bool
 	weight       float64
-	layer        extension.Position
+	layer        extension.Announcement
 }
 
 // serviceNames is a set of names, sorted and separated by spaces. It is comparable.
@@ -133,7 +133,7 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 	if _, err := largest.Encode(); err != nil {
 		return false, err
 	}
-	next.layer = an.positionLocked(next.served)
+	next.layer = an.reviewLayerLocked(next.served)
 	changed = next != an.announced
 	an.announced = next
 	return changed, nil

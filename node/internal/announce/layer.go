@@ -30,15 +30,15 @@ func (an *Announcer) Problem() string {
 func (an *Announcer) ReviewMembers() {
 	an.mu.Lock()
 	defer an.mu.Unlock()
-	if next := an.positionLocked(an.announced.served); next != an.announced.layer {
+	if next := an.reviewLayerLocked(an.announced.served); next != an.announced.layer {
 		an.announced.layer = next
 		an.node.Go(func() { _ = an.node.Cluster().UpdateMeta(an.Fill) }) // fails only after the node has left
 	}
 }
 
-func (an *Announcer) positionLocked(served serviceNames) extension.Position {
+func (an *Announcer) reviewLayerLocked(served serviceNames) extension.Announcement {
 	if an.layer == nil {
-		return extension.Position{}
+		return extension.Announcement{}
 	}
 	var members *member.Snapshot
 	if an.joined {

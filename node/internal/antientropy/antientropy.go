@@ -11,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
@@ -62,7 +63,7 @@ const (
 	// announcers is how many members gossip the digest of their records. If all did, each change would cost
 	// as much gossip as a restart of the whole cluster.
 	announcers = 3
-	// syncDelay is the time between two exchanges.
+	// syncDelay is the shortest time between two exchanges.
 	syncDelay = 250 * time.Millisecond
 )
 
@@ -122,8 +123,8 @@ func (s *Syncer) Sync(ctx context.Context) {
 			if err := s.exchangeWith(ctx, peer); err != nil {
 				s.log.Debug().Str("member", peer).Err(err).Msg("failed to exchange plans, rollouts and registers")
 			}
+			pause.For(ctx, backoff.Delay(attempt, syncDelay, 4*syncDelay))
 			attempt++
-			pause.For(ctx, syncDelay*time.Duration(min(attempt, 4)))
 			continue
 		}
 		attempt = 0
@@ -155,7 +156,7 @@ func (s *Syncer) Fetch(ctx context.Context) error {
 // WhyWaiting returns why Fetch has not succeeded yet, or "".
 func (s *Syncer) WhyWaiting() string {
 	if err := s.fetchErr.Load(); err != nil {
-		return fmt.Sprintf("it is fetching the cluster's plans and rollouts: %v", *err)
+		return fmt.Sprintf("it is fetching the cluster's plans, rollouts and registers: %v", *err)
 	}
 	return ""
 }

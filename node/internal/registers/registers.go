@@ -24,7 +24,7 @@ const callTimeout = 10 * time.Second
 var (
 	// Push merges the sender's registers.
 	Push = rpc.NewMethod[[]Register, struct{}]("mesh.PushRegisters", rpc.MethodTimeout(callTimeout), rpc.Requires(rpc.RoleAdmin))
-	// Digests returns that of each bucket.
+	// Digests returns the digest of each bucket.
 	Digests = rpc.NewMethod[struct{}, [buckets]uint64]("mesh.RegisterDigests", rpc.MethodTimeout(callTimeout), rpc.Requires(rpc.RoleAdmin))
 	// Pull returns the registers of a bucket that the sender lacks.
 	Pull = rpc.NewMethod[PullRequest, PullReply]("mesh.PullRegisters", rpc.MethodTimeout(callTimeout), rpc.Requires(rpc.RoleAdmin))
@@ -100,7 +100,7 @@ func (r *Replica) Set(ctx context.Context, kind, key, value string) error {
 	return nil
 }
 
-// accept merges, announces and saves registers.
+// accept merges registers, notifies the OnChange listeners, and saves the new values.
 func (r *Replica) accept(list []Register) error {
 	newer, err := r.merge(list)
 	if err != nil {

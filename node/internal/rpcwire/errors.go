@@ -19,7 +19,7 @@ func IsTooLarge(err error) bool {
 	return errors.As(err, &ce) && ce.Err == transport.ErrBodyTooLarge
 }
 
-// Cause strips the mesh.CallError wrapper, which records whether a call was sent, from err.
+// Cause strips the transport.CallError wrapper, which records whether a call was sent, from err.
 func Cause(err error) error {
 	if ce, ok := errors.AsType[*transport.CallError](err); ok {
 		return ce.Err

@@ -1,4 +1,4 @@
-"""The app of sdk_memory_test.go."""
+"""The app of tests/sdk/memory_test.go."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""The app of sdk_process_test.go. A request names a file, whose creation lets the call continue."""
+"""The app of tests/sdk. A request names a file, whose creation lets the call continue."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""The app of workflow_check_test.go, which describes its arguments."""
+"""The app of tests/runs/check_test.go, which describes its arguments."""
 
 import os
 import sys

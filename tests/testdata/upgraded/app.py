@@ -1,4 +1,4 @@
-"""The app of upgrade_runs_test.go, for the SDKs of 0.2 and of this tree. app.mjs is its twin.
+"""The app of tests/upgrade, for the SDKs of 0.2 and of this tree. app.mjs is its twin.
 
 RELEASE is "old" or "new". The old release can finish no pending work, however long it runs.
 Each attempt of a step appends a line to the file ATTEMPTS.

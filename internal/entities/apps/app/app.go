@@ -167,7 +167,7 @@ func (k *kind) method(spec *rpc.Spec) *runtime.Method {
 }
 
 func (k *kind) find(method string) entityrpc.Method {
-	m, _ := k.Find(method)
+	m, _ := k.FindMethod(method)
 	return m
 }
 

@@ -26,7 +26,7 @@ type call struct {
 	run          *Run           // the latest one
 	finishStream func()         // see Streams.BeginStream; may be nil
 	serial       atomic.Uint64  // identifies a call without an id; 0 until Run.CallID needs it
-	charged      int32          // the bytes that chargeResult has counted
+	charged      int32          // the bytes that chargeOutcome has counted
 	batch        batchPlace
 	first        Run // saves an allocation
 }
@@ -250,7 +250,7 @@ func (c *call) reportOrdered() {
 
 // commit passes the effects to the backend, which releases the turn, and waits for the outcome.
 func (c *call) commit() (step, error) {
-	if err := c.chargeResult(); err != nil {
+	if err := c.chargeOutcome(); err != nil {
 		return c.machine.revised(c.run.fail(err)), nil
 	}
 	c.run.effects.Record = c.machine.record

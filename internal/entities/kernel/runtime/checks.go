@@ -2,7 +2,7 @@ package runtime
 
 // This file has the kernel's side of Guard.
 
-// Check calls check, during which the run is a query's, and has no cache. It reports whether check has tried to add effects.
+// Check calls check with the run's effects forbidden and its cache disabled. It reports whether check has tried to add effects.
 func (r *Run) Check(check func()) (triedEffects bool) {
 	r.mu.Lock()
 	r.checking = true
@@ -24,7 +24,8 @@ func (r *Run) IsChecking() bool {
 // IsPrechecked reports whether Query.Precheck has taken the place of Guard.CheckRun.
 func (r *Run) IsPrechecked() bool { return r.prechecked }
 
-// Reject makes err the outcome of the run's whole call, and keeps that from being stored.
+// Reject keeps the outcome of the run's call from being stored, and returns err, which the caller must return. In a
+// participant, it also fails the whole transaction.
 func (r *Run) Reject(err error) error {
 	if r.IsParticipant() {
 		r = r.txn.parent
@@ -37,8 +38,8 @@ func (r *Run) Reject(err error) error {
 // resultOverhead is about what the store needs for a call's result beside its key and its reply, in bytes.
 const resultOverhead = 128
 
-// chargeResult tells the guard about the outcome that the call is about to store.
-func (c *call) chargeResult() error {
+// chargeOutcome tells the guard about the outcome that the call is about to store.
+func (c *call) chargeOutcome() error {
 	k := c.kind
 	if k.hooks.Guard == nil || !c.machine.record || !k.cfg.Durable {
 		return nil

@@ -111,9 +111,9 @@ func (k *Kind) OtherTargets(maxAge time.Duration) []entityrpc.MemberTarget {
 // Declaration returns the current one. Do not modify it.
 func (k *Kind) Declaration() *Declaration { return &k.declared.Load().Declaration }
 
-// Find returns the declaration of a method, given its full name, and whether the kind may have that method. An app that
+// FindMethod returns the declaration of a method, given its full name, and whether the kind may have that method. An app that
 // has not announced its methods may have any.
-func (k *Kind) Find(name string) (m entityrpc.Method, possible bool) {
+func (k *Kind) FindMethod(name string) (m entityrpc.Method, possible bool) {
 	kind := entityrpc.Kind{Name: k.cfg.Name, Methods: k.declared.Load().Methods}
 	m, found := kind.Find(name)
 	return m, found || k.cfg.AnyMethod != nil && len(kind.Methods) == 0
@@ -128,7 +128,7 @@ func (k *Kind) MethodNamed(name string) *Method {
 	if m, ok := k.host.methods.Load(name); ok {
 		return m.(*Method)
 	}
-	if _, possible := k.Find(name); !possible || k.cfg.AnyMethod == nil {
+	if _, possible := k.FindMethod(name); !possible || k.cfg.AnyMethod == nil {
 		return nil
 	}
 	return k.cfg.AnyMethod(spec)
@@ -136,6 +136,6 @@ func (k *Kind) MethodNamed(name string) *Method {
 
 // TimeoutOf returns the timeout of a method that a feature calls by itself.
 func (k *Kind) TimeoutOf(name string) time.Duration {
-	declared, _ := k.Find(name)
+	declared, _ := k.FindMethod(name)
 	return cmp.Or(declared.Timeout, k.host.env.CallTimeout)
 }

@@ -39,7 +39,7 @@
 //  4. One store transaction commits all drafts, and checks every entity that was read. The lenders get the new records and
 //     events, and then the calls reply.
 //
-// # What is no feature
+// # What stays in the kernel
 //
 // A commit writes messages, timers and events together with the state, and both backends and the loans handle them. So their
 // forms are in the kernel (packages message, schedule and feed), and only their delivery is a feature. Expiry and a rollout's

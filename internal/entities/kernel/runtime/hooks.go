@@ -15,10 +15,10 @@ import (
 // Hooks are the points at which features take part in a kind's calls. Each may be nil. A feature can also serve a method
 // of its own, with Kind.Register or Kind.Registrar.
 type Hooks struct {
-	Guard    Guard
-	Holds    Holds
-	Observer Observer
-	Streams  Streams
+	Guard    Guard    // package access
+	Holds    Holds    // package pauses
+	Observer Observer // package realtime, for watches
+	Streams  Streams  // package realtime, for streamed replies
 	// Declared is called after each change of the declaration.
 	Declared func()
 }
@@ -27,7 +27,7 @@ type Hooks struct {
 type Guard interface {
 	// CheckCaller runs before the call waits for its turn or for loans.
 	CheckCaller(m *Method, caller *rpc.Identity, key string, req any, isMessage bool) error
-	// CheckRun runs before each handler, also a participant's. See Run.Check and Run.Reject.
+	// CheckRun runs before each handler, also a participant's, unless Query.Precheck has succeeded. See Run.Check and Run.Reject.
 	CheckRun(r *Run, req any) error
 	// CheckSender runs for each message that the handler sends on behalf of someone.
 	CheckSender(r *Run, sender *rpc.Identity, m *store.Message) error
@@ -61,7 +61,7 @@ func (t Turn) IsDelivery() bool {
 
 // IsOperatorMethod reports whether the method is built in, and only for admins.
 func (t Turn) IsOperatorMethod() bool {
-	declared, _ := t.call.kind.Find(t.call.Info.Method)
+	declared, _ := t.call.kind.FindMethod(t.call.Info.Method)
 	return t.call.method.Spec.Role() == rpc.RoleAdmin && declared.Name == ""
 }
 

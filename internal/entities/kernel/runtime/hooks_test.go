@@ -71,7 +71,8 @@ func (*transcript) Reindexed(_, _ []store.IndexEntry)                       {}
 func (h *transcript) Run(q runtime.Query) (any, error)                      { return q.Invoke(h) }
 func (*transcript) Relayed()                                                {}
 func (h *transcript) MarkPersonal()                                         { _ = h.add("personal") }
-func (h *transcript) MarkUntracked()                                        { _ = h.add("untracked") }
+
+func (h *transcript) MarkUntracked() { _ = h.add("untracked") }
 
 func TestEachHookCanStopACallWhoseRetryThenRuns(t *testing.T) {
 	const all = "caller, turn, run a, sender, outcome, changed a"

@@ -46,7 +46,7 @@ func (r *Run) readerNeeded() *relay.Needs {
 	r.eachSchema(func(k *Kind, schema uint32) {
 		known := k.declared.Load().Schema
 		newer = newer || known != 0 && schema > known
-		held = held || schema < known && k.IsHeld(known)
+		held = held || schema < known && k.RolloutForbids(known)
 	})
 	if !newer && (!held || c.servesAsReader()) {
 		return nil

@@ -49,8 +49,8 @@ func (k *Kind) schemaLimit(wanted uint32) uint32 {
 	return 0
 }
 
-// IsHeld reports whether a rollout forbids this node to give an entity this schema.
-func (k *Kind) IsHeld(schema uint32) bool {
+// RolloutForbids reports whether a rollout forbids this node to give an entity this schema.
+func (k *Kind) RolloutForbids(schema uint32) bool {
 	return k.schemaLimit(schema) != 0
 }
 
@@ -59,13 +59,13 @@ func (k *Kind) IsHeld(schema uint32) bool {
 func (r *Run) checkRollout() error {
 	k := r.call.kind
 	schema := r.effects.State.Schema
-	if schema <= r.input.Schema || !k.IsHeld(schema) {
+	if schema <= r.input.Schema || !k.RolloutForbids(schema) {
 		return nil
 	}
 
 	k.stats.held.Add(1)
 	k.log.Warn().Str("method", r.Info().Method).Msg("a call failed, because a rollout forbids the migration that it needs")
-	err := rpc.Errorf(rpc.Unavailable, "migration held: the call would give %s the schema %d, but %s", r.call, schema, k.WhyHeld())
+	err := rpc.Errorf(rpc.Unavailable, "migration held: the call would give %s the schema %d, but %s", r.call, schema, k.WhyRolloutForbids())
 	err.Detail = []byte(entityrpc.MigrationHeld)
 	err.RetryAfter = time.Second
 	if r.IsParticipant() {
@@ -74,8 +74,8 @@ func (r *Run) checkRollout() error {
 	return err
 }
 
-// WhyHeld explains IsHeld to an operator.
-func (k *Kind) WhyHeld() string {
+// WhyRolloutForbids explains RolloutForbids to an operator.
+func (k *Kind) WhyRolloutForbids() string {
 	rollout, _ := k.Rollout()
 	return fmt.Sprintf("the rollout of %s keeps %s at schema %d, until an operator rolls out a version with --migrate",
 		rollout.Version, k.cfg.Name, rollout.Schema)

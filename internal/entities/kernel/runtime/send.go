@@ -76,7 +76,7 @@ func (r *Run) nonceOf(m *messages.Message, target *entityrpc.Method) []byte {
 // ReplyTo returns the address of a method of the run's entity, given its full name.
 func (r *Run) ReplyTo(method string) (*message.ReplyTo, error) {
 	k := r.call.kind
-	switch declared, _ := k.Find(method); {
+	switch declared, _ := k.FindMethod(method); {
 	case !k.cfg.Durable:
 		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s is in memory, so it cannot get replies to its messages; make it durable", k.cfg.Name)
 	case wire.ServiceOf(method) != k.cfg.Name:

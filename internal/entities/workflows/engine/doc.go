@@ -12,7 +12,7 @@
 //     if it fires and a probe fails, another one starts (methods.go).
 //  2. The execution (execution.go) passes events to an instance of the function, which reacts to each with commands
 //     (turn.go). The instance keeps the tree of branches. For an app, these turns and the steps are ordinary calls
-//     (app/workflow.go).
+//     (apps/app/workflow.go).
 //  3. Package machine turns commands, outcomes, the inbox and the time into entries. One commit stores a result, with the
 //     starts and cancellations that follow from it (commit.go). Only then do the next steps run (attempt.go).
 //  4. Signals and the outcomes of calls enter the inbox through the mailbox (inbox.go), after any Start that was sent

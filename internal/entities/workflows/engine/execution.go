@@ -73,7 +73,7 @@ type execution struct {
 	halt *release
 	// held means that the run only records the outcomes of its running steps. See updateHeld.
 	held bool
-	// caughtUp is Kind.PausedFor as of when the run last had no held message.
+	// caughtUp is pauses.Kind.Total as of when the run last had no held message.
 	caughtUp time.Duration
 
 	mu sync.Mutex
