@@ -153,6 +153,7 @@ func (n *core) wireRecords() {
 	inside.DeclareSchema = n.planner.DeclareSchema
 	inside.RolloutOf = n.planner.RolloutOf
 	inside.Registers = n.registers
+	inside.Policy.EnforceBlocks(n.registers)
 }
 
 // wire creates the router, the announcer, the joiner, the server, the caller and their endpoint.

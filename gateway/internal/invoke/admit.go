@@ -61,7 +61,12 @@ func (v *Invoker) admit(who *auth.Principal, method, key string) error {
 	if err := v.UserRate.CountCall(who.Owner.Name); err != nil {
 		return err
 	}
-	if denied := v.Policy.Check(who.Identity, method, key); denied != nil {
+	return v.checkPolicy(who, method, key)
+}
+
+func (v *Invoker) checkPolicy(who *auth.Principal, method, key string) error {
+	use := policy.Use{Method: method, Key: key, Prefix: entityrpc.TakesPrefix(method)}
+	if denied := v.Policy.CheckUse(who.Identity, use); denied != nil {
 		return refusal(who, denied)
 	}
 	return nil

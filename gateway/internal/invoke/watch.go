@@ -29,8 +29,8 @@ func (v *Invoker) AdmitWatch(who *auth.Principal, method, key string, request []
 		return Watch{}, problem.TooLong(live.MaxRequest)
 	}
 	if who.IsUser() {
-		if denied := v.Policy.Check(who.Identity, method, key); denied != nil {
-			return Watch{}, refusal(who, denied)
+		if err := v.checkPolicy(who, method, key); err != nil {
+			return Watch{}, err
 		}
 	}
 	body, err := format.JSON.Encode(request)

@@ -19,8 +19,8 @@ import (
 type Enforcer struct {
 	policy  atomic.Pointer[Policy]
 	version atomic.Uint64
-	blocked atomic.Pointer[func(user string) bool]
-	streams sync.Map // set of *func(), each of which checks one open stream again
+	blocks  Registers // nil in a client
+	streams sync.Map  // set of *func(), each of which checks one open stream again
 
 	log, denials zerolog.Logger // denials is rate-limited
 	onDenial     func()
@@ -40,15 +40,6 @@ func (e *Enforcer) Set(p *Policy) {
 
 // Version changes with each Set.
 func (e *Enforcer) Version() uint64 { return e.version.Load() }
-
-// SetBlocked sets the test for the users to whom no rule applies. Call CheckStreams whenever its answers change.
-func (e *Enforcer) SetBlocked(isBlocked func(user string) bool) { e.blocked.Store(&isBlocked) }
-
-// IsBlocked reports whether an operator has blocked the user with this name.
-func (e *Enforcer) IsBlocked(user string) bool {
-	isBlocked := e.blocked.Load()
-	return isBlocked != nil && (*isBlocked)(user)
-}
 
 // AfterBlock runs f on its own goroutine once a user is blocked.
 func (e *Enforcer) AfterBlock(user string, f func()) (stop func()) {

@@ -89,8 +89,8 @@ func (p parser) value(dst []byte, depth int) ([]byte, error) {
 	case '0':
 		return appendNumber(dst, token.String())
 	}
-	mayBeScalar := p.exact && token.Kind() == '{'
-	if depth > wire.MaxBodyDepth || depth == wire.MaxBodyDepth && !mayBeScalar {
+	// In the exact form, the innermost level may be a tagged scalar or an empty container.
+	if depth > wire.MaxBodyDepth || depth == wire.MaxBodyDepth && !p.exact {
 		return nil, fmt.Errorf("it nests deeper than %d levels", wire.MaxBodyDepth)
 	}
 	if token.Kind() == '{' {

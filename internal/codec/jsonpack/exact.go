@@ -99,6 +99,9 @@ func (p parser) tagged(dst []byte, tag string, depth int) (_ []byte, err error) 
 		packed, err = repack[float32](p.in)
 	case rawTag:
 		packed, err = read[[]byte](p.in)
+		if isNested := depth > 1; isNested && err == nil { // Anything but one value would shift its neighbors.
+			err = wire.Scan(packed, wire.MaxBodyDepth)
+		}
 	case mapTag:
 		packed, err = p.pairs(depth)
 	default:
@@ -148,6 +151,9 @@ func (p parser) skip(delimiter byte) bool {
 }
 
 func read[T any](in *jsonscan.Decoder) (v T, err error) {
+	if in.PeekKind() == 'n' {
+		return v, errors.New("its value must not be null")
+	}
 	text, err := in.ReadValue()
 	if err == nil {
 		err = json.Unmarshal(text, &v)

@@ -72,8 +72,16 @@ func (j *Job) Assignee() string {
 	return ""
 }
 
-// Assigned reports whether this node is the assignee.
-func (j *Job) Assigned() bool { return j.Assignee() == j.Node.Name() }
+// Assigned reports whether this node is the assignee. If not, the failures of its last turn are forgotten.
+func (j *Job) Assigned() bool {
+	if j.Assignee() == j.Node.Name() {
+		return true
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.failures = 0
+	return false
+}
 
 // Report takes the outcome of one round of the job on this node. If those keep failing, the turn passes to the next member.
 func (j *Job) Report(ctx context.Context, err error) {

@@ -51,7 +51,7 @@ func TestWhoRunsAJob(t *testing.T) {
 		key += "k"
 	}
 	for name, test := range map[string]struct {
-		rounds   string // x fails, and . succeeds
+		rounds   string // x fails, . succeeds, and - succeeds while b is ineligible
 		interval time.Duration
 		cluster  cluster
 		want     string // who runs each round
@@ -63,18 +63,22 @@ func TestWhoRunsAJob(t *testing.T) {
 		"the same after single failures":    {"xx.xx.x", time.Minute, cluster{}, "bbbbbbb"},
 		"the only one, despite failures":    {"xxxxxxx", time.Minute, cluster{ineligible: []string{"b", "c"}}, "aaaaaaa"},
 		"the owner, if who failed has left": {".", time.Minute, cluster{register: "gone"}, "b"},
+		"the same after an earlier turn":    {"xx-x.", time.Minute, cluster{}, "bbabb"},
 		"nobody":                            {".", time.Minute, cluster{ineligible: []string{"a", "b", "c"}}, ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := &test.cluster
 			c.table = table
 			var jobs []*Job
+			var round rune
 			for _, self := range c.Members().Names() {
-				eligible := func(m member.Info) bool { return !slices.Contains(c.ineligible, m.Name) }
+				eligible := func(m member.Info) bool {
+					return !slices.Contains(c.ineligible, m.Name) && (round != '-' || m.Name != "b")
+				}
 				jobs = append(jobs, &Job{Node: named{c, self}, Registers: c, Key: key, Eligible: eligible})
 			}
 			got := ""
-			for _, round := range test.rounds {
+			for _, round = range test.rounds {
 				for _, j := range slices.DeleteFunc(slices.Clone(jobs), func(j *Job) bool { return !j.Assigned() }) {
 					got += j.Node.Name()
 					j.Report(t.Context(), map[rune]error{'x': io.EOF}[round])

@@ -1,15 +1,15 @@
 // Package blocks keeps the end users whom an operator has blocked. They are in the mesh's registers and not in the store,
-// because a block must work when the user has filled the store, and on nodes without one.
+// because a block must work when the user has filled the store, and on nodes without one. Every node's policy.Enforcer
+// applies them.
 package blocks
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"slices"
 	"unicode/utf8"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -17,7 +17,7 @@ import (
 
 const (
 	// kind is that of the registers. A register's key is a digest of the user's name, and its value is the name.
-	kind = "block"
+	kind = policy.BlockKind
 	// maxUsers includes those who are unblocked again. Their empty registers keep the old blocks from returning.
 	maxUsers = 100_000
 	maxName  = 512 // bytes
@@ -29,37 +29,22 @@ type list struct {
 	pageBytes int
 }
 
-// Attach makes n enforce the blocks, and serve admin.BlockUser and admin.BlockedUsers. Further calls do nothing.
+// Attach makes n serve admin.BlockUser and admin.BlockedUsers. Further calls do nothing.
 func Attach(n *node.Node) {
 	extension.Attach(n, func() *list {
 		inside := extension.Of(n)
 		l := &list{registers: inside.Registers, pageBytes: inside.MaxBody / 4}
-		inside.Policy.SetBlocked(l.isBlocked)
-		inside.Registers.OnChange(inside.Policy.CheckStreams)
 		admin.BlockUser.Handle(n, l.serveBlock)
 		admin.BlockedUsers.Handle(n, l.servePage)
 		return l
 	})
 }
 
-func keyOf(user string) string {
-	digest := sha256.Sum256([]byte(user))
-	return hex.EncodeToString(digest[:])
-}
-
-func (l *list) isBlocked(user string) bool {
-	if l.registers.Len(kind) == 0 { // saves the digest
-		return false
-	}
-	name, _ := l.registers.Get(kind, keyOf(user))
-	return name != ""
-}
-
 func (l *list) serveBlock(ctx context.Context, req *admin.UserBlock) (*struct{}, error) {
 	if req.User == "" || len(req.User) > maxName || !utf8.ValidString(req.User) {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "a user's name is 1 to %d bytes of UTF-8", maxName)
 	}
-	key := keyOf(req.User)
+	key := policy.BlockKey(req.User)
 	switch _, known := l.registers.Get(kind, key); {
 	case !known && !req.Blocked:
 		return nil, rpc.Errorf(rpc.NotFound, "the user %q is not blocked; 'meshnode user top' lists those who are", req.User)

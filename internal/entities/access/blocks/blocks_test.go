@@ -24,7 +24,7 @@ type cluster struct {
 	dir string
 }
 
-// run gives a test a cluster in which each node has a file, and all except "plain" enforce blocks.
+// run gives a test a cluster in which each node has a file, and all except "plain" serve the admin methods.
 func run(t *testing.T, test func(c *cluster)) {
 	testcluster.Run(t, func(t *testing.T) {
 		c := &cluster{t: t, dir: t.TempDir()}
@@ -76,6 +76,9 @@ func TestOldBlockDoesNotReturn(t *testing.T) {
 		c.Start("plain")
 		c.set(c.Start("a"), "user-0", false, rpc.OK)
 		testkit.Eventually(c.t, time.Minute, "the plain node has both", func() bool { return extension.Of(c.Node("plain")).Registers.Len(kind) == 2 })
+		if !isBlocked(c.Node("plain"), "user-1") {
+			c.t.Error("a node with only plain services does not enforce blocks")
+		}
 		c.Crash("a")
 		c.Crash("plain")
 

@@ -102,7 +102,9 @@ func (r *Runner) refresh(ctx context.Context, kind *entityrpc.Kind) error {
 // which those are. It reports whether some have failed, or have a schema that is not this node's.
 func (r *Runner) backfill(ctx context.Context, kind *entityrpc.Kind) (stuck bool) {
 	incomplete, err := r.countMissing(ctx, kind)
-	r.cfg.Assignment.Report(ctx, err)
+	if len(incomplete) == 0 { // Otherwise the visits show whether the job works on this node.
+		r.cfg.Assignment.Report(ctx, err)
+	}
 	if err != nil {
 		return false // The store's client has logged it.
 	}

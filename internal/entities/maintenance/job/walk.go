@@ -134,7 +134,11 @@ func (r *Runner) visitAll(ctx context.Context, keys []string, req entityrpc.Visi
 	}
 	for i, key := range keys {
 		// Retries go one at a time, so that an entity which blocks its app does not fail the others again.
-		switch last := r.retry(ctx, key, req, <-attempts[i]); {
+		last := r.retry(ctx, key, req, <-attempts[i])
+		if !req.Migrate { // A migration reports its steps instead.
+			r.cfg.Assignment.Report(ctx, last.transientError())
+		}
+		switch {
 		case last.err != nil:
 			failure := entityrpc.Failure{Key: key, Error: fmt.Sprintf("%.512s", rpc.AsError(last.err).Message)}
 			sum.Add(entityrpc.Progress{Failed: 1, Failures: []entityrpc.Failure{failure}})
@@ -154,6 +158,14 @@ type attempt struct {
 	err error
 }
 
+// transientError returns the attempt's error unless the entity is at fault, in which case no other node would do better.
+func (a attempt) transientError() error {
+	if a.err == nil || !isTransient(rpc.AsError(a.err)) {
+		return nil
+	}
+	return a.err
+}
+
 // visit runs Kind.Visit on a goroutine of its own, which users' code may end.
 func (r *Runner) visit(ctx context.Context, key string, req entityrpc.VisitRequest) <-chan attempt {
 	result := make(chan attempt, 1)
@@ -168,7 +180,7 @@ func (r *Runner) visit(ctx context.Context, key string, req entityrpc.VisitReque
 // retry repeats a visit while its last attempt has failed transiently.
 func (r *Runner) retry(ctx context.Context, key string, req entityrpc.VisitRequest, last attempt) attempt {
 	giveUp := time.Now().Add(retryTimeout)
-	for last.err != nil && isTransient(rpc.AsError(last.err)) && time.Now().Before(giveUp) && pause.For(ctx, retryInterval) {
+	for last.transientError() != nil && time.Now().Before(giveUp) && pause.For(ctx, retryInterval) {
 		last = <-r.visit(ctx, key, req)
 	}
 	return last

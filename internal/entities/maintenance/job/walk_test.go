@@ -1,0 +1,51 @@
+package job
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/singleton"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// failingNode fails every visit, and notes whether it gives up its job.
+type failingNode struct {
+	Kind
+	singleton.Node
+	code     rpc.Code
+	resigned bool
+}
+
+func (*failingNode) Name() string                   { return "a" }
+func (*failingNode) Logger() zerolog.Logger         { return zerolog.Nop() }
+func (*failingNode) Get(_, _ string) (string, bool) { return "", false }
+
+func (n *failingNode) Set(context.Context, string, string, string) error {
+	n.resigned = true
+	return nil
+}
+
+func (n *failingNode) Visit(context.Context, string, entityrpc.VisitRequest) (*entityrpc.Visited, error) {
+	return nil, rpc.Errorf(n.code, "failed")
+}
+
+func TestBackfillMovesUnlessTheEntitiesAreAtFault(t *testing.T) {
+	for code, want := range map[rpc.Code]bool{rpc.Unavailable: true, rpc.Internal: false} {
+		synctest.Test(t, func(t *testing.T) {
+			n := &failingNode{code: code}
+			r := Runner{cfg: Config{Kind: n, Assignment: &singleton.Job{Node: n, Registers: n}}}
+			for range 3 {
+				_, _ = r.visitAll(t.Context(), []string{"k"}, entityrpc.VisitRequest{})
+				time.Sleep(time.Minute)
+			}
+			if n.resigned != want {
+				t.Errorf("visits fail with %v: resigned is %v", code, n.resigned)
+			}
+		})
+	}
+}
