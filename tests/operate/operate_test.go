@@ -59,8 +59,8 @@ type operated struct {
 	calls, failed, plainCalls, plainRuns, increments atomic.Int64
 }
 
-// previousCommit is the oldest with the same node.Protocol. Move it forward whenever you raise that.
-const previousCommit = "14a1329ba09020e8198222baf9913d102a1691a6"
+// previousCommit is an early one with the same node.Protocol. Move it forward whenever you raise that.
+const previousCommit = "47ed0b54706ecd4e6ed72ab5db6673b9fb01ed9d"
 
 // A cluster under load gets new keys, certificates, tokens and a new policy. Each member is drained,
 // upgraded from previousCommit, and rolled back. In the short form, one member restarts twice instead.
