@@ -49,7 +49,11 @@ func (q *Queue) Show(ctx context.Context, id string) (*Message, error) {
 
 // List returns a page of messages and timers. It needs rpc.RoleRead.
 func (q *Queue) List(ctx context.Context, query Query) (*Page, error) {
-	return methods.List.Call(ctx, q.caller, &query)
+	page, err := methods.List.Call(ctx, q.caller, &query)
+	if err == nil && query.Caller != "" { // Nodes do not filter by it.
+		page.Messages = slices.DeleteFunc(page.Messages, func(m Message) bool { return m.Caller != query.Caller })
+	}
+	return page, err
 }
 
 // Select returns the ids of all messages that match query, for Retry or Drop. It ignores After and Limit, and

@@ -163,14 +163,14 @@ func Read(r io.Reader, yield func(store.Item) error) (Summary, error) {
 		if err != nil {
 			return Summary{}, cmp.Or(src.err, fmt.Errorf("%w: %w", ErrDamaged, err))
 		}
+		if !more && !d.hasTime { // Only the checksum tells this from damage.
+			return Summary{}, errTooOld
+		}
 		if !more {
 			return d.summary, nil
 		}
-		if !isData(&item) {
+		if !d.hasTime || !isData(&item) {
 			continue
-		}
-		if !d.hasTime {
-			return Summary{}, errTooOld
 		}
 		if err := yield(item); err != nil {
 			return d.summary, err
