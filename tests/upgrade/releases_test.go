@@ -74,6 +74,7 @@ func TestOldRecordsLoadAfterTheThirdReleaseHasOpenedThem(t *testing.T) {
 		current.checkReplay(t, o.path("opened.backup"), o.app())
 		for _, n := range []*releaseNode{upgraded, restored} {
 			n.await("call room.Read --key lobby")
+			n.await("store confirm-time") // The data is older than --max-downtime.
 			n.checkRuns(readAttempts(t, o.path("attempts")))
 			n.checkEntities()
 		}
@@ -91,6 +92,7 @@ func TestOldReleasesMustUpgradeThroughTheThird(t *testing.T) {
 		}
 
 		empty := thisTree(t, "new").start(t, emptyStoreFlags(t, "builtin"), "")
+		empty.await("store status")
 		if r := empty.Run("store restore " + o.path("written.backup")); r.Status == 0 || !strings.Contains(r.Stderr, "version 0.3") {
 			t.Errorf("the restore has ended with status %d: %s", r.Status, r.Stderr)
 		}
