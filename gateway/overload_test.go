@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -92,8 +93,14 @@ func TestOverloadedServiceLeavesRoomOnItsSocket(t *testing.T) {
 			lines = append(lines, callText(id+1, "cart.Hang", "{}"))
 		}
 		c := newSocketHarness(t, Limits{}).greet("secret").send(lines...)
+		var refusals strings.Builder // in any order
+		for range maxOperations / 4 {
+			refusals.WriteString(c.next() + "\n")
+		}
 		for id := maxOperations/4*3 + 1; id <= maxOperations; id++ {
-			c.want(fmt.Sprintf(`"id":%d,.*"status":429.*cart.*"retry_after_ms":1000`, id))
+			if want := fmt.Sprintf(`"id":%d,.*"status":429.*cart.*"retry_after_ms":1000`, id); !regexp.MustCompile(want).MatchString(refusals.String()) {
+				t.Fatalf("no answer matches %s", want)
+			}
 		}
 		c.send(callText(maxOperations+1, "room.Say", 0)).want(`"reply":1`)
 	})

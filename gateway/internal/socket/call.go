@@ -42,19 +42,20 @@ func (s *socket) startCall(op *operation, line *callLine, size int) error {
 	if err := s.reserveBytes(op, who, req, size+callOverhead); err != nil {
 		return err
 	}
+	// The reader must not wait for the catalog. Until that answers, the method counts as an ordinary one, and a refusal is
+	// provisional. The bytes of such calls bound their number.
 	declared, isKnown := s.Invoker.Catalog.CachedMethod(req.Method)
-	if isKnown {
-		if err := s.reserveOperation(op, req, declared); err != nil {
-			return err
-		}
+	refusal := s.reserveOperation(op, req, declared)
+	if refusal != nil && isKnown {
+		return refusal
 	}
 	if req.Dest.Kind == rpc.ToKey && !s.unordered {
 		s.joinLane(op, lane{wire.ServiceOf(req.Method), req.Dest.Key})
 	}
 	s.workers.Go(func() {
 		s.run(op, func() ([]byte, error) {
-			if !isKnown { // The reader must not wait for the catalog. Meanwhile the calls' bytes bound their number.
-				if err := s.reserveOperation(op, req, s.Invoker.Catalog.MethodOf(op.ctx, req.Method)); err != nil {
+			if !isKnown {
+				if err := s.reviseReservation(op, req, refusal); err != nil {
 					return nil, err
 				}
 			}
@@ -82,7 +83,29 @@ func (s *socket) reserveOperation(op *operation, req *invoke.Request, declared e
 	if err != nil {
 		return err
 	}
-	return op.held.add(s.opShares.Reserve(wire.ServiceOf(req.Method), 1, int64(free)))
+	release, err := s.opShares.Reserve(wire.ServiceOf(req.Method), 1, int64(free))
+	if err != nil {
+		s.releaseOperation(op)
+		return err
+	}
+	op.releaseShare = release
+	return nil
+}
+
+// reviseReservation waits for the method's declaration, and repeats a reserveOperation that has failed or was mistaken.
+func (s *socket) reviseReservation(op *operation, req *invoke.Request, refusal error) error {
+	declared := s.Invoker.Catalog.MethodOf(op.ctx, req.Method)
+	if refusal == nil && !declared.Waits {
+		return nil
+	}
+	s.releaseOperation(op)
+	return s.reserveOperation(op, req, declared)
+}
+
+func (s *socket) releaseOperation(op *operation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	op.releaseSlotLocked()
 }
 
 // parse returns the line's request, without its body.

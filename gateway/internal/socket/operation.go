@@ -65,6 +65,8 @@ type operation struct {
 	held   charges
 	slots  *int // the element of socket.running that counts it, or nil
 
+	releaseShare func() // of its service in socket.opShares, or nil
+
 	isCall bool
 	lane   lane
 	turn   chan struct{} // closed when it becomes the first of its lane; nil if it always was
@@ -76,6 +78,17 @@ type operation struct {
 	// These belong to a watch, and are guarded likewise.
 	viewer    *live.Viewer
 	syncToken uint64
+}
+
+func (op *operation) releaseSlotLocked() {
+	if op.slots != nil {
+		*op.slots--
+		op.slots = nil
+	}
+	if op.releaseShare != nil {
+		op.releaseShare()
+		op.releaseShare = nil
+	}
 }
 
 // charges are the reservations of quota for one buffer or operation.
@@ -187,9 +200,7 @@ func (s *socket) end(op *operation, reply []byte, err error) {
 	}
 	s.retireLocked(op, last)
 	s.leaveLaneLocked(op)
-	if op.slots != nil {
-		*op.slots--
-	}
+	op.releaseSlotLocked()
 	if op.isCall {
 		s.calls--
 	}
