@@ -897,7 +897,7 @@
   edits:
     - file: internal/entities/kernel/runtime/rollout.go
       old: if schema <= r.input.Schema ||
-      new: if r.isParticipant() || schema <= r.input.Schema ||
+      new: if r.IsParticipant() || schema <= r.input.Schema ||
 
 - name: index-version-includes-the-schema
   why: A migration may change the indexed values.

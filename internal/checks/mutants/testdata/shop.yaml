@@ -21,7 +21,7 @@
   edits:
     - file: internal/entities/kernel/runtime/rollout.go
       old: 'if schema <= r.input.Schema ||'
-      new: 'if r.isParticipant() || schema <= r.input.Schema ||'
+      new: 'if r.IsParticipant() || schema <= r.input.Schema ||'
 
 - name: shop-users-choose-any-participant
   why: The policy checks the key of the called entity, which seems enough.
