@@ -51,7 +51,7 @@ func exported(t *testing.T, s *Store) (n int) {
 	return n
 }
 
-// These are the columns that version 0.1 has filled.
+// Rows that version 0.1 has written lack values in the later columns, and must still work.
 func testOldRecords(t *testing.T, db *pgtest.Server) {
 	s := openWithoutPruner(t, db.URL(), "")
 	db.Query(`INSERT INTO meshnode.entities VALUES (7, 0, 'kind', 'a', 'old');

@@ -173,7 +173,7 @@ func (m *Kind) convert(r runtime.SystemRun, d *runtime.Declaration) (backend.Sta
 	return state, entries, err
 }
 
-// sample describes the conversion of the run's state to after, if there is one, and it is small.
+// sample returns the state before and after its conversion, for a preview. It is empty without a conversion, or for a large state.
 func (m *Kind) sample(r runtime.SystemRun, after backend.State) []entityrpc.Sample {
 	before := r.Input()
 	limit := min(entityrpc.MaxSampleBytes, m.kind.Env().MaxBody/(2*entityrpc.MaxSamples))

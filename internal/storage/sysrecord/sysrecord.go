@@ -43,7 +43,7 @@ var (
 	Clock = Record{store.EntityID{Kind: "mesh.clock"}, Include, Keep}
 	// RestoreMarker exists while a restore is incomplete. A node that has seen it makes no loads, commits or claims.
 	RestoreMarker = Record{store.EntityID{Kind: "mesh.restore"}, Refuse, Keep}
-	// Pauses is a pausetable.Table. It holds an operator's decisions about this store, whatever its data.
+	// Pauses is a pausetable.Table. It lists the kinds that an operator has paused, which stay paused through a restore.
 	Pauses = Record{store.EntityID{Kind: "mesh.pause"}, Omit, Keep}
 	// LastBackup describes the latest scheduled backup. Restored data needs a new one.
 	LastBackup = Record{store.EntityID{Kind: jobKind, Key: "mesh.backup"}, Omit, Delete}

@@ -1,6 +1,6 @@
-// Package registers keeps last-writer-wins registers for the layer above the mesh, and gives them no meaning. They spread
-// like rollouts. But they may be many, so they are no part of a view, clients never get them, and a write costs the same
-// however many there are.
+// Package registers keeps last-writer-wins registers for the layer above the mesh, and gives them no meaning. A write goes
+// to all members, and package antientropy repairs a loss. There may be many registers, so the routing view does not include
+// them, clients never get them, and the cost of a write does not depend on their number.
 package registers
 
 import (

@@ -30,7 +30,7 @@ type Register struct {
 	Author  string `json:"author"` // the member that wrote it
 }
 
-// check bounds a register. Its counter must leave room for successors, and be exact in JSON.
+// check validates a register. Its counter must be below 2^53, so that incrementing it cannot overflow, and JSON keeps it exact.
 func (r *Register) check() error {
 	validNames := wire.ValidName(r.Kind) && wire.ValidName(r.Key) && wire.ValidName(r.Author)
 	if !validNames || r.Counter >= 1<<53 || len(r.Value) > maxValue || !utf8.ValidString(r.Value) {
