@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -63,16 +64,36 @@ func TestProxyRollingRestart(t *testing.T) {
 			})
 		}
 	}
-	for _, p := range c.Nodes() {
+	for i, p := range c.Nodes() {
 		streams := completed[2].Load()
 		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return completed[2].Load() > streams+3 }, func() string { return "no stream completes" })
-		p.Terminate()
+		if open := timeUntilClosed(c.proxies[i], func() { p.Terminate() }); open < time.Second {
+			t.Errorf("requests through %s were possible for only %v of its shutdown delay", p.Name, open)
+		}
 		p.Start()
 		awaitReady(t, p)
 	}
 	stop()
 	all.Wait()
 	t.Logf("rolling restart: %d GETs, %d POSTs, %d streams of 3 s and %d downloads", completed[0].Load(), completed[1].Load(), completed[2].Load(), completed[3].Load())
+}
+
+// timeUntilClosed calls stop, and returns how long addr has still accepted connections. A busy machine only adds to that.
+func timeUntilClosed(addr string, stop func()) time.Duration {
+	began := time.Now()
+	closed := make(chan time.Duration, 1)
+	go func() {
+		for range time.Tick(20 * time.Millisecond) {
+			conn, err := net.Dial("tcp", addr)
+			if err != nil {
+				closed <- time.Since(began)
+				return
+			}
+			_ = conn.Close()
+		}
+	}()
+	stop()
+	return <-closed
 }
 
 // mixedRequest makes a request of one of four kinds to slowApp, and checks the length of its body.
