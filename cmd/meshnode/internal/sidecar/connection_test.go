@@ -188,6 +188,23 @@ func TestRestartKeepsOldCodeUntilNewConnects(t *testing.T) {
 	})
 }
 
+// A worker that is still starting at a restart connects with the old code, just before it exits.
+func TestWorkerThatConnectsWhileItIsStoppedIsNoSuccessor(t *testing.T) {
+	forBothStores(t, func(e *entityTest) {
+		a := e.startSDK("a", 2)
+		a.startup.Store(int64(time.Second))
+		a.signal(2, syscall.SIGKILL)
+		time.Sleep(500 * time.Millisecond)
+		old := a.call("Pid", "k", "")
+		a.startup.Store(int64(20 * time.Second))
+		for _, w := range a.workers {
+			w.Restart("a test")
+		}
+		time.Sleep(3 * time.Second)
+		e.expect(a.call("Pid", "k", ""), old)
+	})
+}
+
 func TestBlockedWorkerLeavesOtherKeysRunning(t *testing.T) {
 	for _, workers := range []int{1, 2} {
 		forBothStores(t, func(e *entityTest) {

@@ -28,6 +28,10 @@ type process struct {
 // replace makes way for the next run of the app. An SDK app that does not hold the port keeps serving until its
 // successor connects, and then finishes its calls. Any other app exits first.
 func (c *Child) replace(ctx context.Context, old process, reload bool) {
+	if c.App.entities != nil {
+		admit := c.App.entities.pool.Exclude(c.Worker)
+		defer admit()
+	}
 	conns := c.App.connectionsOf(c.Worker)
 	exits := c.snapshot().exits
 	if !reload {

@@ -78,6 +78,9 @@ func (p *Pool) join(c *conn) error {
 	p.joining <- struct{}{}
 	defer func() { <-p.joining }()
 
+	if p.stopping[c.worker] {
+		return errors.New("the process is being replaced")
+	}
 	others := p.filter((*conn).current)
 	if len(others) == MaxProcesses {
 		return c.violation(tooManyProcesses, "%d processes are connected already", MaxProcesses)

@@ -66,6 +66,8 @@ type Pool struct {
 	used atomic.Bool
 	// joining serializes join. It is not a mutex, because Declare waits for timers.
 	joining chan struct{}
+	// stopping has the numbers of the workers whose processes may not join. joining guards it.
+	stopping map[int]bool
 
 	mu    sync.RWMutex
 	conns []*conn
@@ -80,6 +82,7 @@ func NewPool(cfg Config) *Pool {
 		log:        ratelog.Limit(cfg.Logger, 5),
 		violations: map[reason]*atomic.Uint64{},
 		joining:    make(chan struct{}, 1),
+		stopping:   map[int]bool{},
 	}
 	for _, r := range violations() {
 		p.violations[r] = new(atomic.Uint64)
@@ -175,6 +178,18 @@ type Conns []*conn
 // command that forks has several.
 func (p *Pool) OfWorker(number int) Conns {
 	return p.filter(func(c *conn) bool { return c.worker == number && !c.outdated.Load() })
+}
+
+// Exclude keeps a worker's processes from joining until admit is called. A process that connects while it is being
+// stopped would otherwise count as the successor of the other workers, and leave the app without any.
+func (p *Pool) Exclude(worker int) (admit func()) {
+	set := func(stopping bool) {
+		p.joining <- struct{}{}
+		p.stopping[worker] = stopping
+		<-p.joining
+	}
+	set(true)
+	return func() { set(false) }
 }
 
 // Outdate lets cs take calls only until another process connects, which may announce other kinds.
