@@ -66,9 +66,10 @@ type Cluster struct {
 	awakeUntil atomic.Pointer[time.Time] // time of the last pause check plus MaxPause; see Paused
 
 	// Queues of the background goroutines.
-	updates    *updateQueue
-	suspicions chan suspicion
-	flapping   chan string // names of flapping members that have returned
+	updates     *updateQueue
+	probeFailed chan struct{} // wakes bridgeLoop
+	suspicions  chan suspicion
+	flapping    chan string // names of flapping members that have returned
 
 	ctx   context.Context // canceled by Stop
 	tasks sync.WaitGroup
@@ -106,13 +107,14 @@ func Embed(cfg EmbedConfig) (*Cluster, error) {
 	}
 	c := &Cluster{
 		cfg: cfg, tune: timing.Of(cfg.Profile.String()), log: throttle.NewLogger(cfg.Logger),
-		own:        ownMeta{updating: make(chan struct{}, 1)},
-		roster:     roster.New(),
-		publish:    publisher{changes: make(chan struct{}, 1), flushes: make(chan chan<- struct{})},
-		updates:    &updateQueue{wake: make(chan struct{}, 1)},
-		suspicions: make(chan suspicion, suspicionBacklog),
-		flapping:   make(chan string, flappingBacklog),
-		life:       lifecycle{failed: make(chan error, 1), stopped: make(chan struct{})},
+		own:         ownMeta{updating: make(chan struct{}, 1)},
+		roster:      roster.New(),
+		publish:     publisher{changes: make(chan struct{}, 1), flushes: make(chan chan<- struct{})},
+		updates:     &updateQueue{wake: make(chan struct{}, 1)},
+		probeFailed: make(chan struct{}, 1),
+		suspicions:  make(chan suspicion, suspicionBacklog),
+		flapping:    make(chan string, flappingBacklog),
+		life:        lifecycle{failed: make(chan error, 1), stopped: make(chan struct{})},
 	}
 	c.damping = damping.New(&c.tune, cfg.Damping)
 	c.publish.snap.Store(&member.Snapshot{Self: cfg.Name})
@@ -169,6 +171,7 @@ func (c *Cluster) start() error {
 	c.tasks.Go(c.suspectLoop)
 	c.tasks.Go(c.pauseLoop)
 	c.tasks.Go(c.updateLoop)
+	c.tasks.Go(c.bridgeLoop)
 	c.tasks.Go(c.dampLoop)
 	return nil
 }

@@ -89,12 +89,8 @@ func (d delegate) OnRemove(name string) {
 		d.c.damping.RecordFailure(&m, false, d.c.roster.Others(""), now)
 	}
 	d.c.roster.Remove(name, now)
-	uncertain := m.Name != d.c.cfg.Name && d.c.damping.Isolated(now)
-	if lost && d.c.updates.addLost(lostMember{m, uncertain}) {
+	if lost && d.c.updates.addLost(m) {
 		d.c.roster.AllowRefutation(m.Name)
-		if uncertain {
-			d.c.list.CancelBroadcast(m.Name)
-		}
 	}
 	pause.Wake(d.c.publish.changes)
 	d.c.updates.add(memberDeparted)
@@ -114,12 +110,14 @@ func (d delegate) OnAck(name string, roundTrip time.Duration) {
 func (d delegate) OnTCPOnly(name string) { d.c.addPacketLoss(name) }
 
 func (d delegate) OnSuspect(name string) {
+	pause.Wake(d.c.probeFailed)
 	if d.c.cfg.Events.OnSuspect != nil {
 		d.c.cfg.Events.OnSuspect(name)
 	}
 }
 
 func (d delegate) OnRefute() {
+	d.c.updates.add(refuted)
 	if d.c.cfg.Events.OnRefute != nil {
 		d.c.cfg.Events.OnRefute()
 	}

@@ -70,20 +70,17 @@ func (c *Cluster) resolveDepartures(ctx context.Context) {
 	}
 }
 
-// offerRefutation gives lost members a chance to refute their departure. If a death is uncertain,
-// it gossips a suspicion instead. If gossip says that a member left, it runs a push/pull with that
+// offerRefutation gives lost members a chance to refute their departure. If gossip
+// says that a member left, it runs a push/pull with that
 // member, because memberlist sends nothing to members that left. A member that is in fact alive
 // then learns of the report and refutes it. It gets no tombstone until it has had that chance.
-func (c *Cluster) offerRefutation(members []lostMember) {
+func (c *Cluster) offerRefutation(members []member.Info) {
 	if len(members) == 0 {
 		return
 	}
 	states, _ := c.list.LocalState(c.ctx) // empty after an error
 	for _, m := range members {
 		at := slices.IndexFunc(states, func(s swim.Node) bool { return s.Name == m.Name && !s.Live() })
-		if at >= 0 && m.uncertain && states[at].Health == member.HealthDead {
-			c.list.BroadcastSuspect(states[at])
-		}
 		if at < 0 || states[at].Health != member.HealthLeft {
 			c.roster.EndRefutation(m.Name, m.Boot)
 			continue
@@ -93,7 +90,7 @@ func (c *Cluster) offerRefutation(members []lostMember) {
 			// The member learns of the report in the first push/pull. If UDP is blocked, its
 			// refutation arrives in a later one.
 			for i := range discovery.MaxPushPullTries {
-				if !c.pushPullNode(m.Info) || !pause.For(c.ctx, c.tune.SettleDelay(i)) {
+				if !c.pushPullNode(m) || !pause.For(c.ctx, c.tune.SettleDelay(i)) {
 					return
 				}
 				if _, live := c.roster.Get(m.Name); live {

@@ -35,6 +35,7 @@ const (
 	tombstonesAdded                        // another node has reported members that left
 	memberReturned                         // a departed process has returned
 	memberLost                             // a member has departed without draining
+	refuted                                // this node has refuted a suspicion; a member that misses that would drop it
 )
 
 // updateQueue holds the events that may need a push/pull, memberlist's full state exchange over
@@ -54,15 +55,7 @@ type pendingUpdates struct {
 	kinds    updateKind
 	contact  member.Identity // the member that this node last joined through
 	returned []string        // departed processes that returned, at most maxPendingUpdates
-	lost     []lostMember    // at most maxPendingUpdates
-}
-
-// lostMember is a member that departed without draining. Its death is uncertain if this node was
-// paused or partitioned and so may have missed a refutation. This node then gossips a suspicion
-// instead, because the others would act on a death before the member could refute it.
-type lostMember struct {
-	member.Info
-	uncertain bool
+	lost     []member.Info   // that departed without draining; at most maxPendingUpdates
 }
 
 // add queues updates and wakes updateLoop. It never blocks.
@@ -90,7 +83,7 @@ func (q *updateQueue) addReturned(name string) {
 }
 
 // addLost queues m for offerRefutation. It returns false if the queue is full.
-func (q *updateQueue) addLost(m lostMember) bool {
+func (q *updateQueue) addLost(m member.Info) bool {
 	q.mu.Lock()
 	full := len(q.pending.lost) >= maxPendingUpdates
 	if !full {
@@ -125,7 +118,7 @@ func (c *Cluster) updateLoop() {
 			return
 		case <-c.updates.wake:
 			p := c.updates.take()
-			if p.kinds&metaChanged != 0 {
+			if p.kinds&(metaChanged|refuted) != 0 {
 				c.sendMeta()
 			}
 			c.pushUpdates(p.kinds, p.contact, rnd)

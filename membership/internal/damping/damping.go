@@ -28,7 +28,6 @@ type Damper struct {
 	until          atomic.Int64  // when this node's hold-down expires; Unix nanoseconds, 0: none
 	lastPacket     atomic.Int64  // when the last packet arrived; Unix nanoseconds, 0: never
 	suspendedUntil atomic.Int64  // returns before this time get no hold-down; Unix nanoseconds
-	isolatedUntil  atomic.Int64  // see Isolated; Unix nanoseconds
 
 	mu         sync.Mutex
 	lastWait   time.Duration // the hold-down that set until
@@ -159,13 +158,10 @@ func (d *Damper) recordReturnLocked(name string, boot uint64, now time.Time) {
 
 // RecordPacket records the arrival of a gossip packet. A long gap while several other members were
 // live means that this node was paused or partitioned. It then cannot know when other members
-// returned or how many failed together, so it briefly leaves hold-downs to the other nodes. A gap
-// half as long already makes Isolated true. self is this node's name.
+// returned or how many failed together, so it briefly leaves hold-downs to the other nodes. self
+// is this node's name.
 func (d *Damper) RecordPacket(r *roster.Roster, self string, now time.Time) {
 	last := d.lastPacket.Swap(now.UnixNano())
-	if d.silent(last, now) {
-		d.isolatedUntil.Store(now.Add(d.tune.MaxSuspicion(r.Others(self) + 1)).UnixNano())
-	}
 	if last != 0 && now.Sub(time.Unix(0, last)) > d.tune.MaxPause() && (r.Others(self) > 1 || d.lostOneOfSeveral(time.Unix(0, last))) {
 		d.suspendedUntil.Store(now.Add(4 * d.tune.ProbeInterval).UnixNano())
 	}
@@ -177,18 +173,6 @@ func (d *Damper) lostOneOfSeveral(since time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.ContainsFunc(d.failures, func(e failure) bool { return e.at.After(since) && e.liveBefore > 2 })
-}
-
-// silent reports whether the gap since the last packet, at Unix nanosecond last, is unusually long.
-func (d *Damper) silent(last int64, now time.Time) bool {
-	return last != 0 && now.Sub(time.Unix(0, last)) > d.tune.MaxPause()/2
-}
-
-// Isolated reports whether this node is probably paused or partitioned, or was so recently that a
-// suspicion from that time may still be pending. It may then declare live members dead, because it
-// missed their refutations.
-func (d *Damper) Isolated(now time.Time) bool {
-	return now.UnixNano() < d.isolatedUntil.Load() || d.silent(d.lastPacket.Load(), now)
 }
 
 // waitLocked returns a member's remaining hold-down.

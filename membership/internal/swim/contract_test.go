@@ -276,19 +276,16 @@ func TestContractPackets(t *testing.T) {
 	})
 }
 
-// A queued suspicion is gossiped, unless a later message about the member replaces it.
-func TestContractBroadcastQueue(t *testing.T) {
+// The queued message that a member is dead is replaced by a suspicion with its incarnation.
+func TestContractDeathIsGossipedAsSuspicion(t *testing.T) {
 	contract(t, func(t *testing.T, n *testNet) {
 		a, b := n.pair()
 		node := n.state(a, "b")
-		a.dropUDP.Store(true)
-		a.BroadcastSuspect(node)
-		a.CancelBroadcast("b")
-		a.dropUDP.Store(false)
-		if time.Sleep(5 * time.Second); n.state(b, "b").Incarnation != node.Incarnation {
-			t.Error("the canceled suspicion was sent")
+		a.InjectDead(node, "a")
+		time.Sleep(time.Second) // before any push/pull, which would also cause a suspicion
+		if n.state(b, "b").Incarnation == node.Incarnation {
+			t.Error("b has refuted nothing")
 		}
-		a.BroadcastSuspect(node)
 		n.waitLog(b, "warn", "Refuting a suspect ")
 	})
 }

@@ -11,7 +11,7 @@ import (
 
 // Delegate supplies this node's state to a List and receives its events. Its methods are called
 // concurrently, most of them under memberlist's locks. They must not block, and may call only
-// Authentic and CancelBroadcast on the List.
+// Authentic on the List.
 type Delegate interface {
 	// Meta returns this node's encoded metadata.
 	Meta() []byte
@@ -52,8 +52,8 @@ type Delegate interface {
 
 // callbacks implements memberlist's six delegate interfaces on top of a Delegate.
 type callbacks struct {
-	d         Delegate
-	transport *netTransport
+	d    Delegate
+	list *List
 }
 
 func (c callbacks) NodeMeta(int) []byte                  { return c.d.Meta() }
@@ -81,12 +81,13 @@ func (c callbacks) NotifyMerge(peers []*memberlist.Node) error {
 }
 
 func (c callbacks) NotifyLeave(n *memberlist.Node) {
-	c.transport.resetDedup()
+	c.list.suspectInsteadOfDead(n)
+	c.list.transport.resetDedup()
 	c.d.OnRemove(n.Name)
 }
 
 func (c callbacks) NotifyConflict(existing, other *memberlist.Node) {
-	c.transport.resetDedup()
+	c.list.transport.resetDedup()
 	c.d.OnConflict(existing.Name, addrPort(existing.Addr, existing.Port), addrPort(other.Addr, other.Port))
 }
 

@@ -35,15 +35,17 @@ func (l *List) SendSuspect(n Node, to netip.AddrPort) {
 	l.send(faultMessage(suspectMessage, n, l.cfg.Name), to)
 }
 
-// BroadcastSuspect queues the message that this node suspects n for gossip, without changing the
-// local state. It replaces any queued message about n.
-func (l *List) BroadcastSuspect(n Node) {
-	l.queue.put(n.Name, faultMessage(suspectMessage, n, l.cfg.Name))
+// suspectInsteadOfDead replaces the message that a member is dead, which memberlist has just queued for gossip, by one
+// that this node suspects it.
+//
+// memberlist removes a member as soon as anyone says that it is dead. But a node may have been paused or partitioned, and
+// its verdicts would then evict healthy members everywhere. A suspicion can be refuted, so each node removes a member only
+// by its own timeout. Those run at about the same time, so detection takes no longer.
+func (l *List) suspectInsteadOfDead(departed *memberlist.Node) {
+	if n, ok := stateOf(departed); ok && n.Health == member.HealthDead {
+		l.queue.put(n.Name, faultMessage(suspectMessage, n, l.cfg.Name))
+	}
 }
-
-// CancelBroadcast stops gossiping the queued message about a member, by replacing it with an empty
-// user message, which members ignore.
-func (l *List) CancelBroadcast(name string) { l.queue.put(name, []byte{userMessage}) }
 
 // InjectDead gives the local memberlist the message that n is dead according to the member named
 // from. If from is n itself, the message means that n has left.

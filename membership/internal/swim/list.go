@@ -5,7 +5,7 @@
 //   - the text of log lines, the only report of failed probes (log.go);
 //   - the wire format, to read member state with a push/pull, to forge suspect, dead and alive
 //     messages, and to drop duplicates (wire.go, pushpull.go, forge.go, dedup.go);
-//   - two unexported fields, the broadcast queue and the incarnation counter (memberlist.go).
+//   - unexported fields: the broadcast queue, the incarnation counter and a member's state (memberlist.go).
 //
 // contract_test.go checks each of these against the real library, so an incompatible upgrade fails
 // the tests of this package.
@@ -132,7 +132,7 @@ func (l *List) Start() error {
 func (l *List) memberlistConfig() *memberlist.Config {
 	cfg := &l.cfg
 	t := l.cfg.Timing
-	d := callbacks{l.cfg.Delegate, l.transport}
+	d := callbacks{l.cfg.Delegate, l}
 	conf := memberlist.DefaultLANConfig()
 	conf.Name = cfg.Name
 	conf.Label = cfg.Cluster

@@ -103,3 +103,23 @@ func setIncarnation(list *memberlist.Memberlist, first uint32) bool {
 	(*atomic.Uint32)(field.Addr().UnsafePointer()).Store(first)
 	return list.UpdateNode(0) == nil // does not block: there are no other members yet
 }
+
+// stateOf returns the health and the incarnation of the member that NotifyLeave reports. Its argument is the first field of
+// an unexported struct, which has them. ok is false if reflection does not find that layout.
+func stateOf(departed *memberlist.Node) (n Node, ok bool) {
+	nodes, ok := reflect.TypeFor[memberlist.Memberlist]().FieldByName("nodes")
+	if !ok || nodes.Type.String() != "[]*memberlist.nodeState" {
+		return Node{}, false
+	}
+	layout := nodes.Type.Elem().Elem()
+	if layout.Field(0).Type != reflect.TypeFor[memberlist.Node]() {
+		return Node{}, false
+	}
+	state := reflect.NewAt(layout, reflect.ValueOf(departed).UnsafePointer()).Elem()
+	incarnation := state.FieldByName("Incarnation")
+	health := state.FieldByName("State")
+	if !incarnation.CanUint() || !health.CanInt() {
+		return Node{}, false
+	}
+	return Node{Name: departed.Name, Incarnation: uint32(incarnation.Uint()), Health: member.Health(health.Int())}, true
+}
