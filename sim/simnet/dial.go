@@ -103,7 +103,7 @@ func (s *Stack) attempt(to netip.AddrPort) (attempt, error) {
 	n.traceLocked(EventDial, s.host.name, host.name, number, nil)
 	lost := chance(there.rules.Loss, roll(there.hash, number, rollOpenLoss)) ||
 		chance(back.rules.Loss, roll(back.hash, number, rollAcceptLoss))
-	if lost || host.poweredOff || !n.openLocked(s.host, host) || !n.openLocked(host, s.host) {
+	if lost || there.rules.NoDials || host.poweredOff || !n.openLocked(s.host, host) || !n.openLocked(host, s.host) {
 		return attempt{}, nil
 	}
 	wait := there.rules.Latency.Draw(roll(there.hash, number, rollOpen)) +

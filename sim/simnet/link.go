@@ -16,6 +16,7 @@ type Link struct {
 	Cut       bool  // blocks all traffic
 	NoPackets bool  // blocks UDP
 	NoStreams bool  // blocks TCP
+	NoDials   bool  // blocks new connections, as a stateful firewall does
 }
 
 // Rule changes the links that it matches. Later rules override earlier ones.

@@ -21,7 +21,7 @@ const (
 	gossipMark = 244
 )
 
-// segment holds the bytes of one write.
+// segment holds the bytes of one write, or a part of them.
 type segment struct {
 	due time.Time
 	seq uint64

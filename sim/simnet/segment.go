@@ -5,18 +5,34 @@ import (
 	"time"
 )
 
-// put sends b as one segment. An empty b marks the end of the stream.
+// On a link with a bandwidth, a segment holds what passes in segmentTime, and at least minSegment bytes. So a large write
+// arrives gradually.
+const (
+	segmentTime = 10 * time.Millisecond
+	minSegment  = 1460
+)
+
+// put sends b, usually as one segment. An empty b marks the end of the stream.
 func (p *pipe) put(b []byte) {
 	n, now := p.net, time.Now()
 	n.mu.Lock()
 	p.mu.Lock()
-	refused := p.putLocked(b, now)
+	size := len(b)
+	if size > minSegment {
+		if rate := n.linkLocked(p.from.host, p.to.host).rules.Bandwidth; rate > 0 {
+			size = min(size, max(minSegment, int(float64(rate)*segmentTime.Seconds())))
+		}
+	}
+	refused := p.putLocked(b[:size], now)
+	for at := size; at < len(b) && refused.IsZero(); at += size {
+		refused = p.putLocked(b[at:min(at+size, len(b))], now)
+	}
 	p.mu.Unlock()
 	n.mu.Unlock()
 	p.propagateReset(refused)
 }
 
-// putLocked is put with both mutexes held. If the other host answers with a reset, putLocked
+// putLocked sends one segment, with both mutexes held. If the other host answers with a reset, putLocked
 // returns when that reset arrives.
 func (p *pipe) putLocked(b []byte, now time.Time) (refused time.Time) {
 	n := p.net
