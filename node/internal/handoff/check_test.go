@@ -24,7 +24,8 @@ func raceEnabled() bool {
 // long, the nodes get three in all. Any number of messages is in flight, and each may be lost,
 // duplicated and reordered. Imports and attempts at a transfer may fail, and timers fire early.
 // One node joins late, or crashes, or is falsely declared dead. In the last case it may resume from
-// a pause at any time, and it never takes the others for dead.
+// a pause at any time, and it never takes the others for dead. In the relayed scenarios, the link
+// between a and b stays cut, also in property 4, and their messages pass through c.
 //
 // The properties are:
 //
@@ -44,8 +45,18 @@ func TestModel(t *testing.T) {
 		changes = 1
 	}
 	for _, held := range []bool{true, false} {
-		// Nodes b and c are alike, so c stands for both. Runs without a fault precede a crash.
-		for _, s := range []scenario{{held, falseDeath, 0}, {held, falseDeath, 2}, {held, crash, 0}, {held, crash, 2}, {held, lateJoin, 2}} {
+		// Without a relay, b and c are alike, so c stands for both. Runs without a fault precede a crash.
+		for _, s := range []scenario{
+			{held, falseDeath, 0, direct},
+			{held, falseDeath, 2, direct},
+			{held, crash, 0, direct},
+			{held, crash, 2, direct},
+			{held, lateJoin, 2, direct},
+			{held, falseDeath, relayNode, relayed},
+			{held, crash, relayNode, relayed},
+			{held, crash, 0, relayed},
+			{held, lateJoin, 1, relayed},
+		} {
 			t.Run(s.String(), func(t *testing.T) {
 				c, trace := check(s, changes, nil)
 				if c.problem != "" {
@@ -67,7 +78,7 @@ func misread(actual, as outcome) bug {
 }
 
 func TestModelFindsPlantedBugs(t *testing.T) {
-	join := scenario{true, lateJoin, 2}
+	join := scenario{true, lateJoin, 2, direct}
 	for _, planted := range []struct {
 		name string
 		scenario
@@ -77,6 +88,8 @@ func TestModelFindsPlantedBugs(t *testing.T) {
 		{"unknown outcome taken as accepted", join, deletedEarly, misread(unknown, accepted)},
 		{"unknown outcome taken as refused", join, duplicated, misread(unknown, refused)},
 		{"refusal taken as unknown", join, neverSettles, misread(refused, unknown)},
+		{"cut link without a relay", scenario{true, lateJoin, 1, noPath}, neverSettles, nil},
+		{"a relay's failure taken as unsent", scenario{true, lateJoin, 1, relayed}, duplicated, misread(unknown, unsent)},
 		{"one round only", join, openedEmpty, func(m *machine, in *input) {
 			if c := m.confirming; c != nil && in.kind == kindAnswer && in.id == roundID && len(c.pending) == 1 && c.pending[modelProcesses[in.from]] {
 				c.second = true
@@ -102,7 +115,7 @@ func TestModelFindsPlantedBugs(t *testing.T) {
 				clear(m.decisions)
 			}
 		}},
-		{"no confirmation after a crash", scenario{true, crash, 0}, settlesWrong, func(m *machine, in *input) {
+		{"no confirmation after a crash", scenario{true, crash, 0, direct}, settlesWrong, func(m *machine, in *input) {
 			if in.kind == kindView && in.view.members != everybody {
 				m.partitions[0].verified = true
 			}

@@ -16,15 +16,30 @@ const (
 	lateJoin // the others do not know it at first
 )
 
+// path is how the nodes a and b reach each other, throughout a run.
+type path uint8
+
+const (
+	direct  path = iota
+	relayed      // through relayNode
+	noPath
+)
+
+const relayNode = 2
+
 // scenario is a start of the model. Node a owns the partition.
 type scenario struct {
 	held   bool // a holds it; otherwise nobody does
 	fault  fault
 	victim uint8
+	path   path
 }
 
 func (s scenario) String() string {
 	name := map[bool]string{true: "held", false: "new"}[s.held]
+	if s.path == relayed {
+		name += ",relayed"
+	}
 	if s.fault == noFault {
 		return name
 	}
@@ -222,6 +237,9 @@ func (c *checker) search() (trace []string) {
 
 // stopFaults checks that a world settles once all nodes have the same view, whoever is the owner.
 func (c *checker) stopFaults(w *world) {
+	if c.path == relayed && w.nodes[relayNode].down {
+		return // a network partition, which membership resolves
+	}
 	members := uint8(everybody)
 	if w.nodes[c.victim].down {
 		members &^= 1 << c.victim

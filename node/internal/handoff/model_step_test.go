@@ -141,13 +141,15 @@ func (c *checker) perform(w *world, cause input, a action) {
 		}
 	case sendCopy:
 		n.busy = kindOutcome
-		c.sendCopy(w, self, a.transfer)
+		if c.reaches(w, self, indexOf(a.peer)) {
+			c.sendCopy(w, self, a.transfer)
+		}
 	case sendOutcome:
-		if to := indexOf(a.peer); w.nodes[to].outgoing == (peerID{self, uint8(a.id)}) {
+		if to := indexOf(a.peer); w.nodes[to].outgoing == (peerID{self, uint8(a.id)}) && c.reaches(w, self, to) {
 			w.links[self][to].outcome = a.outcome
 		}
 	case sendQuery:
-		if to := indexOf(a.to); !w.nodes[to].down && n.pending&(1<<to) != 0 {
+		if to := indexOf(a.to); !w.nodes[to].down && n.pending&(1<<to) != 0 && c.reaches(w, self, to) {
 			w.links[self][to].query, w.links[self][to].since = true, uint8(a.since)
 		}
 	case sendAnswer:
@@ -156,6 +158,16 @@ func (c *checker) perform(w *world, cause input, a action) {
 			view: modelView{members: uint8(a.digest)}, flag: len(a.blocked) > 0,
 		})
 	}
+}
+
+// reaches reports whether a message that is sent now can arrive. It may then arrive at any time, even after its relay has
+// crashed. A sender uses only a relay that it knows as a member, and a relay serves only such targets.
+func (c *checker) reaches(w *world, from, to uint8) bool {
+	if c.path == direct || from == relayNode || to == relayNode {
+		return true
+	}
+	knows := func(node, member uint8) bool { return w.nodes[node].view.members&(1<<member) != 0 }
+	return c.path == relayed && knows(from, relayNode) && knows(relayNode, to)
 }
 
 // create opens the partition empty, which is wrong if a node has a copy that it could have found.
@@ -189,6 +201,9 @@ func (c *checker) sendCopy(w *world, self uint8, t transfer) {
 // sendAnswer delays only an answer that completes a confirmation. Any other changes nothing but the
 // confirmation, and enables only queries, which can be delayed instead. So it arrives at once.
 func (c *checker) sendAnswer(w *world, in input) {
+	if !c.reaches(w, in.from, in.to) {
+		return
+	}
 	asker := &w.nodes[in.to]
 	if r := c.step(&asker.frozen, in); r.phase == asker.phase && r.verified == asker.verified {
 		c.apply(w, in)
