@@ -190,7 +190,11 @@ const (
 // Decode decodes b, which must consist of one value. The result does not refer to b. It fails on
 // malformed input, a type mismatch or the memory limit; errors within a field may be a *PathError.
 func (c *Codec) Decode(b []byte) (any, error) {
-	r := reader{buf: b, maxDepth: c.types.cfg.MaxDepth, types: c.types, budget: allowance(len(b))}
+	var r reader // a composite literal would cost a copy
+	r.buf = b
+	r.maxDepth = c.types.cfg.MaxDepth
+	r.types = c.types
+	r.budget = allowance(len(b))
 	var v any
 	v, r.arena = c.allocator.allocate(c.root.bytes && len(b) <= inlineArenaInput)
 	p := reflect.ValueOf(v).UnsafePointer()
