@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"bufio"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -22,12 +23,16 @@ type trace struct {
 	mu     sync.Mutex
 	start  time.Time
 	sum    hash.Hash
+	batch  *bufio.Writer // to sum; hashing each event would grow the stack of each short-lived goroutine
 	buf    []byte
 	events uint64
 	text   io.Writer // may be nil
 }
 
-func newTrace(text io.Writer) *trace { return &trace{sum: sha256.New(), text: text, start: time.Now()} }
+func newTrace(text io.Writer) *trace {
+	sum := sha256.New()
+	return &trace{sum: sum, batch: bufio.NewWriterSize(sum, 16<<10), text: text, start: time.Now()}
+}
 
 func (t *trace) network(e sim.Event) {
 	t.mu.Lock()
@@ -36,7 +41,7 @@ func (t *trace) network(e sim.Event) {
 	t.buf = binary.LittleEndian.AppendUint64(t.buf, e.Seq)
 	t.buf = binary.LittleEndian.AppendUint64(t.buf, uint64(e.Size))
 	t.buf = binary.LittleEndian.AppendUint32(t.buf, e.Sum)
-	t.sum.Write(t.buf)
+	_, _ = t.batch.Write(t.buf)
 	if t.text != nil {
 		fmt.Fprintf(t.text, "%.6f %s %s %s #%d %d %08x\n", e.At.Sub(t.start).Seconds(), e.Kind, e.From, e.To, e.Seq, e.Size, e.Sum)
 	}
@@ -48,7 +53,7 @@ func (t *trace) note(kind, who, what string) {
 	defer t.mu.Unlock()
 	now := time.Now()
 	t.beginLocked(now, kind, who, what)
-	t.sum.Write(t.buf)
+	_, _ = t.batch.Write(t.buf)
 	if t.text != nil {
 		fmt.Fprintf(t.text, "%.6f %s %s %s\n", now.Sub(t.start).Seconds(), kind, who, what)
 	}
@@ -66,5 +71,6 @@ func (t *trace) beginLocked(at time.Time, texts ...string) {
 func (t *trace) result() (sum string, events uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	_ = t.batch.Flush() // a hash never fails
 	return hex.EncodeToString(t.sum.Sum(nil)), t.events
 }

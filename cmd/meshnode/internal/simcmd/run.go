@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"time"
 
@@ -50,6 +51,9 @@ func runSim(ctx context.Context, a *cli.App, s *scenario.Scenario, name string, 
 		r, err = runExact(ctx, a, s, opts)
 	} else {
 		defer tuneGC()()
+		if s.Nodes < parallelNodes && os.Getenv("GOMAXPROCS") == "" {
+			defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+		}
 		r, err = runner.Run(s, opts)
 	}
 	render.Progress(a.Stderr, "")
@@ -64,6 +68,10 @@ const (
 	simGC     = 400      // percent
 	simMemory = 23 << 28 // soft memory limit in bytes (5.75 GiB)
 )
+
+// parallelNodes is the size from which enough events coincide to use several processors. In a smaller mesh, waking them
+// costs more than it saves.
+const parallelNodes = 200
 
 // tuneGC trades memory for speed, unless GOGC or GOMEMLIMIT is set. undo restores the settings.
 func tuneGC() (undo func()) {
