@@ -55,6 +55,7 @@ step deploy             -     yes  'network node kubernetes systemd rpm skopeo j
 step benchmarks         -     yes  'node postgres mongodb'              'runs every benchmark once, to see that it works'
 step mutants            -     yes  'network node postgres'              'plants a bug against each guarantee; MUTANTS=REGEXP selects some'
 step mutants-invariants -     yes  ''                                   'the same for the invariants of the simulator'
+step mutants-promises   -     yes  ''                                   'the same for plain keyed calls, and their search'
 step mutants-shop       -     yes  ''                                   'the same for the search of the shop'
 step endurance          -     no   'node network'                       'benchmark: resources level off at half of the capacity'
 step compare            -     no   ''                                   'benchmark: the time of a call against another commit'
@@ -258,4 +259,5 @@ run_benchmarks() {
 plant() { FIXTURE_DIR='' go_test -v -parallel 2 -tags process -run '^TestMutantsAreKilled$' ./internal/checks/mutants -file "$1"; }
 run_mutants() { if [[ -n ${MUTANTS:-} ]]; then plant '*.yaml'; else plant guarantees.yaml; fi; }
 run_mutants-invariants() { plant invariants.yaml; }
+run_mutants-promises() { plant promises.yaml; }
 run_mutants-shop() { plant shop.yaml; }

@@ -120,3 +120,26 @@ func TestOwnerSeesTakeovers(t *testing.T) {
 		}
 	})
 }
+
+func TestInMemoryEntitiesCrossACutLink(t *testing.T) {
+	t.Parallel()
+	hs := newHarness(t)
+	cfg := sim.Config{Nodes: 5, Table: router.Params{Partitions: 1 << 8}, Setup: func(_ int, n *node.Node) { hs.serve(n) }}
+	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		addToAll := func(want int) {
+			for key := range 100 {
+				if got, err := hs.add.Call(t.Context(), c.Node(0), fmt.Sprint(key), new(1)); err != nil || got.Balance != want {
+					t.Fatalf("key %d: %v, %v; want %d", key, got, err, want)
+				}
+			}
+		}
+		c.Link(0, 1).Cut()
+		c.Crash(4)
+		time.Sleep(time.Minute)
+		addToAll(1)
+		if err := c.Stop(1); err != nil {
+			t.Fatal(err)
+		}
+		addToAll(2)
+	})
+}

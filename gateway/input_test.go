@@ -37,7 +37,7 @@ func TestBadInput(t *testing.T) {
 			{"POST", "/v1/call/cart.Add?key=k&timeout=-5s", "", nil, 400, "500ms"},
 			{"POST", "/v1/call/cart.Add?any=fastest", "", nil, 400, "round-robin"},
 			{"POST", "/v1/call/cart.Add?peer", "", nil, 400, "name of a node"},
-			{"POST", "/v1/call/cart.Add?peer=nobody", "", nil, 404, "nobody"},
+			{"POST", "/v1/call/cart.Add?peer=nobody", "", nil, 503, "nobody"},
 			{"POST", "/v1/call/cart.Add?key=k&hedge=10ms", "", nil, 400, "idempotent"},
 			{"POST", "/v1/call/cart.Add?key=k&priority=high", "", nil, 400, "critical"},
 			{"POST", "/v1/call/cart.Add?key=k&idempotent=maybe", "", nil, 400, "true or false"},

@@ -47,7 +47,7 @@ func failAs(ctx context.Context, n *node.Node, name string) error {
 		_, err := failPlain.Call(ctx, n, new("deliberate"), rpc.Key("other"))
 		return err
 	case "passed on from the caller":
-		_, err := failPlain.Call(ctx, n, new(""), rpc.Peer("secret"))
+		_, err := failPlain.Call(ctx, n, new(""), rpc.Any("secret"))
 		return fmt.Errorf("wrapped: %w", err)
 	case "passed on from a refusal":
 		_, err := failPlain.Call(ctx, n, new(""), rpc.Key("other"), rpc.OnBehalf(rpc.Identity{Name: "secret", Role: rpc.RoleRead}))
@@ -139,7 +139,7 @@ func TestStoredErrorsKeepTheirVisibility(t *testing.T) {
 					headers := signedIn("alice", rest.IdempotencyHeader, name+query)
 					a := l.send("POST", public+"/v1/call/ledger.Fail?key=alice"+query, strconv.Quote(name), headers...)
 					p := decoded[problem.Problem](t, a)
-					if shown && p.Detail != secret || !shown && p.Detail != "not found" {
+					if shown && p.Detail != secret || !shown && p.Detail != "bad request" {
 						t.Errorf("%s%s: %s", name, query, a.body)
 					}
 				}

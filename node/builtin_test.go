@@ -218,7 +218,7 @@ func TestForward(t *testing.T) {
 			"owners":  {forward.Request{Method: work.Name(), Keyed: true, Key: "k", Owners: 2}, owners, rpc.OK},
 			"peer":    {forward.Request{Method: work.Name(), Peer: "b"}, []string{"b"}, rpc.OK},
 			"all":     {forward.Request{Method: work.Name(), All: true}, []string{"a", "b", "c"}, rpc.OK},
-			"nobody":  {forward.Request{Method: work.Name(), Peer: "z"}, []string{""}, rpc.NotFound},
+			"nobody":  {forward.Request{Method: work.Name(), Peer: "z"}, []string{""}, rpc.Unavailable},
 			"unknown": {forward.Request{Method: "lab.Nobody", All: true}, []string{"a", "b", "c"}, rpc.Unimplemented},
 			"garbage": {forward.Request{Method: work.Name(), Peer: "b", Body: []byte{0xc1}}, []string{"b"}, rpc.InvalidArgument},
 			"one way": {forward.Request{Method: work.Name(), Peer: "b", OneWay: true}, []string{""}, rpc.OK},

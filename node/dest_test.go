@@ -32,10 +32,10 @@ func TestPeer(t *testing.T) {
 			for _, name := range []string{"z", "", "A"} {
 				who := "nobody"
 				_, err := work.Call(t.Context(), from, &job{}, rpc.Peer(name), rpc.AnsweredBy(&who))
-				if wantCode(t, err, rpc.NotFound); who != "nobody" {
+				if wantCode(t, err, rpc.Unavailable); who != "nobody" {
 					t.Errorf("%q answered for %q", who, name)
 				}
-				wantCode(t, work.Notify(t.Context(), from, &job{}, rpc.Peer(name)), rpc.NotFound)
+				wantCode(t, work.Notify(t.Context(), from, &job{}, rpc.Peer(name)), rpc.Unavailable)
 			}
 		}
 	})

@@ -157,7 +157,7 @@ func TestFailoverToTheCallerIsConfirmed(t *testing.T) {
 				t.Errorf("%s was executed on %v", key, ran)
 			}
 		}
-		if got := nodes["c"].Stats()["relays"]; got == 0 {
+		if got := a.Stats()["redirects"]; got == 0 {
 			t.Error("nobody else was asked")
 		}
 		var recorded uint64
@@ -201,12 +201,17 @@ func TestOwnerOnly(t *testing.T) {
 		a := nodes["a"]
 		w.lose(nodes["b"])
 		key := keysOwned(a, 1, "b", "c")[0]
+		if got, err := work.Call(t.Context(), a, &job{}, rpc.Key(key), rpc.OwnerOnly()); err != nil || got.Node != "b" {
+			t.Errorf("across a cut link: %v, %v", got, err)
+		}
+		nodes["b"].Close()
+		time.Sleep(10 * time.Millisecond) // for the relayed connection to close
 		_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.OwnerOnly(), rpc.Timeout(300*time.Millisecond))
 		wantCode(t, err, rpc.DeadlineExceeded)
 		if ran := l.executed(key); len(ran) != 0 {
 			t.Errorf("executed on %v", ran)
 		}
-		if got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != "b" {
+		if got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != "c" {
 			t.Errorf("without the option: %v, %v", got, err)
 		}
 	})

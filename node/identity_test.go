@@ -191,7 +191,7 @@ func TestForwardedCallKeepsCallerIdentity(t *testing.T) {
 				if err := errOf(who.Call(t.Context(), one.from, &whoRequest{ID: id}, rpc.Key(key))); err != nil {
 					t.Fatalf("%s: %v", id, err)
 				}
-				want := callRecord{"b", "c", key, true, one.want}
+				want := callRecord{"b", "a", key, true, one.want}
 				if got := l.awaitRecords(t, id, 1); len(got) != 1 || got[0] != want {
 					t.Errorf("relayed %s of %v: %+v, want %+v", id, owners, got, want)
 				}

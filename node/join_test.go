@@ -114,8 +114,8 @@ func TestUnknownNameFailsAtOnce(t *testing.T) {
 		for _, to := range []string{"nobody", "a"} {
 			began := time.Now()
 			_, err := safe.Call(t.Context(), b, &job{Do: "call nobody"}, rpc.Peer(to))
-			if wantCode(t, err, rpc.NotFound); time.Since(began) > 20*time.Millisecond {
-				t.Errorf("NotFound after %v", time.Since(began))
+			if wantCode(t, err, rpc.Unavailable); time.Since(began) > 20*time.Millisecond {
+				t.Errorf("Unavailable after %v", time.Since(began))
 			}
 		}
 	})
@@ -237,8 +237,8 @@ func TestRelayWarningIsLoggedOncePerMinute(t *testing.T) {
 		for end := time.Now().Add(90 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 			_, _ = safe.Call(t.Context(), a, &job{}, rpc.Key(key))
 		}
-		if log := c.log("a").String(); strings.Count(log, "for relaying") != 2 {
-			t.Errorf("%d relay warnings in 90 s, want 2", strings.Count(log, "for relaying"))
+		if log := c.log("a").String(); strings.Count(log, "through a relay") != 2 {
+			t.Errorf("%d relay warnings in 90 s, want 2", strings.Count(log, "through a relay"))
 		}
 	})
 }

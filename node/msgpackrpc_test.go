@@ -113,7 +113,7 @@ func TestMsgpackRPCCalls(t *testing.T) {
 				t.Errorf("%s: %s, want %s", what, got, code)
 			}
 		}
-		if code, _ := c.ask("lab.Work", nil, m{"peer": "z"}); code != "NotFound" {
+		if code, _ := c.ask("lab.Work", nil, m{"peer": "z"}); code != "Unavailable" {
 			t.Errorf("unknown peer: %s", code)
 		}
 		stats := a.Stats()

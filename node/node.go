@@ -107,12 +107,8 @@ func New(cfg Config) (*Node, error) {
 	if err := n.wire(sim.Seed, sim.Hooks); err != nil {
 		return nil, bad("%w", err)
 	}
-	n.epochs = epoch.New(n.ctx, epoch.Config{
-		Node: n, Router: n.router, Name: cfg.Name, Boot: n.boot,
-		ProbeTimeout: cmp.Or(max(cfg.Limits.ProbeTimeout, 0), routing.DefaultProbeTimeout(cfg.Profile)),
-	})
 	*extension.Of(n) = extension.Node{
-		Epochs: n.epochs.Track, Announcer: n.announcer, Memory: n.memory, OnStop: n.onStop, OnCordon: n.onCordon,
+		Epochs: n.epochs.ForApp, Announcer: n.announcer, Memory: n.memory, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
 		HandleService: n.server.HandleAll, ResetService: n.server.ResetService, InterceptStep: cfg.Interceptors.Step,
@@ -126,8 +122,11 @@ func New(cfg Config) (*Node, error) {
 		Versions: admin.Versions{Version: version.String(), AppVersion: cfg.AppVersion},
 		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
 		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall, Announcer: n.announcer, Problem: n.problem, OverMemory: n.isOverMemory,
+		Warnings: n.warnings,
 	})
 	n.wireRecords()
+	n.epochs.Register(n)
+	n.router.Isolation.Register(n)
 	join.Reach.Handle(n, n.joiner.AnswerReach)
 	n.handoffs.Register(whileSenderLives{n}, n.process())
 	forward.Register(n, n.router.Identity())
@@ -165,7 +164,8 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		Name: cfg.Name, Zone: cfg.Zone, Boot: n.boot, Weight: cfg.Weight, MinMembers: cfg.Join.MinMembers,
 		Connections: limits.Connections,
 		Table:       cfg.Table, Profile: cfg.Profile, ProbeTimeout: limits.ProbeTimeout, Outliers: outlier.Config(limits.Outliers), TLS: cfg.TLS,
-		OnResume: n.handoffs.Resumed, OnAnswer: func(name string) { n.epochs.Flush(name) },
+		OnUncallable: n.yieldKeys,
+		OnResume:     n.handoffs.Resumed, OnAnswer: func(name string) { n.epochs.Flush(name) },
 		Services:   func() []string { return n.announcer.Services() },
 		WhyWaiting: func(v *routing.View) string { return cmp.Or(n.joiner.WhyWaiting(v), n.syncer.WhyWaiting()) },
 		Seed:       seed, Hooks: hooks, Log: n.log, Stats: n.stats,
@@ -173,6 +173,11 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	if err != nil {
 		return err
 	}
+	n.epochs = epoch.New(n.ctx, epoch.Config{
+		Caller: n, Router: n.router, Name: cfg.Name, Boot: n.boot,
+		OnNotice:     func(service uint64, partition uint32) { n.server.ReopenFollowed(service, partition) },
+		ProbeTimeout: cmp.Or(max(cfg.Limits.ProbeTimeout, 0), routing.DefaultProbeTimeout(cfg.Profile)),
+	})
 	n.announcer = announce.New(n.router, announce.Config{Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer})
 	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{
 		OnFailure: n.fail, OnRefute: func() { n.epochs.Reset() }, BeforeServing: func(ctx context.Context) error { return n.syncer.Fetch(ctx) },
@@ -183,7 +188,7 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	}
 	n.server = server.New(n.ctx, n.router, server.Config{
 		Name: cfg.Name, TLS: cfg.TLS != nil, Interceptors: cfg.Interceptors.Server, Admission: adaptive, Spill: cfg.Calls.Spill,
-		Handoffs: &n.handoffs, Invoke: n.Invoke, Budget: n.budget, Codec: codec, Guard: n.guard, Stats: n.stats, Log: n.log,
+		Handoffs: &n.handoffs, Epochs: n.epochs, Invoke: n.Invoke, Budget: n.budget, Codec: codec, Guard: n.guard, Stats: n.stats, Log: n.log,
 		Announce: n.announcer.AddService,
 		Memory:   n.memory.Account(membudget.Calls),
 		GatewayLimits: mprpc.Limits{
@@ -202,7 +207,7 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		KeyIDs: n.keyring.IDs, Handler: n.server, Logger: n.log, TLS: cfg.TLS,
 		Limits: limits.Transport, RandSeed: seed, Budget: n.budget,
 		Liveness: transport.Liveness{After: max(limits.ProbeTimeout, 0), Yield: n.caller.MayYield},
-		IsMember: n.router.IsMember, AllowExpired: n.router.Vouches,
+		IsMember: n.router.IsMember, AllowExpired: n.router.Vouches, Relays: n.router,
 	})
 	if err == nil {
 		codec.Limit = n.router.Endpoint.Limits().MaxBody

@@ -149,10 +149,10 @@ func TestNotExecuted(t *testing.T) {
 				"too much metadata":    {true, rpc.CodeOf(l.call(&job{}, append(pairs, to)...)), l.call(&job{}, append(pairs, to)...)},
 				"context that ended":   {true, rpc.Canceled, of(work.Call(ended, l.a, nil, to))},
 				"send of one":          {true, rpc.Canceled, work.Notify(ended, l.a, nil, to)},
-				"a call within fails":  {false, rpc.NotFound, l.call(&job{Do: "nested"}, to)},
+				"a call within fails":  {false, rpc.Unavailable, l.call(&job{Do: "nested"}, to)},
 				"the handler is late":  {false, rpc.DeadlineExceeded, l.late(work, l.a, to)},
 				"client, no method":    {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), client, nil, to))},
-				"client, a call fails": {false, rpc.NotFound, of(work.Call(t.Context(), client, &job{Do: "nested"}, to))},
+				"client, a call fails": {false, rpc.Unavailable, of(work.Call(t.Context(), client, &job{Do: "nested"}, to))},
 				"client, too late":     {false, rpc.DeadlineExceeded, l.late(work, client, to)},
 				"client, wrong":        {true, rpc.InvalidArgument, of(wrongWork.Call(t.Context(), client, &[]string{"x"}, toKey))},
 			}
@@ -167,9 +167,9 @@ func TestNotExecuted(t *testing.T) {
 			}
 		}
 		for what, r := range map[string]result{
-			"no such member":         {true, rpc.NotFound, l.call(&job{}, rpc.Peer("nobody"))},
+			"no such member":         {true, rpc.Unavailable, l.call(&job{}, rpc.Peer("nobody"))},
 			"no such policy":         {true, rpc.InvalidArgument, l.call(&job{}, rpc.Any("x"))},
-			"client, no such member": {true, rpc.NotFound, of(work.Call(t.Context(), client, nil, rpc.Peer("nobody")))},
+			"client, no such member": {true, rpc.Unavailable, of(work.Call(t.Context(), client, nil, rpc.Peer("nobody")))},
 			"client, to any":         {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), client, nil))},
 			"client, too long":       {true, rpc.ResourceExhausted, of(work.Call(t.Context(), client, tooLong))},
 			"client, ended":          {true, rpc.Canceled, of(work.Call(ended, client, nil))},
@@ -300,7 +300,7 @@ func TestNotExecutedOverMsgpackRPC(t *testing.T) {
 		}{
 			{nowhere.Name(), &job{}, "[1 Unimplemented: "}, // not executed
 			{"", &job{}, "[1 InvalidArgument: "},
-			{work.Name(), &job{Do: "nested"}, "[0 NotFound: "},
+			{work.Name(), &job{Do: "nested"}, "[0 Unavailable: "},
 			{work.Name(), &job{Do: "fail", Data: []byte("Unimplemented")}, "[0 Unimplemented: "},
 		} {
 			f.send(0, 1, c.method, []any{c.req})

@@ -108,7 +108,7 @@ func TestTakeoversAreObserved(t *testing.T) {
 		a := nodes["a"]
 		key := keysOwned(a, 1, "b", "c")[0]
 		w.lose(nodes["b"])
-		if got := observed(t, a, safe.Spec(), key); !slices.Contains(got, "unsent b ") || got[len(got)-1] != "relayed c " {
+		if got := observed(t, a, safe.Spec(), key); !slices.Contains(got, "unsent b ") || got[len(got)-1] != "relayed b " {
 			t.Errorf("an owner that only the next one reaches: %q", got)
 		}
 		nodes["b"].Close()

@@ -64,7 +64,7 @@ func TestServiceFuncRefusesOnlyExplicitly(t *testing.T) {
 		for method, want := range map[string]int32{"cart.Add": 1, "cart.Refuse": 2} {
 			runs.Store(0)
 			_, err := rpc.NewMethod[job, report](method).Call(t.Context(), nodes[0], &job{}, rpc.Peer("b"))
-			if wantCode(t, err, rpc.NotFound); rpc.NotExecuted(err) || runs.Load() != want {
+			if wantCode(t, err, rpc.Unavailable); rpc.NotExecuted(err) || runs.Load() != want {
 				t.Errorf("%s ran %d times, want %d; not executed: %v", method, runs.Load(), want, rpc.NotExecuted(err))
 			}
 		}

@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 func (n *core) Register(h *rpc.Handler) error { return n.server.Register(h) }
@@ -72,4 +75,18 @@ func (n *core) ServeMsgpackRPC(l net.Listener) error {
 // problem returns why a node that routes calls should get none from a load balancer, or "".
 func (n *core) problem() string {
 	return cmp.Or(n.router.Isolation.Problem(), n.announcer.Problem())
+}
+
+// yieldKeys implements routing.Config.OnUncallable.
+func (n *core) yieldKeys(uncallable bool, withdrawn []string) {
+	for _, service := range withdrawn {
+		if d := n.handoffs.Of(wire.ServiceID(service)); d != nil {
+			d.Resumed() // The other members open its partitions as if this node were dead.
+		}
+	}
+	n.announcer.SetUncallable(uncallable, withdrawn)
+}
+
+func (n *core) warnings() []adminrpc.MeshWarning {
+	return slices.Concat(n.handoffs.Warnings(), n.caller.Warnings(), n.router.Warnings())
 }

@@ -160,7 +160,7 @@ func (n *core) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 	deadline.AwaitAll(early, handlers, drained)
 	n.waitHooks(early)            // the hooks see the loss of all partitions
 	n.server.Gateway.Drain(early) // first, because its clients call through the caller
-	n.epochs.Leave(early)
+	n.sendFinalNotice(early)
 	calls := n.caller.Close()
 	late := n.server.CloseHandlers()
 	n.router.Endpoint.Drain(ctx)
@@ -180,6 +180,17 @@ func (n *core) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 		n.log.Warn().Err(err).Msg("failed to broadcast the leave")
 	}
 	return handlers, err
+}
+
+// sendFinalNotice runs epoch.Tracker.Leave on another goroutine, because the application's client interceptors may ignore ctx.
+func (n *core) sendFinalNotice(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, agreeTimeout)
+	defer cancel()
+	n.life.callbacks.Go(func() {
+		defer cancel()
+		n.epochs.Leave(ctx)
+	})
+	<-ctx.Done()
 }
 
 func (n *core) Close() {

@@ -171,7 +171,7 @@ func TestStreamOpenErrors(t *testing.T) {
 		if _, err := sums.Open(t.Context(), nodes[0], rpc.Owners("k", 2)); !errors.Is(err, rpc.InvalidArgument) {
 			t.Errorf("to all: %v", err)
 		}
-		if _, err := sums.Open(t.Context(), nodes[0], rpc.Peer("nobody")); !errors.Is(err, rpc.NotFound) {
+		if _, err := sums.Open(t.Context(), nodes[0], rpc.Peer("nobody")); !errors.Is(err, rpc.Unavailable) {
 			t.Errorf("to nobody: %v", err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())

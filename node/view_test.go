@@ -60,7 +60,7 @@ func TestMemberDeathFailsCalls(t *testing.T) {
 		a, _, answered := startBlockedCall(t)
 		injectMemberB(a, removed)
 		wantCode(t, await(t, "the end of the call", answered), rpc.Unavailable)
-		if _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("b")); !errors.Is(err, rpc.NotFound) {
+		if _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("b")); !errors.Is(err, rpc.Unavailable) {
 			t.Errorf("a call to the dead one: %v", err)
 		}
 	})

@@ -61,7 +61,7 @@ func ExampleNotExecuted() {
 	_, err = pay.Call(ctx, n, &bill, rpc.Peer("a"))
 	fmt.Println(rpc.NotExecuted(err), err)
 	// Output:
-	// true NotFound: no live member is called "b"
+	// true Unavailable: no live member is called "b"
 	// false Internal: the printer failed after bill 17 was paid
 }
 

@@ -18,8 +18,8 @@ const (
 )
 
 // Follow opens the stream at the owner of a key and returns an iterator over its messages. It
-// reopens the stream whenever it breaks: when the owner crashes or leaves, or when the key's state
-// is handed off to another node (as in package entity).
+// reopens the stream whenever the key moves or the stream breaks: when a node joins, leaves or crashes,
+// or a link is cut. It also does so after a fallback owner has served the key. The previous handler's context is canceled.
 //
 // resume returns the single request to send on each stream. It receives the last message, or nil at
 // first, so that it can ask to continue from there:
@@ -34,7 +34,7 @@ const (
 // The iteration stops when the handler returns nil. Follow reopens the stream after Unavailable and
 // after the stream's own timeout, and first waits at least the error's RetryAfter. It yields a nil
 // message and the error, and stops, after any other error, if the handler set NeverRetry, if ctx is
-// done, or if c has stopped.
+// done, or if c has stopped. A node's Stop does not wait for it.
 //
 //go:noinline
 func (m Stream[In, Out]) Follow(ctx context.Context, c Caller, key string, resume func(last *Out) *In, opts ...CallOption) iter.Seq2[*Out, error] {
@@ -97,7 +97,7 @@ func (c *Call) timedOut(elapsed time.Duration) bool {
 // each opens the stream once and passes its messages to yield until that returns false.
 func (s *Spec) each(ctx context.Context, c Caller, key string, req any, opts []CallOption, yield func(any) bool) (opened bool, err error) {
 	var stream streamSide
-	if err := stream.open(ctx, c, s, append(opts[:len(opts):len(opts)], Key(key))); err != nil {
+	if err := stream.open(ctx, c, s, append(opts[:len(opts):len(opts)], Key(key), CallOption{kind: optResumable})); err != nil {
 		return false, err
 	}
 	defer stream.raw.Close()

@@ -38,12 +38,6 @@ type Info struct {
 	// client sent the call directly. Use Caller, not Peer, to tell members from clients.
 	Peer     string
 	Metadata map[string]string // read only; nil when none was sent
-	Keyed    bool              // the call was sent to the owner of a key
-	// Partition is the partition of the key, if Keyed.
-	Partition uint32
-	// Attempt is the number of earlier attempts that may have been executed. If it is not 0, the
-	// handler's own calls are retried only if unsent, so that retries do not multiply.
-	Attempt  int
 	Priority Priority
 	// Failover means that this node serves the call as a fallback owner, because both it and the
 	// caller found the preceding owners unreachable.
@@ -51,6 +45,18 @@ type Info struct {
 	// Spilled means that this node serves the call as a fallback owner, because the owner is
 	// overloaded. See CallPolicy.Spill.
 	Spilled bool
+	Keyed   bool // the call was sent to the owner of a key
+	// Partition is the partition of the key, if Keyed.
+	Partition uint32
+	// Epoch is the ownership epoch of the key, if Keyed. It changes when another node may have served the key. Store it
+	// with what you cache by key, and reload when a call brings another value. Compare it only for equality.
+	//
+	// It is not a lock: the change takes up to a second once the two nodes reach each other. A fallback owner gets a new
+	// epoch with each call. A stream has the epoch of its start.
+	Epoch string
+	// Attempt is the number of earlier attempts that may have been executed. If it is not 0, the
+	// handler's own calls are retried only if unsent, so that retries do not multiply.
+	Attempt int
 	// Waited is how long the call waited on this node for its partition to open.
 	Waited time.Duration
 

@@ -17,6 +17,11 @@ func (MethodOption) IsMethodOption() {}
 
 // Idempotent declares that it is safe to execute a call twice, including all calls that its handler
 // makes. Such a call may be retried when its outcome is unknown.
+//
+// A retry keeps your calls in order: the abandoned attempt never starts after it, and if both reach the same node, the
+// retry waits for the attempt's handler. There are two exceptions. Hedged attempts are unordered, so hedge only reads.
+// And a handler that has started on a node that then stalls cannot be recalled. If it writes to a database, make that
+// write conditional on a version.
 func Idempotent() MethodOption { return func(s *Spec) { s.idempotent = true } }
 
 // Inline declares that the method's handlers never block, whether on a contended lock, a channel, a

@@ -26,6 +26,7 @@ const (
 	optOnBehalf
 	optAfter
 	optReplyTo
+	optResumable // only Follow sets it
 )
 
 // operation is a set of the ways to make a call.
@@ -71,6 +72,7 @@ var options = [...]struct {
 	optOnBehalf:    {"OnBehalf", opAll},
 	optAfter:       {"After", opSend},
 	optReplyTo:     {"ReplyTo", opSend},
+	optResumable:   {"Follow", opOpen},
 }
 
 // CallOption configures one call. An option that does not apply, or a second destination, fails the call
@@ -161,6 +163,8 @@ func (c *Call) apply(op operation, opts []CallOption) error {
 				return reject(InvalidArgument, "%s: a timeout of %v; want a positive one", c.Spec.name, o.timeout)
 			}
 			c.Timeout = o.timeout
+		case optResumable:
+			rpcstate.OfCall(c).Resumable = true
 		case optAnswered:
 			rpcstate.OfCall(c).PeerOut = o.peer
 		case optInto:

@@ -177,8 +177,7 @@ func TestUntrustedCALosesPartitions(t *testing.T) {
 	})
 }
 
-// A joining node times out on a member that it cannot reach, and reports that it serves without
-// that member.
+// A joining node verifies a member that it cannot reach through a relay, so it has the same table as the others.
 func TestJoinWithUnreachableMember(t *testing.T) {
 	cfg := secureConfig()
 	cfg.Nodes = 4
@@ -195,7 +194,7 @@ func TestJoinWithUnreachableMember(t *testing.T) {
 		if took := mesh.Now() - begun; took > 20*time.Second {
 			t.Errorf("ready after %v", took)
 		}
-		if table := mesh.Node(3).ClusterTable(); table.Len() != 3 || table.Has("n002") {
+		if table := mesh.Node(3).ClusterTable(); table.Len() != 4 {
 			t.Errorf("it routes by %v", table.Members())
 		}
 		heal()

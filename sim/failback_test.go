@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -14,7 +13,7 @@ import (
 // After a partition heals, calls return to the owner quickly, even after many failed attempts and
 // under constant traffic.
 func TestCallsReturnToOwnerAfterHeal(t *testing.T) {
-	for name, outage := range map[string]time.Duration{"short": time.Second, "long": testkit.Size(10*time.Second, 30*time.Second)} {
+	for name, outage := range map[string]time.Duration{"short": time.Second, "long": 5 * time.Second} { // After that, it gives up its keys.
 		t.Run(name, func(t *testing.T) {
 			sim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 				const caller, owner, next = 0, 1, 2
@@ -28,20 +27,15 @@ func TestCallsReturnToOwnerAfterHeal(t *testing.T) {
 					return reply.Node
 				}
 				by()
-				// The other nodes still reach the owner, so gossip keeps it as a member.
-				cut := []func(){
-					c.Change([]int{owner}, []int{caller, next}, func(l *sim.Link) { l.Cut = true }),
-					c.Change([]int{caller, next}, []int{owner}, func(l *sim.Link) { l.Cut = true }),
-				}
+				// The owner still answers gossip, so it stays a member. No relay reaches it.
+				repair := c.Change(nil, []int{owner}, func(l *sim.Link) { l.NoStreams = true })
 				for end := time.Now().Add(outage); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 					by()
 				}
 				if got := by(); got != c.Member(next).Name {
 					t.Fatalf("%s serves while the owner cannot be reached", got)
 				}
-				for _, undo := range cut {
-					undo()
-				}
+				repair()
 				healed := time.Now()
 				for by() != c.Member(owner).Name {
 					time.Sleep(10 * time.Millisecond)

@@ -22,6 +22,7 @@ type Link struct {
 	Cut       bool  // blocks all traffic
 	NoPackets bool  // blocks UDP
 	NoStreams bool  // blocks TCP
+	NoDials   bool  // blocks new connections, as a stateful firewall does
 }
 
 // DefaultLink returns a link within a data centre.
@@ -30,13 +31,13 @@ func DefaultLink() Link {
 }
 
 func fromSimnet(l *simnet.Link) Link {
-	return Link{Dist{l.Latency}, l.Loss, l.Duplicate, l.Reorder, l.Jitter, l.Bandwidth, l.Cut, l.NoPackets, l.NoStreams}
+	return Link{Dist{l.Latency}, l.Loss, l.Duplicate, l.Reorder, l.Jitter, l.Bandwidth, l.Cut, l.NoPackets, l.NoStreams, l.NoDials}
 }
 
 func (l *Link) toSimnet() simnet.Link {
 	return simnet.Link{
 		Latency: l.Latency.d, Loss: l.Loss, Duplicate: l.Duplicate, Reorder: l.Reorder, Jitter: l.Jitter, Bandwidth: l.Bandwidth,
-		Cut: l.Cut, NoPackets: l.NoPackets, NoStreams: l.NoStreams,
+		Cut: l.Cut, NoPackets: l.NoPackets, NoStreams: l.NoStreams, NoDials: l.NoDials,
 	}
 }
 

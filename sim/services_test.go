@@ -97,7 +97,7 @@ func TestServicesOfDifferentNodes(t *testing.T) {
 		c.MustConverge(t, time.Minute)
 		began, key := time.Now(), "k"
 		_, err := sayInChat.Call(t.Context(), c.Node(0), &key, rpc.Key(key))
-		if took := time.Since(began); rpc.CodeOf(err) != rpc.Unimplemented || took > 100*time.Millisecond {
+		if took := time.Since(began); rpc.CodeOf(err) != rpc.Unavailable || took > 100*time.Millisecond {
 			t.Errorf("after %v: %v", took, err)
 		}
 		if by, err := addToCart.Call(t.Context(), c.Node(1), &key, rpc.Key(key)); err != nil || *by != "n000" && *by != "n001" {

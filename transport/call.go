@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// Request is an outbound call. Call, Open and Notify do not modify or retain it.
+// Request is an outbound call. Call, Open and Notify do not retain it, and modify it only if it is Retriable.
 type Request struct {
 	Method   string
 	Meta     wire.Meta
@@ -24,8 +24,12 @@ type Request struct {
 	// AcceptTimeout limits how long Open waits for the peer to accept the stream. If it is 0, only
 	// the stream's deadline applies.
 	AcceptTimeout time.Duration
-	// Watch selects how Call reacts to an unresponsive peer.
+	// Watch selects how Call and Open react to an unresponsive peer.
 	Watch Watch
+	// Retriable says that the caller may abandon this attempt and send another; see CallError.Abandoned.
+	//
+	// Unstable: it serves package node.
+	Retriable bool
 }
 
 // Size limits, in bytes, of the bodies that must fit into a single frame.
@@ -53,6 +57,7 @@ func (c *Conn) Call(ctx context.Context, req *Request) (*Reply, error) {
 		err = r.parse()
 	}
 	if err != nil {
+		err = c.withAbandoned(err, req, r)
 		c.ep.putReply(r)
 		return nil, err
 	}
@@ -100,7 +105,7 @@ func (c *Conn) queueCall(ctx context.Context, r *Reply, req *Request, shape call
 	r.deadline = 0
 	r.end = notQueued
 	r.watch = Unwatched
-	if c.outCalls.probe.timeout != nil && shape != asOpen {
+	if c.outCalls.probe.timeouts != nil {
 		r.watch = req.Watch
 	}
 	if left > 0 && left < forever {
@@ -116,7 +121,7 @@ func (c *Conn) queueCall(ctx context.Context, r *Reply, req *Request, shape call
 	err = c.writableLocked()
 	var waiting int
 	if err == nil {
-		waiting, err = c.register(r, left)
+		waiting, err = c.register(r, req, left)
 	}
 	if err != nil {
 		c.out.turns.wakeNext() // pass the turn to the next large-body sender
@@ -213,7 +218,7 @@ func (c *Conn) timeLeft(req *Request) (time.Duration, error) {
 // register adds r to the table of pending calls and returns the table's size. left is the time
 // until r's deadline, if any. The caller holds the writer's lock, so that IDs increase in wire
 // order, which goaway handling relies on.
-func (c *Conn) register(r *Reply, left time.Duration) (waiting int, err error) {
+func (c *Conn) register(r *Reply, req *Request, left time.Duration) (waiting int, err error) {
 	c.outCalls.mu.Lock()
 	defer c.outCalls.mu.Unlock()
 	switch {
@@ -225,6 +230,9 @@ func (c *Conn) register(r *Reply, left time.Duration) (waiting int, err error) {
 		return 0, ErrTooManyCalls
 	}
 	c.outCalls.addLocked(r, left)
+	if req.Retriable {
+		req.Meta.StartBy = c.outCalls.grantLocked(c.outCalls.sentAt(r, left))
+	}
 	return c.outCalls.n, nil
 }
 
@@ -270,13 +278,13 @@ func (c *Conn) fits(method int, m *wire.Meta, body int) bool {
 // headerBound returns an upper bound, in bytes, for a header with these parts. m may be nil.
 func headerBound(method int, m *wire.Meta) int {
 	const (
-		fixed     = 134
+		fixed     = 142
 		perString = 5
 	)
 	if m == nil {
 		return fixed + method
 	}
-	n := fixed + method + len(m.Owner) + len(m.Message) + len(m.Key) + len(m.CallerName) + len(m.Session)
+	n := fixed + method + len(m.Owner) + len(m.Message) + len(m.Key) + len(m.CallerName) + len(m.Session) + len(m.Replaces)
 	for _, p := range m.User {
 		n += len(p.Key) + len(p.Value) + 2*perString
 	}
@@ -299,14 +307,18 @@ func (c *Conn) wait(ctx context.Context, r *Reply) error {
 	return ctx.Err()
 }
 
-// cancel queues a cancel frame for call id, unless the queue is full. why selects its code.
+// cancel queues a cancel frame for call id. why selects its code. The queue's limit does not apply, because leases rely
+// on the frame, and each call has at most one.
 func (c *Conn) cancel(id uint64, why error) {
 	c.ep.stats.add(callsCanceled, 1)
 	code := uint64(codeCanceled)
 	if errors.Is(why, context.DeadlineExceeded) {
 		code = codeDeadlineExceeded
+	} else if why == ErrUnresponsive {
+		code = codeUnavailable
 	}
-	c.control(func(buf []byte) []byte { return wire.AppendCancel(buf, id, code) })
+	c.out.mu.Lock()
+	c.controlLocked(byFlusher, func(buf []byte) []byte { return wire.AppendCancel(buf, id, code) })
 }
 
 // control queues the frame that build appends, unless the queue is full or the writer is closed.
@@ -356,37 +368,4 @@ func (c *Conn) abortBody(r *Reply) bool {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
 	return r.end == notQueued
-}
-
-// Notify queues a one-way call, which is neither answered nor acknowledged. An error means that it
-// was not sent; nil does not mean that it arrived. The body is limited to MaxOneWay bytes.
-func (c *Conn) Notify(req *Request) error {
-	if err := c.checkSize(req); err != nil {
-		return err
-	}
-	if len(req.Body) > wire.MaxInline {
-		c.ep.stats.add(bodiesTooLarge, 1)
-		return unsent(ErrBodyTooLarge)
-	}
-	left, err := c.timeLeft(req)
-	if err != nil {
-		return err
-	}
-	c.out.mu.Lock()
-	err = c.writableLocked()
-	if err == nil && c.goaway.Load() {
-		err = connerr.ErrShutdown
-	}
-	if err != nil {
-		c.out.mu.Unlock()
-		return unsent(err)
-	}
-	c.activity.active.Store(c.ep.tick.Load())
-	from := len(c.out.buf)
-	buf, at := wire.Begin(c.out.buf)
-	buf = wire.AppendRequest(buf, wire.KindNotify, 0, req.Method, &req.Meta, left, 0)
-	c.out.buf = wire.End(append(buf, req.Body...), at)
-	c.out.notifies = append(c.out.notifies, queuedNotify{req.Method, c.out.queued + uint64(len(c.out.buf)-from)})
-	_ = c.checkWrite(c.out.commitLocked(from, byFlusher))
-	return nil
 }

@@ -37,6 +37,11 @@ type Conn struct {
 	nc     net.Conn
 	peer   Identity
 	remote *remote // set by Endpoint.add
+
+	id      uint64               // see wire.Hello.Conn
+	carrier *Conn                // of its tunnel; nil unless it is relayed
+	tunnels atomic.Int64         // that it carries for a non-member
+	handle  atomic.Pointer[Peer] // whose calls it carries; nil if it has none
 	peerLimits
 	value        atomic.Value     // owned by the Handler; see Incoming.ConnValue
 	limiterEntry *connlimit.Entry // entry in Endpoint.inbound; nil for an outbound connection
@@ -51,6 +56,7 @@ type Conn struct {
 
 	inCalls inCalls
 	pings   pings
+	lease   heldLease
 	reader  readerState
 
 	incomplete atomic.Int64 // declared bytes of multi-part requests being received or served
@@ -64,11 +70,13 @@ type Conn struct {
 
 // closeState records how a connection closes: the peer's goaway, if any, and then fail.
 type closeState struct {
-	peerGoAway atomic.Pointer[connerr.RefusedError] // the peer's goaway; nil: none has arrived
-	failOnce   sync.Once
-	cause      error         // set before closed is closed
-	closed     chan struct{} // closed by fail
-	loops      sync.WaitGroup
+	peerGoAway  atomic.Pointer[connerr.RefusedError] // the peer's goaway; nil: none has arrived
+	peerRetired chan struct{}                        // closed when peerGoAway is set
+	failOnce    sync.Once
+	cause       error         // set before closed is closed
+	closed      chan struct{} // closed by fail
+	failed      atomic.Bool   // says the same, and is cheaper to read
+	loops       sync.WaitGroup
 }
 
 // peerLimits are the limits negotiated in the handshake.
@@ -82,15 +90,16 @@ type peerLimits struct {
 
 // readerState is accessed only by the connection's reader goroutine.
 type readerState struct {
-	inBatch   bool          // frames of one read are being dispatched
-	inline    bool          // the batch included inline calls
-	used      bool          // the batch included frames of calls or streams
-	worker    bool          // the last call went to a worker
-	now       time.Time     // when the batch was read
-	lastRead  int64         // cached value of activity.lastRead
-	sampledAt time.Duration // when a pong last gave a round-trip sample, since the endpoint's start
-	head      wire.Header
-	next      *Incoming // left over from the last inline call, for reuse
+	inBatch    bool          // frames of one read are being dispatched
+	inline     bool          // the batch included inline calls
+	used       bool          // the batch included frames of calls or streams
+	worker     bool          // the last call went to a worker
+	now        time.Time     // when the batch was read
+	lastRead   int64         // cached value of activity.lastRead
+	sampledAt  time.Duration // when a pong last gave a round-trip sample, since the endpoint's start
+	signaledAt time.Duration // when noteProgress last sent a frame, likewise
+	head       wire.Header
+	next       *Incoming // left over from the last inline call, for reuse
 }
 
 // newConn returns a connection whose handshake is complete. h is the peer's hello, and dialled is
@@ -101,7 +110,9 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 		ep: ep, nc: nc,
 		peer:       identityOf(nc, h),
 		peerLimits: negotiateLimits(h, cfg),
-		closeState: closeState{closed: make(chan struct{})},
+		closeState: closeState{closed: make(chan struct{}), peerRetired: make(chan struct{})},
+		id:         h.Conn,
+		carrier:    carrierOf(nc),
 	}
 	if c.activity.dialled = dialled; !dialled {
 		c.expires = CertificateExpiry(nc)
@@ -113,8 +124,11 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 	c.pool.init(int64(cfg.MaxUnread), int64(cfg.Window))
 	c.outCalls.onSweep = c.sweepCalls
 	c.outCalls.start = ep.start
+	c.outCalls.origin = int64(time.Since(ep.start))
+	c.lease.clock.local = c.outCalls.origin // A listener sends its hello only after this.
 	if cfg.Liveness.After > 0 {
-		c.outCalls.probe = livenessProbe{timeout: c.livenessTimeout, lastRead: &c.activity.lastRead}
+		c.outCalls.probe = livenessProbe{timeouts: c.timeouts, minAfter: int64(ep.cfg.Liveness.After), lastRead: &c.activity.lastRead}
+		c.outCalls.probe.pingedAt = c.outCalls.origin // The handshake was a measurement.
 	}
 	if dialled {
 		c.outCalls.odd = 1
@@ -148,6 +162,9 @@ func windowSize(n uint64) int64 {
 // begin adds the reader, which run starts, to c.loops, and starts the flusher if data is queued.
 func (c *Conn) begin() {
 	c.loops.Add(1)
+	if c.carrier != nil {
+		c.loops.Go(c.retireWithCarrier)
+	}
 	c.out.mu.Lock()
 	if len(c.out.buf) > 0 {
 		c.out.startFlusherLocked()
@@ -160,7 +177,7 @@ func (c *Conn) begin() {
 func (c *Conn) run() {
 	defer c.dropUnwritten()
 	defer c.loops.Wait()
-	c.read(&frameReader{r: c.nc, limit: wire.MaxFrame})
+	c.read(&frameReader{r: c.nc, limit: wire.MaxFrame, onPartial: c.noteProgress})
 }
 
 // read runs the read loop until the connection closes. If an inline handler calls runtime.Goexit, a
@@ -189,14 +206,9 @@ func (c *Conn) MaxBody() int { return c.maxBody }
 func (c *Conn) RemoteAddr() net.Addr { return c.nc.RemoteAddr() }
 
 // usable reports whether the connection is open, has seen no goaway, and is not unresponsive.
-func (c *Conn) usable() bool {
-	select {
-	case <-c.closed:
-		return false
-	default:
-		return !c.goaway.Load() && !c.unresponsive()
-	}
-}
+func (c *Conn) usable() bool { return !c.isClosed() && !c.goaway.Load() && !c.unresponsive() }
+
+func (c *Conn) isClosed() bool { return c.failed.Load() }
 
 // Close closes the connection immediately. Pending calls fail with a *CallError, and the contexts
 // of inbound calls are canceled.
@@ -207,6 +219,7 @@ func (c *Conn) fail(err error) {
 	c.failOnce.Do(func() {
 		c.cause = err
 		written := c.out.close(ErrClosed)
+		c.failed.Store(true)
 		close(c.closed)
 		_ = c.nc.Close()
 		for _, r := range c.outCalls.closeAll() {
@@ -280,6 +293,7 @@ func (c *Conn) sendGoAway(reason error) {
 // drain sends a goaway, so that no new calls start, and waits until the peer closes the connection
 // after the in-flight calls. If ctx is done first, drain aborts them and closes it itself.
 func (c *Conn) drain(ctx context.Context) {
+	c.abortIf(ErrStopped, func(r *Reply) bool { return r.watch == resumableStream }) // They may never end by themselves.
 	c.sendGoAway(connerr.ErrShutdown)
 	stop := context.AfterFunc(ctx, func() { c.abort(ErrStopped) })
 	defer stop()
@@ -287,10 +301,30 @@ func (c *Conn) drain(ctx context.Context) {
 	case <-c.inCalls.idleCh:
 		c.out.drain()
 		c.finishSending()
-		// The peer closes the connection once it has all replies. Closing first could cause a TCP
-		// reset that discards replies in transit.
-		<-c.closed
+		c.awaitPeerClose()
 	case <-c.closed:
+	}
+}
+
+// awaitPeerClose waits until the peer has all replies, and closes the connection. Closing first could cause a TCP reset
+// that discards replies in transit. But behind a cut link the peer never closes, so it gives up on a connection that is
+// silent although little is in transit.
+func (c *Conn) awaitPeerClose() {
+	const (
+		silence     = 2 * time.Second
+		littleBytes = 4 << 10
+	)
+	for {
+		heard := c.LastActivity()
+		select {
+		case <-c.closed:
+			return
+		case <-time.After(silence):
+		}
+		mayBeReading := c.LastActivity() != heard || c.out.unanswered.Load() > littleBytes && !c.unresponsive()
+		if !mayBeReading && c.isIdle() {
+			c.fail(ErrUnresponsive)
+		}
 	}
 }
 
@@ -314,7 +348,9 @@ func (c *Conn) finishSending() {
 // handleGoAway fails the pending calls with IDs above last as unsent, because the peer never
 // executed them. It closes the connection if no call remains in flight.
 func (c *Conn) handleGoAway(last uint64, err *connerr.RefusedError) {
-	c.peerGoAway.Store(err)
+	if c.peerGoAway.Swap(err) == nil {
+		close(c.peerRetired)
+	}
 	c.goaway.Store(true)
 	c.ep.log.Debug().Err(err).Str("peer", c.peer.Name).Msg("received goaway")
 	for _, r := range c.outCalls.takeIf(func(r *Reply) bool { return r.id > last }) {

@@ -48,6 +48,8 @@
 //
 // docs/reference/protocol.md specifies the bytes, and package wire encodes and parses them. A frame
 // is queued in call.go or reply.go, written to the socket in writer.go, and read in read.go.
-// flow.go has the flow control, and handshake.go opens a connection. Package portmux shares one
+// flow.go has the flow control, and handshake.go opens a connection. lease.go keeps abandoned attempts
+// from starting late, and relay.go connects two processes through a third.
+// Package portmux shares one
 // port between this protocol, gossip and MessagePack-RPC.
 package transport

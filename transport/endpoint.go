@@ -55,6 +55,8 @@ type Config struct {
 	// not block. If it is nil or returns false, the peer is sent a goaway.
 	AllowExpired func(Identity) bool
 	Liveness     Liveness
+	// Relays lets the endpoint use relays, and be one. It may be nil.
+	Relays Relays
 	// Budget limits inbound connections across a node's listeners. It may be nil.
 	Budget *connlimit.Budget
 	// RandSeed seeds the jitter of the dial backoff.
@@ -103,6 +105,8 @@ type Endpoint struct {
 	workers     *workerpool.Pool
 	pools
 	remotes remotes
+	// leased holds the connections on which retriable attempts may be running, by their id.
+	leased sync.Map
 
 	start time.Time    // the deadlines of calls are relative to it
 	tick  atomic.Int64 // coarse clock: the number of maintenance rounds so far
@@ -129,8 +133,9 @@ type loggers struct {
 
 // load is the current resource usage of inbound calls, over all connections.
 type load struct {
-	served     atomic.Int64 // calls being served, except inline ones
-	incomplete atomic.Int64 // declared bytes of multi-part requests being received or served
+	served        atomic.Int64 // calls being served, except inline ones
+	clientTunnels atomic.Int64 // connections being relayed for non-members
+	incomplete    atomic.Int64 // declared bytes of multi-part requests being received or served
 }
 
 // pools hold reusable objects. They are per endpoint, so that simulated nodes share no state.
@@ -222,12 +227,16 @@ func (ep *Endpoint) ServeConn(nc net.Conn) {
 // Dial opens a connection to addr ("ip:port"). If want is not empty, the peer must have that name.
 // It returns a network, context or handshake error, such as ErrWrongPeer, or ErrClosed.
 func (ep *Endpoint) Dial(ctx context.Context, addr, want string) (*Conn, error) {
+	return ep.dialWith(ctx, func(ctx context.Context) (net.Conn, error) { return ep.cfg.Network.Dial(ctx, addr) }, addr, want)
+}
+
+func (ep *Endpoint) dialWith(ctx context.Context, connect connector, addr, want string) (*Conn, error) {
 	if !ep.acquire() {
 		return nil, ErrClosed
 	}
 	limited, cancel := context.WithTimeout(ctx, ep.cfg.DialTimeout)
 	defer cancel()
-	c, err := ep.dial(limited, addr, want)
+	c, err := ep.dial(limited, connect, addr, want)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		// DialTimeout expired. The error must not look like the caller's own deadline.
 		err = fmt.Errorf("%w: no response within %v: %v", connerr.ErrHandshakeTimeout, ep.cfg.DialTimeout, err)
@@ -290,6 +299,7 @@ func (ep *Endpoint) add(c *Conn) error {
 	}
 	c.activity.lastReadTick.Store(ep.tick.Load())
 	c.activity.active.Store(ep.tick.Load())
+	c.activity.syncedAt = ep.tick.Load()
 	c.begin()
 	return nil
 }

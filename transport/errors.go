@@ -84,6 +84,10 @@ var (
 type CallError struct {
 	Unsent bool // the peer cannot have executed the call
 	Err    error
+	// Abandoned is set if the call was Retriable, and is not Unsent.
+	//
+	// Unstable: it serves package node.
+	Abandoned *Abandoned
 }
 
 func (e *CallError) Error() string {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"os"
 	"slices"
@@ -20,9 +21,12 @@ import (
 // maxHello limits, in bytes, a handshake frame and the data discarded from a rejected peer.
 const maxHello = 4 << 10
 
+// connector opens the byte stream of a new connection.
+type connector func(context.Context) (net.Conn, error)
+
 // dial connects and performs the client side of the handshake. addr and want are as in Dial.
-func (ep *Endpoint) dial(ctx context.Context, addr, want string) (*Conn, error) {
-	nc, err := ep.connect(ctx, addr)
+func (ep *Endpoint) dial(ctx context.Context, connect connector, addr, want string) (*Conn, error) {
+	nc, err := ep.connectSecurely(ctx, connect, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -67,6 +71,7 @@ func (ep *Endpoint) clientHandshake(nc net.Conn, want string) (*Conn, error) {
 		return nil, err
 	}
 	mine := ep.hello(want)
+	mine.Conn = rand.Uint64() //nolint:forbidigo // Endpoints with the same seed need different ids.
 	sent := time.Now()
 	if _, err := nc.Write(helloFrame([]byte(wire.Preface), &mine)); err != nil {
 		return nil, handshakeError(err)
@@ -88,6 +93,8 @@ func (ep *Endpoint) clientHandshake(nc net.Conn, want string) (*Conn, error) {
 	}
 	c := ep.connOf(nc, &h, true)
 	c.activity.helloTook = took
+	c.id = mine.Conn
+	c.lease.clock.local = int64(sent.Sub(ep.start))
 	return c, nil
 }
 
@@ -232,8 +239,8 @@ func handshakeError(err error) error {
 	return err
 }
 
-func (ep *Endpoint) connect(ctx context.Context, addr string) (net.Conn, error) {
-	nc, err := ep.cfg.Network.Dial(ctx, addr)
+func (ep *Endpoint) connectSecurely(ctx context.Context, connect connector, addr string) (net.Conn, error) {
+	nc, err := connect(ctx)
 	if err != nil || ep.cfg.TLS == nil {
 		return nc, err
 	}

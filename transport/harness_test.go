@@ -226,13 +226,6 @@ func isNot(t testing.TB, what string, err, target error) {
 	}
 }
 
-// count returns the number of calls being served.
-func (s *inCalls) count() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.n
-}
-
 func (s *stats) get(c counter) uint64 { return s.counts[c].Load() }
 
 func (c counter) String() string { return counters[c].name }

@@ -49,6 +49,8 @@ var violations = []struct {
 		return wire.AppendWindow(b, 0, 1<<30)
 	}), 3), connerr.ErrWindowOverflow, connerr.ErrWindowOverflow},
 	{"ping flood", bytes.Repeat(frame(func(b []byte) []byte { return wire.AppendPing(b, 1) }), pingBurst+2), connerr.ErrPingFlood, connerr.ErrPingFlood},
+	{"renewal flood", bytes.Repeat(frame(func(b []byte) []byte { return wire.AppendRenew(b, 1<<64-1) }), pingBurst+2), connerr.ErrPingFlood, connerr.ErrPingFlood},
+	{"grant without a renewal", frame(func(b []byte) []byte { return wire.AppendGrant(b, 1) }), errUnexpectedFrame, connerr.ErrProtocol},
 	{"more data than a stream's window", append(openFrame(11, "stream"), dataFrame(11, 9000)...), connerr.ErrWindowOverflow, connerr.ErrWindowOverflow},
 	{"data of a stream that nobody opened", append(openFrame(11, "stream"), dataFrame(13, 1)...), errUnexpectedFrame, connerr.ErrProtocol},
 	{"acceptance of nothing", frame(func(b []byte) []byte { return wire.AppendWindow(b, 2, 0) }), errUnexpectedFrame, connerr.ErrProtocol},
@@ -56,7 +58,7 @@ var violations = []struct {
 	{"half-close", []byte("\x00\x00\x00\x03\x92\x05\x0a"), errUnexpectedFrame, connerr.ErrProtocol},
 	{"window", []byte("\x00\x00\x00\x04\x93\x07\x0a\x01"), errUnexpectedFrame, connerr.ErrProtocol},
 	{"second hello", helloFrame(nil, &wire.Hello{Version: 1}), errUnexpectedFrame, connerr.ErrProtocol},
-	{"kind of no meaning", []byte("\x00\x00\x00\x02\x92\x0c"), wire.ErrUnknownKind, connerr.ErrProtocol},
+	{"kind of no meaning", []byte("\x00\x00\x00\x02\x92\x7f"), wire.ErrUnknownKind, connerr.ErrProtocol},
 	{"empty frame", []byte("\x00\x00\x00\x00"), wire.ErrTruncated, connerr.ErrProtocol},
 	{"no array", []byte("\x00\x00\x00\x01\xc0"), wire.ErrMalformed, connerr.ErrProtocol},
 	{"truncated call", []byte("\x00\x00\x00\x03\x94\x00\x0a"), wire.ErrTruncated, connerr.ErrProtocol},

@@ -187,6 +187,12 @@ func (s *inCalls) stop() uint64 {
 	return s.lastID
 }
 
+func (s *inCalls) count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.n
+}
+
 func (s *inCalls) empty() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -230,7 +236,7 @@ func (s *inCalls) start(id uint64) *Incoming {
 
 // cancel cancels call id if it is running. If its body is still incomplete, cancel removes and
 // returns it.
-func (s *inCalls) cancel(id uint64, why error) (abandoned *Incoming) {
+func (s *inCalls) cancel(id uint64, why error) (unstarted *Incoming) {
 	s.mu.Lock()
 	in := s.findLocked(id)
 	if in == nil {
@@ -244,7 +250,7 @@ func (s *inCalls) cancel(id uint64, why error) (abandoned *Incoming) {
 	}
 	e := in.cancelLocked(why)
 	s.mu.Unlock()
-	e.apply(why, why)
+	e.apply(why)
 	return nil
 }
 
@@ -288,49 +294,56 @@ func (s *inCalls) eachLocked(f func(*Incoming)) {
 
 // closeAll cancels the contexts of all running calls and fails their streams with why. It removes
 // and returns the calls that have not started.
-func (s *inCalls) closeAll(why error) (abandoned []*Incoming) {
+func (s *inCalls) closeAll(why error) (unstarted []*Incoming) {
 	s.mu.Lock()
 	s.stopped = true
 	var ends []cancellation
 	s.eachLocked(func(in *Incoming) {
 		if in.started {
-			ends = append(ends, in.cancelLocked(context.Canceled))
+			ends = append(ends, in.cancelLocked(callctx.ErrAbandoned))
 		} else {
-			abandoned = append(abandoned, in)
+			unstarted = append(unstarted, in)
 		}
 	})
-	for _, in := range abandoned {
+	for _, in := range unstarted {
 		s.removeLocked(in)
 	}
 	s.mu.Unlock()
 	for _, e := range ends {
-		e.apply(context.Canceled, why)
+		e.apply(why)
 	}
-	return abandoned
+	return unstarted
 }
 
 // cancellation holds the context and stream of a call, so that they can be canceled after
 // inCalls.mu is released.
 type cancellation struct {
+	why    error
 	ctx    *callctx.Context
 	stream *Stream
 }
 
 // cancelLocked marks the call as canceled. The caller holds inCalls.mu.
 func (in *Incoming) cancelLocked(why error) cancellation {
+	if isRetriable := in.head.Meta.StartBy != 0; why == callctx.ErrAbandoned && !isRetriable {
+		why = context.Canceled
+	}
 	if in.cancelErr == nil {
 		in.cancelErr = why
 	}
-	return cancellation{in.ctx, in.stream}
+	return cancellation{why, in.ctx, in.stream}
 }
 
 // apply fails the stream and cancels the context. The stream goes first, so that a handler woken by
 // the context sees the stream's error.
-func (e cancellation) apply(why, streamWhy error) {
+func (e cancellation) apply(streamWhy error) {
+	if streamWhy == callctx.ErrAbandoned {
+		streamWhy = context.Canceled
+	}
 	if e.stream != nil {
 		e.stream.fail(streamWhy)
 	}
 	if e.ctx != nil {
-		e.ctx.End(why)
+		e.ctx.End(e.why)
 	}
 }

@@ -55,8 +55,9 @@ type Incoming struct {
 	// between calls.
 	Scratch any
 
-	conn *Conn
-	id   uint64
+	conn    *Conn
+	id      uint64
+	startBy int64 // Meta.StartBy, in ns since the endpoint's start
 	callState
 	frame []byte
 	parts *bodyAssembler
@@ -78,6 +79,8 @@ type callState struct {
 	started bool         // the body is complete; guarded by inCalls.mu
 	ownsCtx bool         // ctx was created by Context, not bound by the Handler
 	refs    atomic.Int32 // after Detach: how many of ServeCall and Finish are outstanding
+	// answered is a copy of the field replied that other goroutines may read. It is set only if a large body may delay the reply.
+	answered atomic.Bool
 }
 
 // Context returns the call's context. It is done when the deadline passes or the call completes.
@@ -160,6 +163,9 @@ func (in *Incoming) Reply(code uint64, meta *wire.Meta, body []byte) error {
 		in.Context() // sendBody needs the context, which Bind cancels at once if replied is set
 	}
 	in.replied = true
+	if len(body) >= directBody {
+		in.answered.Store(true)
+	}
 	if in.stream != nil {
 		in.stream.fail(ErrStreamEnded) // no frame of the stream may follow the reply
 	}
@@ -213,6 +219,9 @@ func (in *Incoming) reset() {
 	in.oneWay = false
 	in.inline = false
 	in.replied = false
+	if in.answered.Load() {
+		in.answered.Store(false)
+	}
 	in.started = false
 	in.ownsCtx = false
 }

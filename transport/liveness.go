@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Liveness configures the detection of unresponsive peers.
@@ -33,15 +34,21 @@ type Watch uint8
 
 // The reactions.
 const (
-	Unwatched Watch = iota // the call keeps waiting
-	Watched                // the peer is probed, but the call keeps waiting
-	Yielding               // the call fails with ErrUnresponsive, if Liveness.Yield allows it
-	Abortable              // the call fails with ErrUnresponsive
+	Unwatched       Watch = iota // the call keeps waiting
+	Watched                      // the peer is probed, but the call keeps waiting
+	Yielding                     // the call is Abortable if Liveness.Yield allows it, and otherwise Reroutable
+	Abortable                    // the call fails with ErrUnresponsive
+	Reroutable                   // the call fails with ErrUnresponsive once the peer answers on another connection
+	resumableStream              // like Reroutable, after twice streamSilence
 )
 
 // maxProbeBackoff caps the interval between probes of a peer that answers pings but not its pending
 // calls, as a multiple of the timeout.
 const maxProbeBackoff = 256
+
+// streamSilence is how long a peer may be silent before it is pinged for resumable streams alone, as a multiple of
+// Liveness.After. An idle stream is normal, unlike an unanswered call.
+const streamSilence = 20
 
 // measureInterval is how often a connection that carries watched calls measures its round trip.
 const measureInterval = time.Second
@@ -53,11 +60,13 @@ const measureInterval = time.Second
 // Invariant: while watched calls are pending, next is not 0, and the timer fires at next or
 // earlier. Times are in ns since the endpoint's start.
 type livenessProbe struct {
-	timeout  func() time.Duration // Conn.livenessTimeout; nil: detection is disabled
-	after    int64                // its result at the latest check
-	lastRead *atomic.Int64        // points to connActivity.lastRead
+	timeouts     func() (after, lease int64) // Conn.timeouts; nil: detection is disabled
+	after, lease int64                       // its results at the latest check
+	minAfter     int64                       // Liveness.After
+	lastRead     *atomic.Int64               // points to connActivity.lastRead
 
 	calls     int   // pending watched calls
+	streams   int   // open resumable streams, which keep the checks going like calls
 	from      int64 // when calls last became non-zero; earlier silence does not count
 	next      int64 // time of the next check; 0: none
 	pinged    bool  // a ping is outstanding; mark is lastRead at the time it was sent
@@ -83,7 +92,7 @@ func (q *livenessProbe) addLocked(now int64) {
 	}
 	q.calls++
 	if q.next == 0 {
-		q.after = int64(q.timeout())
+		q.after, q.lease = q.timeouts()
 	}
 	// A new call resets the backoff.
 	if q.next == 0 || q.threshold != q.after {
@@ -95,7 +104,9 @@ func (q *livenessProbe) addLocked(now int64) {
 }
 
 func (q *livenessProbe) removeLocked(w Watch) {
-	if w != Unwatched {
+	if w == resumableStream {
+		q.streams--
+	} else if w != Unwatched {
 		q.calls--
 	}
 }
@@ -105,7 +116,7 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 	switch {
 	case q.next == 0 || now < q.next:
 		return probeNone
-	case q.calls == 0:
+	case q.calls == 0 && q.streams == 0:
 		q.next, q.pinged = 0, false
 		return q.measureIfDue(now, last)
 	}
@@ -124,6 +135,9 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 		return probeTimedOut
 	}
 	q.pinged = false
+	if q.calls == 0 {
+		q.threshold = max(streamSilence*q.minAfter, q.after)
+	}
 	if at := max(lastRead, q.from) + q.threshold; at > now {
 		q.next = at
 		return q.measureIfDue(now, last)
@@ -142,7 +156,7 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 // refreshTimeout adopts the current timeout, and keeps the factor of the backoff.
 func (q *livenessProbe) refreshTimeout() {
 	backoff := q.threshold / q.after
-	q.after = int64(q.timeout())
+	q.after, q.lease = q.timeouts()
 	q.threshold = backoff * q.after
 }
 
@@ -156,6 +170,10 @@ func (q *livenessProbe) measureIfDue(now int64, last uint64) probeAction {
 	return probePing
 }
 
+func (c *Conn) timeouts() (liveness, lease int64) {
+	return int64(c.livenessTimeout()), int64(c.leaseLength())
+}
+
 // applyProbe sends a ping. If the ping has timed out, it marks the peer unresponsive, and fails
 // calls with ErrUnresponsive according to their Watch mode.
 func (c *Conn) applyProbe(v probeAction) {
@@ -164,13 +182,49 @@ func (c *Conn) applyProbe(v probeAction) {
 		c.sendTimedPing()
 	case probeTimedOut:
 		c.MarkUnresponsive(c.LastActivity())
-		yield := c.ep.cfg.Liveness.Yield
-		abort := func(r *Reply) bool { return r.watch == Abortable || r.watch == Yielding && yield != nil && yield() }
-		for _, r := range c.outCalls.takeIf(abort) {
-			c.cancel(r.id, ErrUnresponsive)
-			r.finish(&CallError{Err: ErrUnresponsive})
-		}
+		c.abortWatched()
 	}
+}
+
+// abortIf cancels some outbound calls, and fails them with an unknown outcome.
+func (c *Conn) abortIf(cause error, match func(*Reply) bool) {
+	for _, r := range c.outCalls.takeIf(match) {
+		c.cancel(r.id, cause)
+		r.finish(&CallError{Err: cause})
+	}
+}
+
+// abortWatched fails those calls of an unresponsive connection that should continue elsewhere.
+func (c *Conn) abortWatched() {
+	silence := time.Since(c.ep.start) - time.Duration(c.LastActivity())
+	streamsAreStuck := silence >= 2*max(streamSilence*c.ep.cfg.Liveness.After, 2*c.livenessTimeout())
+	isReroutable := func(r *Reply) bool {
+		return r.watch == Reroutable || r.watch == Yielding || r.watch == resumableStream && streamsAreStuck
+	}
+	yield := c.ep.cfg.Liveness.Yield
+	wantsReroute := false
+	c.abortIf(ErrUnresponsive, func(r *Reply) bool {
+		failsOver := r.watch == Abortable || r.watch == Yielding && yield != nil && yield()
+		wantsReroute = wantsReroute || !failsOver && isReroutable(r)
+		return failsOver
+	})
+	if wantsReroute && c.reroute() {
+		c.abortIf(ErrUnresponsive, isReroutable)
+	}
+}
+
+// noteProgress runs on the reader when part of a frame has arrived. A slow link delays pings behind its data, and must not
+// count as cut: repeating that data through a relay would congest a second link. So both sides learn that bytes still flow.
+func (c *Conn) noteProgress() {
+	interval := c.ep.cfg.Liveness.After / 2
+	now := time.Since(c.ep.start)
+	if interval <= 0 || now-c.reader.signaledAt < interval {
+		return
+	}
+	c.reader.signaledAt = now
+	c.reader.lastRead = max(int64(now), c.reader.lastRead+1)
+	c.activity.lastRead.Store(c.reader.lastRead)
+	c.control(func(buf []byte) []byte { return wire.AppendWindow(buf, 0, 0) })
 }
 
 // LastActivity returns an opaque value that increases whenever frames arrive from the peer.

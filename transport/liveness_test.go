@@ -100,7 +100,7 @@ func TestUnresponsivePeerRecovers(t *testing.T) {
 // unresponsive, because this process may have been paused.
 func TestLateLivenessCheckIsIgnored(t *testing.T) {
 	lastRead := atomic.Int64{}
-	q := livenessProbe{timeout: func() time.Duration { return 100 }, lastRead: &lastRead}
+	q := livenessProbe{timeouts: func() (int64, int64) { return int64(100), 0 }, lastRead: &lastRead}
 	q.addLocked(1000)
 	look := func(at int64, want probeAction) {
 		t.Helper()

@@ -28,6 +28,7 @@ type connActivity struct {
 	issued    uint64 // sequence number of the last outbound call
 	touchedAt int64  // value of active at the last touchLimiter
 	retiredAt int64  // when retire was called; 0: never
+	syncedAt  int64  // when the peer's clock was last read
 }
 
 // ticksPerKeepalive is how often maintain checks each connection in one keepalive interval.
@@ -46,6 +47,7 @@ func (ep *Endpoint) maintain(stopped <-chan struct{}) {
 			return
 		}
 		now := ep.tick.Add(1)
+		ep.forgetLeases()
 		for _, c := range ep.openConns() {
 			c.maintain(now)
 		}
@@ -62,9 +64,13 @@ func (ep *Endpoint) openConns() []*Conn {
 // and drops calls whose bodies have stalled.
 func (c *Conn) maintain(now int64) {
 	cfg := &c.ep.cfg
+	if now-c.activity.syncedAt >= ticksPerKeepalive && c.syncClock() {
+		c.activity.syncedAt = now
+	}
 	if !c.keepalive(now) {
 		return
 	}
+
 	if now-c.activity.lastReadTick.Load() >= 2 {
 		c.out.releaseBuffers()
 		c.outCalls.releaseBuffers()
@@ -100,7 +106,9 @@ func (c *Conn) keepalive(now int64) bool {
 		return false
 	case c.activity.pingedAt == 0 && now-lastRead >= ticksPerKeepalive:
 		c.activity.pingedAt = now
-		c.control(func(buf []byte) []byte { return wire.AppendPing(buf, 0) })
+		if c.activity.syncedAt != now { // Otherwise the grant of its renewal serves as the pong.
+			c.control(func(buf []byte) []byte { return wire.AppendPing(buf, 0) })
+		}
 	}
 	return true
 }
@@ -166,6 +174,15 @@ const (
 
 // handlePing answers a ping. It returns ErrPingFlood if the peer has sent too many.
 func (c *Conn) handlePing(n uint64) error {
+	err := c.countPing()
+	if err == nil {
+		c.control(func(buf []byte) []byte { return wire.AppendPong(buf, n) })
+	}
+	return err
+}
+
+// countPing takes a token for a frame that demands an answer.
+func (c *Conn) countPing() error {
 	p := &c.pings
 	if refill := int(c.reader.now.Sub(p.counted) / pingEvery); refill > 0 {
 		p.tokens = min(p.tokens+refill, pingBurst)
@@ -176,6 +193,5 @@ func (c *Conn) handlePing(n uint64) error {
 		return connerr.ErrPingFlood
 	}
 	p.tokens--
-	c.control(func(buf []byte) []byte { return wire.AppendPong(buf, n) })
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/meshnode/meshnode/transport/callctx"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/sequencer"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -32,13 +33,19 @@ func (c *Conn) sequence(in *Incoming) {
 	}
 }
 
-// awaitPlace blocks until the earlier one-way calls to in's key are released. If the call is
-// canceled or times out first, it rejects the call and returns false.
-func (c *Conn) awaitPlace(in *Incoming) bool {
+// awaitPredecessors blocks until the attempts that in replaces have ended, and the earlier one-way calls to its key are
+// released. If the call is canceled or times out first, it rejects the call and returns false.
+func (c *Conn) awaitPredecessors(in *Incoming) bool {
 	ctx := new(callctx.Context)
 	in.Bind(ctx)
-	if err := in.place.Wait(ctx); err != nil {
-		_ = in.Reply(codeOf(err), refusalMeta("the call waited for earlier one-way calls to its key: "+err.Error()), nil)
+	awaited := "its earlier attempt"
+	err := c.ep.AwaitReplaced(ctx, in.Meta.Replaces)
+	if err == nil && in.place != nil && !in.place.Ready() {
+		awaited = "earlier one-way calls to its key"
+		err = in.place.Wait(ctx)
+	}
+	if err != nil {
+		_ = in.Reply(codeOf(err), refusalMeta("the call waited for "+awaited+": "+err.Error()), nil)
 		return false
 	}
 	c.inCalls.mu.Lock()
@@ -87,4 +94,37 @@ func (c *Conn) dropUnwritten() {
 	for _, n := range lost {
 		c.ep.DropOneWay(n.method, "the connection closed before the call was written")
 	}
+}
+
+// Notify queues a one-way call, which is neither answered nor acknowledged. An error means that it
+// was not sent; nil does not mean that it arrived. The body is limited to MaxOneWay bytes.
+func (c *Conn) Notify(req *Request) error {
+	if err := c.checkSize(req); err != nil {
+		return err
+	}
+	if len(req.Body) > wire.MaxInline {
+		c.ep.stats.add(bodiesTooLarge, 1)
+		return unsent(ErrBodyTooLarge)
+	}
+	left, err := c.timeLeft(req)
+	if err != nil {
+		return err
+	}
+	c.out.mu.Lock()
+	err = c.writableLocked()
+	if err == nil && c.goaway.Load() {
+		err = connerr.ErrShutdown
+	}
+	if err != nil {
+		c.out.mu.Unlock()
+		return unsent(err)
+	}
+	c.activity.active.Store(c.ep.tick.Load())
+	from := len(c.out.buf)
+	buf, at := wire.Begin(c.out.buf)
+	buf = wire.AppendRequest(buf, wire.KindNotify, 0, req.Method, &req.Meta, left, 0)
+	c.out.buf = wire.End(append(buf, req.Body...), at)
+	c.out.notifies = append(c.out.notifies, queuedNotify{req.Method, c.out.queued + uint64(len(c.out.buf)-from)})
+	_ = c.checkWrite(c.out.commitLocked(from, byFlusher))
+	return nil
 }

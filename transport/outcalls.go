@@ -78,6 +78,7 @@ func clearHeader(h *wire.Header) {
 	h.Meta.Key = nil
 	h.Meta.CallerName = nil
 	h.Meta.Session = nil
+	h.Meta.Replaces = nil
 	if cap(h.Meta.User) > maxPooledPairs {
 		h.Meta.User = nil
 	}
@@ -95,7 +96,8 @@ const maxPooledPairs = 16
 // Invariant: a call is removed exactly once (by its reply, deadline, cancellation, a goaway or
 // close), and only the goroutine that removed it completes it.
 type outCalls struct {
-	start time.Time // origin of all timestamps in the table
+	start  time.Time // origin of all timestamps in the table
+	origin int64     // when the peer's hello was read; the times of leases count from it on the wire
 
 	mu       sync.Mutex
 	slots    []*Reply
@@ -107,6 +109,7 @@ type outCalls struct {
 	earliest int64       // lower bound of the pending calls' deadlines; 0: none has one
 	onSweep  func()
 	probe    livenessProbe
+	granted  int64 // the end of the lease that the peer holds
 	closed   bool
 }
 
@@ -132,13 +135,32 @@ func (t *outCalls) addLocked(r *Reply, left time.Duration) {
 		t.earliest = r.deadline
 	}
 	if r.watch != Unwatched {
-		now := r.deadline - int64(left)
-		if r.deadline == 0 {
-			now = int64(time.Since(t.start))
-		}
-		t.probe.addLocked(now)
+		t.probe.addLocked(t.sentAt(r, left))
 	}
 	t.rearmLocked()
+}
+
+// sentAt returns the current time, or a slightly earlier one. left is as for addLocked.
+func (t *outCalls) sentAt(r *Reply, left time.Duration) int64 {
+	if r.deadline == 0 {
+		return int64(time.Since(t.start))
+	}
+	return r.deadline - int64(left)
+}
+
+// watchAccepted stops watching a stream that the peer has accepted, unless it is resumable.
+func (t *outCalls) watchAccepted(r *Reply, resumable bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if slot, _ := t.slotLocked(r.id); slot == nil || r.watch == Unwatched {
+		return
+	}
+	t.probe.removeLocked(r.watch)
+	r.watch = Unwatched
+	if resumable {
+		r.watch = resumableStream
+		t.probe.streams++
+	}
 }
 
 // rearmLocked sets the timer earlier if a deadline or a liveness check is due before it fires.

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -14,6 +15,10 @@ import (
 const (
 	minRedial = 20 * time.Millisecond
 	maxRedial = 3 * time.Second
+
+	// A search for a relay involves several members, and each one asks others.
+	minRelayRedial = 100 * time.Millisecond
+	maxRelayRedial = time.Second
 )
 
 // Peer maintains one connection to another process. It dials on first use and whenever the
@@ -22,10 +27,12 @@ const (
 // Invariant: no lock is held while dialling. Callers that need the connection in the meantime wait
 // for the same dial.
 type Peer struct {
-	ep     *Endpoint
-	name   string
-	addr   string
-	remote *remote
+	ep      *Endpoint
+	name    string
+	addr    string
+	remote  *remote
+	direct  *Peer                // nil unless this is the relayed handle of that Peer
+	relayed atomic.Pointer[Peer] // see relayedPeer; nil until it is needed
 
 	conn atomic.Pointer[Conn] // the latest connection; may be closed
 
@@ -42,8 +49,10 @@ type Peer struct {
 
 // Peer returns a handle for the process called name at addr ("ip:port"). An empty name matches any
 // process. Close the handle when it is no longer needed.
-func (ep *Endpoint) Peer(name, addr string) *Peer {
-	p := &Peer{ep: ep, name: name, addr: addr, remote: ep.remotes.addPeer(name, addr)}
+func (ep *Endpoint) Peer(name, addr string) *Peer { return ep.newPeer(name, addr, nil) }
+
+func (ep *Endpoint) newPeer(name, addr string, direct *Peer) *Peer {
+	p := &Peer{ep: ep, name: name, addr: addr, direct: direct, remote: ep.remotes.addPeer(name, addr)}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
@@ -164,6 +173,7 @@ func (p *Peer) adoptLocked(c *Conn) *Conn {
 		go c.Close()
 		return old
 	}
+	c.handle.Store(cmp.Or(p.direct, p))
 	p.failures = 0
 	p.lastErr = nil
 	p.retryAt = time.Time{}
@@ -198,7 +208,7 @@ func (p *Peer) startDial() (wait <-chan struct{}, err error) {
 // dial runs one dial. It is limited by DialTimeout, not by the context of the caller that started
 // it.
 func (p *Peer) dial(done chan struct{}) {
-	c, err := p.ep.Dial(p.ctx, p.addr, p.name)
+	c, err := p.open(p.ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer close(done)
@@ -215,9 +225,20 @@ func (p *Peer) dial(done chan struct{}) {
 		p.lastErr = nil
 	default:
 		delay := backoff.Delay(p.failures, minRedial, maxRedial)
+		if p.direct != nil {
+			delay = backoff.Delay(p.failures, minRelayRedial, maxRelayRedial)
+		}
 		p.retryAt = time.Now().Add(backoff.Jitter(delay, p.rand.Uint64()))
 		p.failures++
 	}
+}
+
+// open opens a new connection.
+func (p *Peer) open(ctx context.Context) (*Conn, error) {
+	if p.direct != nil {
+		return p.ep.dialWith(ctx, p.direct.connectThroughRelay, p.addr, p.name)
+	}
+	return p.ep.Dial(ctx, p.addr, p.name)
 }
 
 // Close closes the connection and cancels any dial. In-flight calls fail.
@@ -239,6 +260,9 @@ func (p *Peer) shutdown(how func(*Conn)) {
 	p.ep.mu.Lock()
 	delete(p.ep.peers, p)
 	p.ep.mu.Unlock()
+	if relayed := p.relayed.Load(); relayed != nil {
+		relayed.shutdown(how)
+	}
 	if c := p.conn.Load(); c != nil {
 		how(c)
 	}

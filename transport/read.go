@@ -26,6 +26,8 @@ type frameReader struct {
 	buf   []byte
 	pos   int // start of the unread bytes
 	end   int // end of the unread bytes
+
+	onPartial func() // called after a read that leaves a frame incomplete; may be nil
 }
 
 // ready reports whether a whole frame is buffered, so that next will not block.
@@ -69,6 +71,9 @@ func (f *frameReader) fill(n int) error {
 				return noEOF(err)
 			}
 			return err
+		}
+		if f.end-f.pos < n && f.onPartial != nil {
+			f.onPartial()
 		}
 	}
 	return nil
@@ -198,6 +203,10 @@ func (c *Conn) dispatch(frame []byte) error {
 		return c.handlePing(h.Code)
 	case wire.KindPong:
 		c.handlePong(h.Code)
+	case wire.KindRenew:
+		return c.handleRenew(h.Code)
+	case wire.KindGrant:
+		return c.handleGrant(h.Code)
 	case wire.KindGoAway:
 		refused := connerr.FromCode(h.Code, printable(body))
 		refused.By = c.peer.Name

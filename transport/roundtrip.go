@@ -69,7 +69,11 @@ func (rs *remotes) removePeer(r *remote) {
 func (rs *remotes) addConn(c *Conn) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	c.remote = rs.findLocked(c.peer.Name)
+	name := c.peer.Name
+	if c.carrier != nil {
+		name = "" // It says nothing about the direct link, so it shares nothing.
+	}
+	c.remote = rs.findLocked(name)
 	c.remote.conns = append(c.remote.conns, c)
 	if c.activity.dialled {
 		rs.observeLocked(c.remote, c.activity.helloTook)
@@ -88,6 +92,21 @@ func (rs *remotes) removeConn(c *Conn) {
 func (rs *remotes) observeLocked(r *remote, sample time.Duration) {
 	r.rtt.Add(sample)
 	rs.overall.Add(sample)
+}
+
+// inbound returns the direct connections that the process has dialed, and that accept new calls.
+func (rs *remotes) inbound(r *remote) []*Conn {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(r.conns), func(c *Conn) bool { return c.activity.dialled || !c.usable() })
+}
+
+// CalledAfter reports whether a frame has arrived after t on a direct connection that the peer has dialed.
+//
+// Unstable: it serves package node.
+func (p *Peer) CalledAfter(t time.Time) bool {
+	since := int64(t.Sub(p.ep.start))
+	return slices.ContainsFunc(p.ep.remotes.inbound(p.remote), func(c *Conn) bool { return c.LastActivity() > since })
 }
 
 // estimate returns a copy of the estimate of r, and that of all processes.

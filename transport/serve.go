@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/transport/callctx"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -33,14 +34,7 @@ func (c *Conn) handleCall(frame []byte) error {
 		c.ep.putIncoming(in)
 		return err
 	}
-	in.id = in.head.ID
-	in.oneWay = in.head.Kind == wire.KindNotify
-	in.Method = in.head.Method
-	in.Meta = &in.head.Meta
-	in.Body = body
-	if in.Arrived = c.reader.now; in.Meta.Timeout > 0 {
-		in.Deadline = in.Arrived.Add(in.Meta.Timeout)
-	}
+	c.describeCall(in, body)
 	in.inline = c.runsInline(in)
 	if c.reader.worker = !in.inline; !in.inline && !copied {
 		in.copyFrame(frame)
@@ -73,9 +67,25 @@ func (c *Conn) handleCall(frame []byte) error {
 	return nil
 }
 
+// describeCall sets the fields of a call that follow from its parsed header.
+func (c *Conn) describeCall(in *Incoming, body []byte) {
+	in.id = in.head.ID
+	in.oneWay = in.head.Kind == wire.KindNotify
+	in.Method = in.head.Method
+	in.Meta = &in.head.Meta
+	in.Body = body
+	if in.Arrived = c.reader.now; in.Meta.Timeout > 0 {
+		in.Deadline = in.Arrived.Add(in.Meta.Timeout)
+	}
+	if in.Meta.StartBy != 0 {
+		c.extendLease(in)
+	}
+}
+
 func (c *Conn) runsInline(in *Incoming) bool {
-	return c.ep.inliner != nil && in.head.Kind != wire.KindOpen && in.Meta.Length == 0 &&
-		c.ep.inliner.Inline(in) && !c.out.congested.Load()
+	isLate := in.Meta.StartBy != 0 && in.startBy <= c.reader.lastRead
+	mayWait := isLate || len(in.Meta.Replaces) > 0 || in.head.Kind == wire.KindOpen || in.Meta.Length > 0
+	return c.ep.inliner != nil && !mayWait && c.ep.inliner.Inline(in) && !c.out.congested.Load()
 }
 
 // copyFrame copies the call's frame, because the reader reuses its buffer.
@@ -201,8 +211,11 @@ func (c *Conn) abandon(in *Incoming) {
 // handleCancel handles a cancel frame. It ignores calls that have already completed.
 func (c *Conn) handleCancel(id, code uint64) {
 	why := context.Canceled
-	if code == codeDeadlineExceeded {
+	switch code {
+	case codeDeadlineExceeded:
 		why = context.DeadlineExceeded
+	case codeUnavailable:
+		why = callctx.ErrAbandoned
 	}
 	if in := c.inCalls.cancel(id, why); in != nil {
 		c.abandon(in)
@@ -216,7 +229,11 @@ func (c *Conn) serve(in *Incoming) {
 	if in.parts != nil {
 		in.Body = in.parts.join()
 	}
-	if in.place != nil && !in.place.Ready() && !c.awaitPlace(in) {
+	if hasPredecessors := len(in.Meta.Replaces) > 0 || in.place != nil && !in.place.Ready(); hasPredecessors && !c.awaitPredecessors(in) {
+		return
+	}
+	if in.stream != nil && string(in.Method) == tunnelMethod && c.ep.cfg.Relays != nil {
+		c.serveTunnel(in)
 		return
 	}
 	if !in.inline && !in.Deadline.IsZero() && time.Until(in.Deadline) <= 0 { // Until reads one clock, Now reads two

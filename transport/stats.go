@@ -39,6 +39,10 @@ const (
 	connsEvicted
 	connsExpired
 	oneWayDropped
+	callsLate
+	callsAbandoned
+	relays
+	relaysRefused
 	counterCount
 )
 
@@ -72,6 +76,10 @@ var counters = [counterCount]struct{ name, help string }{
 	connsEvicted:           {"conns_displaced", "Inbound connections evicted at MaxConns. An increase indicates too many clients or a flood; the log names its source."},
 	connsExpired:           {"conns_expired", "Inbound connections closed because the peer's certificate expired. The log names the peer."},
 	oneWayDropped:          {"one_way_dropped", "One-way calls that could not be sent, or were rejected before their handler ran. Any increase means lost calls; the log names the method and the reason."},
+	callsLate:              {"calls_late", "Inbound retriable calls that had to ask whether their caller still waits, because they were delayed. An increase indicates a slow link, a pause or a queue."},
+	callsAbandoned:         {"calls_abandoned", "Inbound retriable calls that were not started, because their caller had given up or may have retried elsewhere. An increase follows a pause or a network fault."},
+	relays:                 {"relays", "Connections that this node has offered to relay between two others. An increase means that those could not connect directly."},
+	relaysRefused:          {"relays_refused", "Connections that this node could not relay, usually because it cannot reach their target either. An increase follows the failure of a member."},
 }
 
 // CounterHelp returns the help text of each counter in Endpoint.Stats and transport.TLS.Stats.

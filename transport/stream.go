@@ -66,6 +66,7 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 	}
 	select {
 	case <-s.accepted:
+		c.outCalls.watchAccepted(r, req.Meta.Resumable)
 		return s, nil, nil
 	case <-late:
 		s.abort(context.DeadlineExceeded)
@@ -83,7 +84,7 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 	}
 	s.Close()
 	if r.err != nil {
-		return nil, nil, r.err
+		return nil, nil, c.withAbandoned(r.err, req, r)
 	}
 	if err := r.parse(); err != nil {
 		return nil, nil, err
@@ -173,7 +174,10 @@ func (s *Stream) CloseSend() error {
 // io.EOF means that the peer has sent its last message. On the caller's side, Status then returns
 // the result. On the server's side, io.ErrUnexpectedEOF means that the caller stopped in the middle
 // of a message.
-func (s *Stream) Recv() ([]byte, error) {
+func (s *Stream) Recv() ([]byte, error) { return s.recv(s.conn.ep.cfg.MaxBody) }
+
+// recv is Recv for a message of at most limit bytes.
+func (s *Stream) recv(limit int) ([]byte, error) {
 	if !s.receiving.CompareAndSwap(recvIdle, recvBusy) {
 		return nil, ErrStreamEnded // closed
 	}
@@ -184,7 +188,7 @@ func (s *Stream) Recv() ([]byte, error) {
 		}
 	}()
 	for {
-		msg, state, err := s.in.next(s.conn.ep.cfg.MaxBody)
+		msg, state, err := s.in.next(limit)
 		switch state {
 		case recvReady:
 			return msg, nil

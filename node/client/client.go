@@ -87,7 +87,7 @@ type core struct {
 type extensible = extension.Holder
 
 // forwardPeriod is how long calls to any key or peer go through the contact node after a direct
-// call found its destination unreachable. Streams are never forwarded.
+// call found its destination unreachable. Streams use a relayed connection instead.
 const forwardPeriod = 10 * time.Second
 
 // Dial connects to the first reachable node in addr, which becomes the contact node. ctx limits

@@ -100,7 +100,7 @@ func TestClientErrors(t *testing.T) {
 			wantCode(t, err, rpc.InvalidArgument)
 		}
 		_, err := work.Call(t.Context(), c, &job{}, rpc.Peer("z"))
-		wantCode(t, err, rpc.NotFound)
+		wantCode(t, err, rpc.Unavailable)
 		_, err = work.Gather(t.Context(), c, &job{}, rpc.Owners("k", 0))
 		wantCode(t, err, rpc.InvalidArgument)
 		_, err = c.Targets(t.Context(), rpc.Dest{Kind: rpc.ToKey})

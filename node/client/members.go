@@ -65,7 +65,7 @@ func (c *core) init(cfg Config) (err error) {
 	})
 	c.router.Endpoint, err = transport.NewEndpoint(transport.Config{
 		Network: cfg.Network, Cluster: cfg.Cluster, TLS: cfg.TLS, Limits: cfg.Limits, Logger: cfg.Logger,
-		Liveness: transport.Liveness{After: cfg.ProbeTimeout, Yield: c.caller.MayYield},
+		Liveness: transport.Liveness{After: cfg.ProbeTimeout, Yield: c.caller.MayYield}, Relays: c.router,
 	})
 	if err != nil {
 		return err

@@ -53,14 +53,13 @@ func TestClientCallsOwnersDirectly(t *testing.T) {
 		if got, err := work.Call(t.Context(), c, &job{Do: "from"}, rpc.Peer("b")); err != nil || got.Node != "b" {
 			t.Errorf("to b: %+v, %v", got, err)
 		}
-		if _, err := feed.Open(t.Context(), c, rpc.Peer("nobody"), rpc.Timeout(time.Second)); rpc.CodeOf(err) != rpc.NotFound {
+		if _, err := feed.Open(t.Context(), c, rpc.Peer("nobody"), rpc.Timeout(time.Second)); rpc.CodeOf(err) != rpc.Unavailable {
 			t.Errorf("to nobody: %v", err)
 		}
 	})
 }
 
-// If a client can reach only its contact node, that node forwards its calls. Streams are not
-// forwarded.
+// If a client can reach only its contact node, its calls and streams go through that node.
 func TestClientForwardsThroughContactNode(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -70,10 +69,11 @@ func TestClientForwardsThroughContactNode(t *testing.T) {
 		awaitClientView(t, c, 2)
 		for _, to := range []rpc.CallOption{rpc.Key(keysOf(nodes[0], "b", 1)[0]), rpc.Peer("b")} {
 			time.Sleep(11 * time.Second) // the client then tries the direct route again
-			_, err := feed.Open(t.Context(), c, to)
-			if wantCode(t, err, rpc.Unavailable); !rpc.NotExecuted(err) {
-				t.Errorf("a stream: %v", err)
+			stream, err := feed.Open(t.Context(), c, to)
+			if err != nil {
+				t.Fatalf("a stream: %v", err)
 			}
+			stream.Close()
 			for range 2 {
 				if got, err := work.Call(t.Context(), c, &job{}, to); err != nil || got == nil || got.Node != "b" {
 					t.Errorf("%+v, %v", got, err)

@@ -218,6 +218,9 @@ func linkText(l *scenario.Link) string {
 	if l.NoTCP {
 		parts = append(parts, "no TCP")
 	}
+	if l.NoDial {
+		parts = append(parts, "no new connections")
+	}
 	return strings.Join(parts, ", ")
 }
 

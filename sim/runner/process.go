@@ -121,7 +121,11 @@ func (r *run) stopNodes(ev *scenario.Event) (undo func()) {
 		self, _ := n.Members().Find(n.Name()) // zero until it has begun to gossip
 		generation := r.truth.beginLeave(i, self.Boot, r.reachesMajority(i), time.Now())
 		leaving.Go(func() {
-			r.work.entities.stopped(n, began, r.cluster.Stop(i))
+			err := r.cluster.Stop(i)
+			r.work.entities.stopped(n, began, err)
+			if r.promises != nil {
+				r.promises.Stopped(n.Name(), r.began.Add(began), err)
+			}
 			if r.truth.finishLeave(i, generation, time.Now()) {
 				r.trace.note("left", r.cluster.Member(i).Name, "")
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/sim/internal/promises"
 	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/sim/shop"
 )
@@ -85,6 +86,9 @@ func (r *run) result() *scenario.Result {
 	checked := invariants()
 	if r.shop != nil {
 		checked = append(checked, shop.Invariants()...)
+	}
+	if r.promises != nil {
+		checked = append(checked, promises.Invariants()...)
 	}
 	res.Broken, res.Checked = r.check.report(checked)
 	res.TraceHash, res.Events = r.trace.result()

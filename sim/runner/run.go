@@ -14,7 +14,9 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/sim/internal/promises"
 	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/sim/simtime"
 )
@@ -67,7 +69,8 @@ type run struct {
 	check    *checker
 	trace    *trace
 	work     *workload
-	shop     *shopCluster // nil without Workload.Shop
+	shop     *shopCluster       // nil without Workload.Shop
+	promises *promises.Workload // nil without Workload.Mesh
 	tables   *tables
 	sampler  *sampler
 	book     *addressBook
@@ -107,6 +110,9 @@ func execute(s *scenario.Scenario, plan scenario.Plan, opts *Options) (*scenario
 	r.cluster = cluster
 	r.control = sim.NewControl(cluster, r.tables.onView)
 	r.sampler = newSampler(r)
+	if s.Workload.Mesh {
+		r.promises = promises.New(promises.Config{Scenario: s, Plan: plan, Cluster: cluster, Control: r.control, Check: r.check.check, Done: r.work.recordRequest})
+	}
 	if err := r.play(ctx); err != nil {
 		r.cluster.Close()
 		return nil, err
@@ -127,6 +133,9 @@ func (r *run) config() sim.Config {
 			cfg.Rebalance = s.Rebalance
 			cfg.AppVersion = r.assignVersion(i)
 			cfg.RolloutFile = "placement/rollouts.json"
+			if r.promises != nil {
+				cfg.Interceptors.Server = []rpc.ServerInterceptor{r.promises.Intercept}
+			}
 			r.seeds(i, cfg)
 			r.book.boot(i, cfg.Seeds)
 		},
@@ -182,6 +191,11 @@ func (r *run) play(ctx context.Context) error {
 	defer stopCalls()
 	var callers sync.WaitGroup
 	callers.Go(func() { r.work.dispatch(calling) })
+	if r.promises != nil {
+		script, cancel := context.WithTimeout(calling, r.scenario.Duration.D())
+		defer cancel()
+		callers.Go(func() { r.promises.Run(script) })
+	}
 	r.playScript(ctx)
 	_ = pause.For(ctx, time.Until(r.start.Add(r.scenario.Duration.D())))
 	r.faultTasks.Wait()

@@ -84,6 +84,9 @@ func newWorkload(r *run) *workload {
 
 // serve registers on node i the handlers of the services that it serves, or of the entities.
 func (w *workload) serve(i int, n *node.Node) {
+	if w.run.promises != nil {
+		w.run.promises.Setup(i, n)
+	}
 	if w.entities != nil {
 		w.entities.serve(i, n)
 		return
@@ -270,7 +273,7 @@ func (w *workload) recordCall(code string, took time.Duration, failed bool) {
 	w.interval.millis = append(w.interval.millis, millis)
 }
 
-// recordRequest counts a request to the shop.
+// recordRequest counts a request of the shop or of package promises.
 func (w *workload) recordRequest(took time.Duration, err error) {
 	w.mu.Lock()
 	w.inFlight++ // recordCall decrements it.

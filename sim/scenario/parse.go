@@ -150,6 +150,7 @@ func (l *Link) Apply(to *sim.Link) {
 	to.Bandwidth = cmp.Or(l.Bandwidth, to.Bandwidth)
 	to.NoPackets = to.NoPackets || l.NoUDP
 	to.NoStreams = to.NoStreams || l.NoTCP
+	to.NoDials = to.NoDials || l.NoDial
 }
 
 // ParseWith is Parse with overrides. Each entry of set is KEY=VALUE, where KEY is a path such as

@@ -21,10 +21,14 @@ import (
 // restart. Every sixth has a fault that outlasts gossip's memory of dead members. In every
 // thirtieth, most of a larger mesh crashes and a partition between the survivors must heal in time.
 // Every tenth has durable entities, and an operator who makes mistakes. Half of all scenarios also
-// have balancing, arbitrary plans and rollouts. Another tenth are those of RandomShop.
+// have balancing, arbitrary plans and rollouts. Another tenth are those of RandomShop, and a fifth
+// those of RandomMesh.
 func Random(seed uint64) *Scenario {
 	if seed%shopEvery == shopAt {
 		return RandomShop(seed)
+	}
+	if seed%meshEvery == meshAt {
+		return RandomMesh(seed)
 	}
 	s := randomVariant(seed)
 	if rnd := rand.New(rand.NewPCG(seed, 0x706c616e)); rnd.IntN(2) == 0 && s.Expect.Heal == 0 {

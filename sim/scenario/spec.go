@@ -64,6 +64,7 @@ type Link struct {
 	Bandwidth int64    `yaml:"bandwidth,omitempty"` // bytes per second; 0 means no limit
 	NoUDP     bool     `yaml:"no-udp,omitempty"`    // drop all packets
 	NoTCP     bool     `yaml:"no-tcp,omitempty"`    // block all streams
+	NoDial    bool     `yaml:"no-dial,omitempty"`   // block new connections, but not the answers to those from the other side
 }
 
 // LinkRule describes links that differ from Scenario.Link. It applies in both directions unless
@@ -90,7 +91,10 @@ type Workload struct {
 	// Shop is the number of requests per second to an application that uses all features; see package shop. It
 	// needs at least one client and three nodes, and cannot be combined with Entities.
 	Shop float64 `yaml:"shop,omitempty"`
-	Keys Keys    `yaml:"keys,omitempty"`
+	// Mesh makes every node call four services without a store, and checks what plain keyed calls promise. They are
+	// "register", "cache", "counter" and "feed", and run on all nodes unless Scenario.Services names them.
+	Mesh bool `yaml:"mesh,omitempty"`
+	Keys Keys `yaml:"keys,omitempty"`
 	// Writes is the fraction of calls that are not idempotent, 0 to 1.
 	Writes float64 `yaml:"writes,omitempty"`
 	// Timeout is the timeout of each call. 0 means 2 s.

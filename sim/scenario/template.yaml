@@ -26,7 +26,7 @@ link:
   # reorder: 0.05        # of packets, held back by up to jitter
   # jitter: 5ms
   # bandwidth: 1000000   # bytes a second
-  # no-udp: true         # no packet passes; no-tcp: no stream passes
+  # no-udp: true         # no packet passes; no-tcp: no stream passes; no-dial: no new one
 
 # Links that differ, both ways unless one-way is true. Nodes are named by numbers and
 # ranges (3, 0-4), first, last, a part of all (1/3: the last third), zone:a, random:2
@@ -38,6 +38,7 @@ workload:
   rate: 200              # calls a second, by all together
   writes: 0.3            # the part that must not be executed twice
   # clients: 2           # nodes that own nothing make the calls; 0: the nodes do
+  # mesh: true           # also check what plain keyed calls promise, with four more services
   # entities: true       # each key is an in-memory entity, which must keep its writes
   # durable: true        # those entities are in the built-in store instead
   # shop: 10             # requests a second to an application that uses all features; needs clients

@@ -128,7 +128,7 @@ func TestInitNeedsAllMembersAndADirectory(t *testing.T) {
 		}
 		c.start("a", "b")
 		c.Agree()
-		c.Cut("a", "b")
+		c.Cut("b", "")
 		if err := c.store("a").Init(t.Context()); !errors.Is(err, rpc.Unavailable) {
 			t.Errorf("with a member that does not answer: %v", err)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
@@ -170,6 +171,7 @@ func (m mesh) SendSnapshot(ctx context.Context, node string, packet []byte, dump
 // call sends a frame to Store.serveCall, and returns the reply. Without a stream, it saves a round
 // trip, but the reply may be replyTooLarge.
 func (m mesh) call(ctx context.Context, node string, frame []byte, useStream bool) (reply []byte, err error) {
+	m.caller.Caller = outbound.Resumable(m.caller.Caller) // The leader still answers probes if only this link is cut.
 	if useStream || len(frame) > m.maxBody {
 		err = m.stream(ctx, largeCallStream, node, frame, nil, func(blob []byte) error {
 			reply = blob

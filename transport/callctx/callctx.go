@@ -5,6 +5,7 @@ package callctx
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 )
@@ -22,9 +23,7 @@ type Context struct {
 	err   error
 	done  chan struct{}
 	timer *time.Timer
-	after map[*func()]struct{}
-
-	watched bool // AfterFunc has been called
+	after map[*func()]struct{} // not nil once AfterFunc has been called
 }
 
 // SetDeadline sets the deadline of a new context for a local call, which has no Incoming. The zero
@@ -67,6 +66,9 @@ func (c *Context) Err() error {
 		c.End(context.DeadlineExceeded)
 		return c.Err()
 	}
+	if err == ErrAbandoned {
+		return context.Canceled
+	}
 	return err
 }
 
@@ -74,13 +76,12 @@ func (c *Context) Err() error {
 func (c *Context) AfterFunc(f func()) (stop func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.watched = true
+	if c.after == nil {
+		c.after = make(map[*func()]struct{})
+	}
 	if c.err != nil {
 		go f()
 		return func() bool { return false }
-	}
-	if c.after == nil {
-		c.after = make(map[*func()]struct{})
 	}
 	key := &f
 	c.after[key] = struct{}{}
@@ -98,7 +99,7 @@ func (c *Context) AfterFunc(f func()) (stop func() bool) {
 // it clears the context for reuse and returns true. Otherwise it cancels the context and returns
 // false, because other goroutines may still call Err.
 func (c *Context) Reset() (reusable bool) {
-	if c.done != nil || c.watched {
+	if c.done != nil || c.after != nil {
 		c.End(context.Canceled)
 		return false
 	}
@@ -113,7 +114,17 @@ func (c *Context) startTimerLocked() {
 	}
 }
 
-// End cancels the context with err, which is context.Canceled or context.DeadlineExceeded. Only the
+// ErrAbandoned is context.Canceled for an attempt whose caller may be retrying it. Err never returns it.
+var ErrAbandoned = errors.New("the attempt was abandoned")
+
+// Abandoned reports whether the context has ended with ErrAbandoned.
+func (c *Context) Abandoned() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.err == ErrAbandoned
+}
+
+// End cancels the context with err, which is context.Canceled, context.DeadlineExceeded or ErrAbandoned. Only the
 // first call has an effect.
 func (c *Context) End(err error) {
 	c.mu.Lock()
@@ -131,5 +142,5 @@ func (c *Context) End(err error) {
 	for f := range c.after {
 		go (*f)()
 	}
-	c.after = nil
+	clear(c.after)
 }

@@ -7,7 +7,7 @@
 //	[0,id,method,meta] call      [1,id,code,meta] reply   [2,method,meta] notify
 //	[3,id,method,meta] open      [4,id] data              [5,id] half-close
 //	[6,id,code] cancel           [7,id,credit] window     [8,n]/[9,n] ping/pong
-//	[10,lastID,code] goaway      [11,version,{…}] hello
+//	[10,lastID,code] goaway      [11,version,{…}] hello   [12,length]/[13,clock] renew/grant
 //
 // This package does not interpret the body. A header does not say where the body ends, because the
 // frame does. Parse allocates only the list of the user's metadata. The strings in a Header alias

@@ -22,12 +22,14 @@ const (
 	KindPong
 	KindGoAway
 	KindHello
+	KindRenew
+	KindGrant
 	kindCount
 )
 
 var kindNames = [kindCount]string{
 	"call", "reply", "notify", "open", "data", "half-close",
-	"cancel", "window", "ping", "pong", "goaway", "hello",
+	"cancel", "window", "ping", "pong", "goaway", "hello", "renew", "grant",
 }
 
 // String returns the name of the kind in the specification.
@@ -62,7 +64,7 @@ const (
 type Header struct {
 	Kind   Kind
 	ID     uint64 // call, reply, open, data, half-close, cancel, window; goaway: last accepted ID
-	Code   uint64 // reply and cancel: status; goaway: reason; window: credit; ping and pong: number; hello: version
+	Code   uint64 // reply and cancel: status; goaway: reason; window: credit; ping and pong: number; hello: version; renew and grant: microseconds
 	More   bool   // data: the next data frame of the stream continues the message
 	Method []byte // call, notify, open
 	Meta   Meta   // call, reply, notify, open
@@ -134,6 +136,12 @@ func AppendPing(dst []byte, n uint64) []byte { return appendNumbers(dst, KindPin
 
 func AppendPong(dst []byte, n uint64) []byte { return appendNumbers(dst, KindPong, n) }
 
+// AppendRenew appends the request to extend the connection's lease by some microseconds. The answer is a grant.
+func AppendRenew(dst []byte, micros uint64) []byte { return appendNumbers(dst, KindRenew, micros) }
+
+// AppendGrant appends the answer to a renew, with the sender's time as Meta.StartBy counts it.
+func AppendGrant(dst []byte, clock uint64) []byte { return appendNumbers(dst, KindGrant, clock) }
+
 // AppendGoAway appends the header of a goaway: calls with an ID above lastID have not been executed
 // and will not be. The body is a human-readable reason.
 func AppendGoAway(dst []byte, lastID, code uint64) []byte {
@@ -192,7 +200,7 @@ func Parse(frame []byte, h *Header) (body []byte, err error) {
 	case KindHalfClose:
 		h.ID = c.uint()
 		used = 2
-	case KindPing, KindPong:
+	case KindPing, KindPong, KindRenew, KindGrant:
 		h.Code = c.uint()
 		used = 2
 	case KindHello: // ParseHello reads its map and any further elements

@@ -83,6 +83,8 @@ var examples = []struct {
 		"bye",
 	},
 	{"hello", "00000004 93 0b 01 80", nil, Header{Kind: KindHello, Code: 1}, "\x80"},
+	{"renew", "00000005 92 0c cd c350", func(b []byte) []byte { return AppendRenew(b, 50_000) }, Header{Kind: KindRenew, Code: 50_000}, ""},
+	{"grant", "00000003 92 0d 2a", func(b []byte) []byte { return AppendGrant(b, 42) }, Header{Kind: KindGrant, Code: 42}, ""},
 }
 
 func TestExamplesParse(t *testing.T) {
@@ -147,8 +149,8 @@ func describeMeta(m *Meta) string {
 	if m.StoreTime != 0 || m.Aborted {
 		s += fmt.Sprintf(" store-time=%d aborted=%v", m.StoreTime, m.Aborted)
 	}
-	if m.Victim != 0 {
-		s += fmt.Sprintf(" victim=%d", m.Victim)
+	if m.StartBy != 0 || len(m.Replaces) > 0 || m.Resumable {
+		s += fmt.Sprintf(" start-by=%d replaces=%x resumable=%v", m.StartBy, m.Replaces, m.Resumable)
 	}
 	if len(m.Key) > 0 {
 		s += fmt.Sprintf(" key=%q", m.Key)
@@ -191,7 +193,7 @@ func TestParseErrors(t *testing.T) {
 		{"too few elements", "93 00 01 a1 78 80", ErrMalformed},
 		{"hello without its map", "92 0b 01", ErrMalformed},
 		{"kind that is text", "94 a1 30 01 a1 78 80", ErrMalformed},
-		{"kind of no meaning", "92 0c 01", ErrUnknownKind},
+		{"kind of no meaning", "92 7f 01", ErrUnknownKind},
 		{"kind beyond a byte", "92 cd 0100 01", ErrUnknownKind},
 		{"negative kind", "92 ff 01", ErrMalformed},
 		{"negative id", "94 00 ff a1 78 80", ErrMalformed},
@@ -243,7 +245,7 @@ func TestPeek(t *testing.T) {
 		{"94 00 01", KindCall, nil},
 		{"94 cc00 01", KindCall, nil},
 		{"dc0004 01 01", KindReply, nil},
-		{"94 0c 01", 0, ErrUnknownKind},
+		{"94 7f 01", 0, ErrUnknownKind},
 		{"94 cd0100", 0, ErrUnknownKind},
 		{"94", 0, ErrTruncated},
 		{"", 0, ErrTruncated},

@@ -20,6 +20,10 @@ func reencode(h *Header, body []byte) []byte {
 		b = AppendCancel(nil, h.ID, h.Code)
 	case KindPing:
 		b = AppendPing(nil, h.Code)
+	case KindRenew:
+		b = AppendRenew(nil, h.Code)
+	case KindGrant:
+		b = AppendGrant(nil, h.Code)
 	case KindPong:
 		b = AppendPong(nil, h.Code)
 	case KindGoAway:

@@ -24,6 +24,7 @@ type Hello struct {
 	To       string // name of the node that the dialler expects; may be empty
 	Boot     uint64 // differs between two processes of the same name; 0 for a client
 	KeyID    uint64 // identifies the gossip key without revealing it; 0 for none
+	Conn     uint64 // from the dialler: a random number that identifies the connection in Meta.Replaces
 	MaxBody  uint64 // largest accepted body, in bytes
 	MaxCalls uint64 // largest accepted number of calls in flight
 	// Window and ConnWindow are the number of bytes that may be sent in data frames, on one stream
@@ -48,7 +49,12 @@ func AppendHello(dst []byte, h *Hello) []byte {
 		{"window", h.Window},
 		{"conn_window", h.ConnWindow},
 	}
-	dst = AppendMapHeader(dst, len(strs)+len(numbers))
+	if h.Conn == 0 {
+		dst = AppendMapHeader(dst, len(strs)+len(numbers))
+	} else {
+		dst = AppendMapHeader(dst, len(strs)+len(numbers)+1)
+		dst = AppendUint(AppendStr(dst, "conn"), h.Conn)
+	}
 	for _, f := range strs {
 		dst = AppendStr(AppendStr(dst, f.key), f.value)
 	}
@@ -84,6 +90,8 @@ func ParseHello(frame []byte) (Hello, error) {
 			h.Boot = c.uint()
 		case "key":
 			h.KeyID = c.uint()
+		case "conn":
+			h.Conn = c.uint()
 		case "max_body":
 			h.MaxBody = c.uint()
 		case "max_calls":

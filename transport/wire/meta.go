@@ -7,7 +7,7 @@ import (
 )
 
 // Keys of the header's meta map. The numbers are part of the protocol: add new ones, but never
-// change or reuse one. 6 and 8 are reserved for trace and call ID. A version that does not know a
+// change or reuse one. 6, 8 and 21 are reserved. A version that does not know a
 // key ignores it.
 const (
 	keyTimeout     = 1  // microseconds until the caller's deadline
@@ -16,7 +16,7 @@ const (
 	keyHops        = 4  // number of NotOwner redirects so far
 	keyAttempt     = 5  // 0 for the first attempt
 	keyPriority    = 7  // 0 default, 1 critical, 2 sheddable
-	keyOwner       = 9  // on NotOwner replies: owner in the sender's table; on relayed ones: the responding node
+	keyOwner       = 9  // on NotOwner replies: owner in the sender's table
 	keyMessage     = 10 // on failed replies: human-readable message
 	keyLength      = 11 // the body follows in data frames: its total length in bytes
 	keyEncoding    = 12 // no longer sent; a body that claims one is rejected
@@ -28,13 +28,15 @@ const (
 	keyCallerName  = 18 // name of that caller
 	keyRefused     = 19 // on failed replies: 1 if the sender itself rejected the call, so that no handler ran
 	keyConsumed    = 20 // on successful replies: 1 if the handler has completed the stored message that the call delivers
-	keyBrokenBoot  = 21 // on relayed replies: boot ID of the owner whose connection broke during the call
 	keyStoreTime   = 22 // on replies that refuse a call for its id: the store's time in Unix milliseconds, or NoStore
 	keyAborted     = 23 // on failed replies: 1 if the sender stopped while a handler that deduplicates ran
 	keyHTTPStatus  = 24 // on failed replies: the status for an HTTP caller, unless it follows from the code
 	keySession     = 25 // the connection of the original caller, a space, and its claims
 	keyPublic      = 26 // on failed replies: 1 if end users may see the message and the detail
 	keyOrigin      = 27 // why a member makes the call, unless it is an ordinary one; see Origin
+	keyStartBy     = 28 // on retriable attempts: when their lease ends
+	keyReplaces    = 29 // on retries: the abandoned attempts
+	keyResumable   = 30 // on opens: 1 if the caller opens the stream again when it breaks
 )
 
 // NoPartition in Meta.Partition means that the call has no key.
@@ -51,7 +53,7 @@ const (
 	ForSpill      Takeover = 2 // the higher-ranked owners are above their load bound
 
 	ServedByFallback Takeover = 1 // the receiver served it, because the higher-ranked owners are down
-	Relayed          Takeover = 2 // the receiver relayed it to a higher-ranked owner, which replied
+	OwnerReachable   Takeover = 2 // the receiver refused it, because it reaches the higher-ranked owner in Meta.Owner
 	Spilled          Takeover = 3 // the receiver served it for an owner that is above its load bound
 )
 
@@ -120,9 +122,11 @@ type Meta struct {
 	Aborted     bool   // the sender stopped while a handler that deduplicates ran, so the outcome is unknown
 	Consumed    bool   // the handler has completed the stored message that the call delivers
 	Public      bool   // end users may see the message and the detail of the error
+	Resumable   bool   // the caller opens the stream again when it breaks, so either side may end it to move it
 	HTTPStatus  uint16 // 0 if it follows from the code
-	Victim      uint64 // boot ID of Owner, whose connection broke during the call; 0 for none
 	StoreTime   uint64 // if the call is refused for its id: Unix milliseconds, or NoStore
+	StartBy     uint64 // the end of a retriable attempt's lease, in microseconds since its sender read the hello; 0 for other calls
+	Replaces    []byte // the ids of the call's abandoned attempts
 	User        []Pair
 }
 
@@ -188,14 +192,21 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	text(keySession, m.Session)
 	flag(keyRefused, m.Refused)
 	flag(keyConsumed, m.Consumed)
-	number(keyBrokenBoot, m.Victim)
 	number(keyStoreTime, m.StoreTime)
 	flag(keyAborted, m.Aborted)
 	number(keyHTTPStatus, uint64(m.HTTPStatus))
 	flag(keyPublic, m.Public)
+	number(keyStartBy, m.StartBy)
+	text(keyReplaces, m.Replaces)
+	flag(keyResumable, m.Resumable)
 	for _, p := range m.User {
 		dst = appendBytes(appendBytes(dst, p.Key), p.Value)
 	}
+	return finishMap(dst, at, n)
+}
+
+// finishMap turns the empty map at dst[at] into one of the n pairs that follow it.
+func finishMap(dst []byte, at, n int) []byte {
 	if n < 16 {
 		dst[at] |= byte(n)
 		return dst
@@ -232,15 +243,9 @@ func (c *cursor) meta(m *Meta) {
 func (c *cursor) metaField(m *Meta) {
 	switch c.uint() {
 	case keyTimeout:
-		// Cap timeouts that a Duration cannot hold.
-		const maxMicros = uint64(1<<63-1) / uint64(time.Microsecond)
-		m.Timeout = time.Duration(min(c.uint(), maxMicros)) * time.Microsecond
+		m.Timeout = c.micros()
 	case keyPartition:
-		if u := c.uint(); u < 1<<32 {
-			m.Partition = int64(u)
-		} else {
-			c.fail(ErrMalformed)
-		}
+		m.Partition = c.partition()
 	case keyFingerprint:
 		m.Fingerprint = c.uint()
 	case keyHops:
@@ -277,8 +282,12 @@ func (c *cursor) metaField(m *Meta) {
 		m.Refused = c.uint() != 0
 	case keyConsumed:
 		m.Consumed = c.uint() != 0
-	case keyBrokenBoot:
-		m.Victim = c.uint()
+	case keyStartBy:
+		m.StartBy = c.uint()
+	case keyReplaces:
+		m.Replaces = c.str()
+	case keyResumable:
+		m.Resumable = c.uint() != 0
 	case keyStoreTime:
 		m.StoreTime = c.uint()
 	case keyAborted:
@@ -294,3 +303,18 @@ func (c *cursor) metaField(m *Meta) {
 
 // uint8 reads an unsigned integer, saturating at 255.
 func (c *cursor) uint8() uint8 { return uint8(min(c.uint(), math.MaxUint8)) }
+
+// micros reads a time in microseconds, saturating at what a Duration can hold.
+func (c *cursor) micros() time.Duration {
+	const most = uint64(1<<63-1) / uint64(time.Microsecond)
+	return time.Duration(min(c.uint(), most)) * time.Microsecond
+}
+
+func (c *cursor) partition() int64 {
+	u := c.uint()
+	if u >= 1<<32 {
+		c.fail(ErrMalformed)
+		return NoPartition
+	}
+	return int64(u)
+}

@@ -28,10 +28,10 @@ func TestMetaRoundTrip(t *testing.T) {
 		{Partition: 1<<32 - 1},
 		{Partition: 3, Timeout: time.Second, Fingerprint: math.MaxUint64, Hops: 255, Attempt: 255},
 		{Partition: 3, Priority: 255, Takeover: ForSpill, Pushback: NoRetry, Load: math.MaxUint32},
-		{Partition: NoPartition, Priority: 1, Takeover: Relayed, Pushback: 1, Load: 1},
+		{Partition: NoPartition, Priority: 1, Takeover: OwnerReachable, Pushback: 1, Load: 1},
 		{Partition: NoPartition, Refused: true},
 		{Partition: NoPartition, Consumed: true},
-		{Partition: NoPartition, Takeover: Relayed, Owner: []byte("b"), Victim: 1<<63 + 5},
+		{Partition: NoPartition, StartBy: 1<<63 + 5, Replaces: []byte{0, 255}, Resumable: true},
 		{Partition: NoPartition, Refused: true, StoreTime: 1 << 41},
 		{Partition: NoPartition, Aborted: true},
 		{Partition: NoPartition, HTTPStatus: 402, Public: true},
@@ -83,7 +83,7 @@ func TestMetaParse(t *testing.T) {
 		err             error
 	}{
 		{"empty", "80", none, nil},
-		{"unknown keys of every type", "87 7b c0 1c c3 1d 93 01 02 03 1e 81 01 02 1f cb 0000000000000000 20 c7 01 05 ff cd 1000 a1 78", none, nil},
+		{"unknown keys of every type", "87 7b c0 6c c3 6d 93 01 02 03 6e 81 01 02 1f cb 0000000000000000 20 c7 01 05 ff cd 1000 a1 78", none, nil},
 		{"reserved keys", "82 06 a1 74 08 c4 01 ff", none, nil},
 		{"duplicate key: the last counts", "82 02 05 02 06", strings.Replace(none, "=-1", "=6", 1), nil},
 		{"duplicate user key: both are kept", "82 a1 61 a1 31 a1 61 a1 32", none + ` "a"="1" "a"="2"`, nil},

@@ -203,7 +203,7 @@ func (e *example) set(name, value string) (err error) {
 	numbers := map[string]*uint64{
 		"id": &h.ID, "last": &h.ID, "code": &h.Code, "credit": &h.Code, "n": &h.Code, "version": &e.hello.Version,
 		"boot": &e.hello.Boot, "key": &e.hello.KeyID, "max_body": &e.hello.MaxBody, "max_calls": &e.hello.MaxCalls,
-		"window": &e.hello.Window, "conn_window": &e.hello.ConnWindow, "fingerprint": &m.Fingerprint, "length": &m.Length, "victim": &m.Victim,
+		"window": &e.hello.Window, "conn_window": &e.hello.ConnWindow, "fingerprint": &m.Fingerprint, "length": &m.Length, "start-by": &m.StartBy,
 		"store-time": &m.StoreTime,
 	}
 	small := map[string]*uint8{
@@ -212,7 +212,7 @@ func (e *example) set(name, value string) (err error) {
 	}
 	medium := map[string]*uint32{"pushback": &m.Pushback, "load": &m.Load}
 	texts := map[string]*string{"cluster": &e.hello.Cluster, "name": &e.hello.Name, "to": &e.hello.To}
-	blobs := map[string]*[]byte{"method": &h.Method, "owner": &m.Owner, "message": &m.Message, "caller-name": &m.CallerName, "session": &m.Session, "body": &e.body}
+	blobs := map[string]*[]byte{"method": &h.Method, "owner": &m.Owner, "message": &m.Message, "caller-name": &m.CallerName, "session": &m.Session, "replaces": &m.Replaces, "body": &e.body}
 	if e.kind != KindHello { // the hello has a key field of its own
 		delete(numbers, "key")
 		blobs["key"] = &m.Key
@@ -229,6 +229,8 @@ func (e *example) set(name, value string) (err error) {
 		var u uint64
 		u, err = strconv.ParseUint(value, 0, 32)
 		*medium[name] = uint32(u)
+	case name == "resumable":
+		m.Resumable = value == "1"
 	case name == "public":
 		m.Public = value == "1"
 	case name == "http-status":
@@ -341,6 +343,10 @@ func (e *example) append(dst []byte) []byte {
 		return AppendWindow(dst, h.ID, h.Code)
 	case KindPing:
 		return AppendPing(dst, h.Code)
+	case KindRenew:
+		return AppendRenew(dst, h.Code)
+	case KindGrant:
+		return AppendGrant(dst, h.Code)
 	case KindPong:
 		return AppendPong(dst, h.Code)
 	case KindGoAway:

@@ -65,7 +65,7 @@ func TestProtocolSizes(t *testing.T) {
 // in the same order.
 func TestProtocolHelloFields(t *testing.T) {
 	var h Header
-	fields, err := Parse(AppendHello(nil, &Hello{}), &h)
+	fields, err := Parse(AppendHello(nil, &Hello{Conn: 1}), &h)
 	if err != nil {
 		t.Fatal(err)
 	}

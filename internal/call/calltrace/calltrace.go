@@ -32,7 +32,7 @@ const (
 	Unsent     = "unsent"     // the node was unreachable
 	Unknown    = "unknown"    // the call may or may not have been executed
 	TakenOver  = "taken over" // a fallback owner answered because the owner is down
-	Relayed    = "relayed"    // the owner answered through a fallback owner, which could reach it
+	Relayed    = "relayed"    // the node answered through a relay
 	Spilled    = "spilled"    // a fallback owner answered because the owner is overloaded
 	Waited     = "waited"     // not an attempt, but the backoff before the next one
 )

@@ -48,6 +48,8 @@ type Request struct {
 	// OwnID means that the sender provides the id, so that it can retry the call through another
 	// node. A refusal of the id is returned in Answer.StoreTime. Otherwise this node handles it.
 	OwnID bool `json:"own_id,omitempty"`
+	// Replaces identifies the attempts that the sender has abandoned; see wire.Meta.
+	Replaces []byte `json:"replaces,omitempty"`
 }
 
 // NewRequest returns the request that forwards call, whose encoded request is body.
@@ -60,6 +62,7 @@ func NewRequest(call *rpc.Call, body []byte, priority rpc.Priority) *Request {
 		Policy: call.Dest.Balancer, OwnerOnly: call.OwnerOnly, Priority: priority,
 		Retries: policy.Retries, HedgeUS: int64(policy.Hedge), Spill: policy.Spill,
 		ID: rpcstate.OfCall(call).ID.Text(rpcstate.OfCall(call).Reached()), OwnID: true,
+		Replaces: rpcstate.OfCall(call).Replaces,
 	}
 	if policy.Hedge > 0 {
 		req.HedgeUS = max(policy.Hedge.Microseconds(), 1)
@@ -141,6 +144,7 @@ func (r *Request) Call() (*rpc.Call, error) {
 	if call.Dest, err = r.dest(); err != nil {
 		return nil, err
 	}
+	rpcstate.OfCall(call).Replaces = r.Replaces
 	if r.ID == "" && !r.OwnID {
 		return call, nil
 	}

@@ -6,9 +6,11 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/callctx"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -100,3 +102,28 @@ func (c Call) MarkCounted() { c.state.Counted = true }
 // SetConsumed records whether the handler has completed the stored message that the call delivers.
 // The sender reads it with outbound.Consumed.
 func (c Call) SetConsumed(consumed bool) { c.state.Consumed = consumed }
+
+// maxAbandonedWait bounds how long work continues for an abandoned attempt whose deadline is far away.
+const maxAbandonedWait = 30 * time.Second
+
+// OutlastRetry returns the context for a handler's request to a process that keeps working when a request is canceled, as
+// most HTTP apps do. It is like ctx, but continues if the caller abandons the attempt. The retry waits for the handler, and
+// so for that process.
+func OutlastRetry(ctx context.Context) (context.Context, context.CancelFunc) {
+	call, ok := ctx.Value(rpcstate.CallKey{}).(*callctx.Context)
+	deadline, bounded := ctx.Deadline()
+	if !ok || !bounded {
+		return ctx, func() {}
+	}
+	lasting, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	stop := context.AfterFunc(ctx, func() {
+		if call.Abandoned() {
+			pause.For(lasting, maxAbandonedWait)
+		}
+		cancel()
+	})
+	return lasting, func() {
+		stop()
+		cancel()
+	}
+}

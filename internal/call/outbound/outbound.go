@@ -93,3 +93,20 @@ func MarkInterrupted(e *rpc.Error, interrupted bool) *rpc.Error {
 
 // Nested marks a call for which a running handler waits, so that it needs no slot.
 func Nested(call *rpc.Call) { rpcstate.OfCall(call).Origin = wire.Nested }
+
+// Resumable returns a caller for streams and calls whose user recovers when they break. They fail within seconds if their
+// link is cut and the peer can be reached in another way, instead of waiting for the link.
+func Resumable(c rpc.Caller) rpc.Caller { return resumable{c} }
+
+type resumable struct{ rpc.Caller }
+
+func (c resumable) Invoke(ctx context.Context, call *rpc.Call) error {
+	rpcstate.OfCall(call).Resumable = true
+	return c.Caller.Invoke(ctx, call)
+}
+
+// Abandoned returns the ids of the attempts that a call has abandoned.
+func Abandoned(call *rpc.Call) []byte { return rpcstate.OfCall(call).Replaces }
+
+// Replace makes a call the retry of another one, whose Abandoned attempts it waits for if they run on the same node.
+func Replace(call *rpc.Call, abandoned []byte) { rpcstate.OfCall(call).Replaces = abandoned }

@@ -23,6 +23,8 @@ type CallState struct {
 	Independent bool
 	// PlusLatency is set by outbound.PlusLatency.
 	PlusLatency bool
+	// Resumable is wire.Meta.Resumable. It is set by Follow and outbound.Resumable.
+	Resumable bool
 	// Origin is set by outbound.Background. Otherwise the node derives it.
 	Origin wire.Origin
 	// Loss is set by the delivery of a message, which counts crashes in the store. The call is then not
@@ -31,6 +33,8 @@ type CallState struct {
 	// RelayedPeer is set if the node calls itself to serve Dest.Key for that key's owner (package relay). It is the
 	// handler's Info.Peer. The call skips the client interceptors, which have run at its origin.
 	RelayedPeer *string
+	// Replaces is the wire.Meta.Replaces of the next attempt.
+	Replaces []byte
 	// Attempts, if not nil, observes each attempt. Package telemetry sets it.
 	Attempts calltrace.Observer
 

@@ -16,13 +16,13 @@ func TestGuaranteesNameTheirTests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const headerRows = 2
-	rows := regexp.MustCompile(`(?m)^.*\|.*$`).FindAllString(string(page), -1)
-	if len(rows) <= headerRows {
+	headers := regexp.MustCompile(`(?m)^.*\n\|---.*$`)
+	rows := regexp.MustCompile(`(?m)^.*\|.*$`).FindAllString(headers.ReplaceAllString(string(page), ""), -1)
+	if len(rows) == 0 {
 		t.Fatal("guarantees.md has no table")
 	}
 	testLink := regexp.MustCompile("\\[`(Test\\w+)`\\]\\(([^)]+)\\)")
-	for _, row := range rows[headerRows:] {
+	for _, row := range rows {
 		links := testLink.FindAllStringSubmatch(row, -1)
 		if len(links) == 0 {
 			t.Errorf("this guarantee names no test: %s", row)

@@ -90,7 +90,7 @@ func TestEditsApply(t *testing.T) {
 // Rows that share a test need one mutant each.
 func TestEachGuaranteeHasItsMutant(t *testing.T) {
 	unused := map[[2]string]int{}
-	for _, m := range load(t, "guarantees.yaml") {
+	for _, m := range append(load(t, "guarantees.yaml"), load(t, "promises.yaml")...) {
 		test, _, _ := strings.Cut(m.Test, "/")
 		unused[[2]string{test, m.Package}]++
 	}

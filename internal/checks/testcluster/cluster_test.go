@@ -61,7 +61,7 @@ func TestFaults(t *testing.T) {
 			"freeze":  func() { c.Freeze("b") },
 			"cut":     func() { c.Cut("b", "") },
 			"loss":    func() { c.Shape("", "b", func(l *testcluster.Link) { l.Loss = 1 }) },
-			"latency": func() { c.Shape("b", "a", func(l *testcluster.Link) { l.Latency.A = 250 * time.Millisecond }) },
+			"latency": func() { c.Shape("b", "", func(l *testcluster.Link) { l.Latency.A = 250 * time.Millisecond }) },
 		} {
 			inject()
 			if err, other := echo(c.Node("a"), "b"), echo(c.Node("a"), "c"); err == nil || other != nil {

@@ -21,6 +21,8 @@ type (
 		Partitions  uint32   `json:"partitions"`
 		Members     []Member `json:"members"` // sorted by name; includes recently departed members
 		Silent      []Silent `json:"silent"`  // live members that did not respond
+		// Warnings has the cut links, stuck handoffs and failing calls that the members report.
+		Warnings []adminrpc.MeshWarning `json:"warnings,omitempty"`
 		// First reports whether this is the Poller's first snapshot, which has no rates.
 		First bool `json:"-"`
 		// Seconds is the length of the window that the rates cover, or 0 if there are no rates.

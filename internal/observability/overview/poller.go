@@ -186,6 +186,7 @@ func (p *Poller) aggregate(m *Mesh, results []result) map[serviceVersion]tally {
 		member.Answered = true
 		member.Running = now.Serving
 		member.Why = now.Why
+		m.Warnings = append(m.Warnings, now.Warnings...)
 		member.Versions = now.Versions
 		m.HotKeys = append(m.HotKeys, now.HotKeys...)
 		if member.App = now.App; now.App != nil { // more recent than gossip

@@ -59,6 +59,9 @@ type announcement struct {
 	served serviceNames // services with handlers
 	down   serviceNames // services that the application cannot serve now
 
+	uncallable bool         // no member can call the node, so all its services count as down
+	withdrawn  serviceNames // services that it does not announce at all, because it cannot hand off their state
+
 	appUnhealthy bool
 	cordoned     bool
 	weight       float64
@@ -83,7 +86,11 @@ func (s serviceNames) with(name string, yes bool) serviceNames {
 // services returns the announced services in the form that gossip carries.
 func (a *announcement) services() member.Services {
 	served := slices.DeleteFunc(a.served.all(), a.layer.Hidden.HasName)
-	down := slices.DeleteFunc(slices.Clone(served), a.isUp)
+	served = slices.DeleteFunc(served, func(service string) bool { return slices.Contains(a.withdrawn.all(), service) })
+	down := served
+	if !a.uncallable {
+		down = slices.DeleteFunc(slices.Clone(served), a.isUp)
+	}
 	return member.NewServices(served...).WithDown(down...)
 }
 
@@ -175,6 +182,15 @@ func (an *Announcer) SetDamped(damped bool) (changed bool) {
 	return changed
 }
 
+// SetUncallable announces whether no member can call this node. It then owns only the keys of services that no other
+// member can serve. withdrawn is sorted.
+func (an *Announcer) SetUncallable(uncallable bool, withdrawn []string) {
+	_ = an.publish(func(a *announcement) { // fails only after the node has left
+		a.uncallable = uncallable
+		a.withdrawn = serviceNames(strings.Join(withdrawn, " "))
+	})
+}
+
 // MarkJoined records that the node has seen the members, so that the layer above gets them. It gossips nothing.
 func (an *Announcer) MarkJoined() {
 	_, _ = an.updateAnnouncement(func(*announcement) { an.joined = true }) // its size does not change
@@ -229,7 +245,14 @@ func (an *Announcer) App() *admin.AppStatus {
 // Services returns the services that the node has handlers for, sorted.
 func (an *Announcer) Services() []string { return an.announcement().served.all() }
 
-// CanServe reports whether the node is not an observer, on standby or marked down for a service.
+// Offered returns those of Services that the layer above does not hide.
+func (an *Announcer) Offered() []string {
+	a := an.announcement()
+	return slices.DeleteFunc(a.served.all(), a.layer.Hidden.HasName)
+}
+
+// CanServe reports whether the node is not an observer, on standby or marked down for a service. An uncallable node can
+// still serve its own calls.
 func (an *Announcer) CanServe(service string) bool {
 	a := an.announcement()
 	return !an.cfg.Observer && !a.off && !a.damped && !a.cordoned && a.isUp(service)

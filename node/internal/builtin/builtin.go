@@ -43,8 +43,9 @@ type Config struct {
 	AfterCordon   func(context.Context) error // see extension.Node.OnCordon
 	Problem       func() string               // see adminrpc.PingReply.Problem
 	OverMemory    func() bool                 // see adminrpc.PingReply.OverMemory
-	Wall          func() time.Time            // reads the wall clock
-	Log           zerolog.Logger              // must be rate-limited
+	Warnings      func() []adminrpc.MeshWarning
+	Wall          func() time.Time // reads the wall clock
+	Log           zerolog.Logger   // must be rate-limited
 }
 
 type service struct {
@@ -181,6 +182,7 @@ func (s *service) activity(ctx context.Context, req *adminrpc.ActivityRequest) (
 	reply.Ready, reply.Why = s.Router.Readiness(v)
 	reply.Services = s.Announcer.Services()
 	reply.Loads = s.Server.LoadActivity()
+	reply.Warnings = s.Warnings()
 	reply.HasStore = s.Stats.HasStore()
 	if req.Backlog { // last, so that its wait does not skew the rates
 		reply.Backlog = s.Stats.Backlog()

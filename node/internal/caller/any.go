@@ -1,6 +1,7 @@
 package caller
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -70,7 +71,7 @@ func (cc *clientCall) tryCandidates(ctx context.Context, v *routing.View) (outco
 	case lost != nil:
 		return unsent, lost
 	case unimplemented != nil:
-		return done, unimplemented
+		return done, cmp.Or(v.CheckServed(cc.call.Spec.ServiceID()), unimplemented)
 	}
 	return unsent, rpc.Errorf(rpc.Unavailable, "no member serves yet: node %s: %s", cc.caller.cfg.Name, cc.caller.router.WhyNotReady(v))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dedup"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -29,6 +30,7 @@ type attempt struct {
 	takeover    wire.Takeover
 	boot        uint64 // boot id of the process that was reached
 	counted     bool   // whether it counts among the peer's in-flight calls
+	relayed     bool   // its connection crosses a relay
 	canFailOver bool   // other owners exist, so wait only briefly for a connection
 }
 
@@ -73,6 +75,11 @@ func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Durat
 		if f == ambiguous && rpcwire.BrokenByPeer(err) {
 			cc.recordCrash(process{t.name, t.boot})
 		}
+		if f == ambiguous {
+			if err := cc.abandon(ctx, t, err); err != nil {
+				return done, "", err
+			}
+		}
 		return f, owner, failed
 	case reply == nil:
 		cc.reached = true
@@ -100,6 +107,7 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*transport.Repl
 	req.Deadline = cc.deadline
 	req.Left = cc.remaining
 	req.Watch = cc.watch(t)
+	req.Retriable = cc.needsLease()
 	cc.remaining = 0
 	cc.limit = conn.MaxBody()
 	cc.writeMeta(&req.Meta, t)
@@ -123,37 +131,71 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*transport.Conn,
 		return c, nil
 	}
 	cc.remaining = 0 // stale after the dial
-	deadline := cc.deadline
-	if t.canFailOver {
-		// A wrong guess only costs a detour: the fallback owner probes the owner, and relays the call.
-		patience := max(cc.caller.cfg.ProbeTimeout, to.LikelyLatency().Dial)
-		if soon := time.Now().Add(patience); soon.Before(deadline) {
-			deadline = soon
-		}
-	}
-	bounded, cancel := context.WithDeadline(ctx, deadline)
+	bounded, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
-	conn, err := to.Conn(bounded)
-	cc.caller.router.Links.NoteConn(t.peer, conn)
-	if err != nil && deadline != cc.deadline && bounded.Err() != nil && ctx.Err() == nil {
-		// The dial continues in the background, so a later call may use the connection.
-		err = &transport.CallError{Unsent: true, Err: errDialTimeout}
+	conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.effort(t))
+	if t.relayed = err == nil && conn.Relay() != ""; t.relayed {
+		cc.caller.stats.Add(stats.RelayedCalls)
 	}
 	return conn, err
+}
+
+func (cc *clientCall) effort(t *attempt) transport.Effort {
+	switch {
+	case !t.canFailOver:
+		return transport.Persist
+	case cc.isFirstPass():
+		// The owner has probably failed. If not, the fallback owner redirects the caller.
+		return transport.DialBriefly
+	}
+	return transport.TryRelays
+}
+
+// isFirstPass reports whether no other node has redirected or refused the call yet.
+func (cc *clientCall) isFirstPass() bool { return cc.route.hops == 0 && cc.pauses == 0 }
+
+// isRepeatable reports whether the call may be executed twice.
+func (cc *clientCall) isRepeatable() bool {
+	return cc.call.Spec.Idempotent() || cc.call.Spec.IsStream() && rpcstate.OfCall(cc.call).Resumable
+}
+
+// needsLease reports whether an abandoned attempt must not start after its retry. A call with an id is applied only once
+// anyway, and hedged attempts are unordered.
+func (cc *clientCall) needsLease() bool {
+	return cc.isRepeatable() && cc.hedge == nil && !rpcstate.OfCall(cc.call).ID.Sent()
+}
+
+// abandon waits until an attempt that has failed with cause can no longer start, and makes the later attempts name it. It
+// does so even if this node will not retry, because a client or the proxy may. It fails if the call ends meanwhile.
+func (cc *clientCall) abandon(ctx context.Context, t *attempt, cause error) error {
+	failed, ok := errors.AsType[*transport.CallError](cause)
+	if !ok || failed.Abandoned == nil {
+		return nil
+	}
+	state := rpcstate.OfCall(cc.call)
+	state.Replaces = failed.Abandoned.AppendTo(state.Replaces)
+	lease, cancel := context.WithDeadline(ctx, deadline.Earlier(failed.Abandoned.StartBy, cc.deadline))
+	defer cancel()
+	mayHaveCrashed := !t.relayed && rpcwire.BrokenByPeer(cause)
+	if mayHaveCrashed && t.peer.RedialProvesExit(lease, t.partition, t.boot) {
+		return nil
+	}
+	<-lease.Done()
+	if ctx.Err() != nil {
+		return cc.contextError(ctx)
+	}
+	if !time.Now().Before(cc.deadline) {
+		return cc.expired(cause)
+	}
+	return nil
 }
 
 // errExpiredUnsent means that the deadline passed before the stream was opened.
 var errExpiredUnsent = &transport.CallError{Unsent: true, Err: context.DeadlineExceeded}
 
-// errDialTimeout means that a peer did not accept a connection in time.
-var errDialTimeout = errors.New("no response within the probe timeout")
-
 // handleReply decodes and classifies a peer's reply. The string is the owner named by a redirect.
 func (cc *clientCall) handleReply(peer string, reply *transport.Reply) (outcome, string, error) {
 	cc.served = reply.Meta.Takeover
-	if cc.served != wire.ServedByOwner && !reply.Meta.Refused && len(reply.Meta.Owner) > 0 {
-		peer = string(reply.Meta.Owner)
-	}
 	if reply.Code == transport.CodeOK {
 		cc.reached = true
 		v, err := rpcwire.DecodeReply(cc.call, reply)
@@ -167,12 +209,6 @@ func (cc *clientCall) handleReply(peer string, reply *transport.Reply) (outcome,
 	e := rpcwire.ErrorOf(reply)
 	executed := !reply.Meta.Refused
 	cc.reached = cc.reached || executed
-	if cc.served == wire.Relayed && executed && (len(reply.Meta.Owner) == 0 || reply.Meta.Victim != 0) {
-		if reply.Meta.Victim != 0 {
-			cc.recordCrash(process{peer, reply.Meta.Victim})
-		}
-		return cc.relayFailed(peer, e)
-	}
 	if reply.Meta.Aborted && executed {
 		return ambiguous, "", fmt.Errorf("%s stopped while it served the call: %s", peer, e.Message)
 	}
@@ -187,14 +223,6 @@ func (cc *clientCall) handleReply(peer string, reply *transport.Reply) (outcome,
 		return missing, "", e
 	}
 	return done, "", e
-}
-
-// relayFailed classifies a call that a fallback owner relayed without getting a reply.
-func (cc *clientCall) relayFailed(peer string, e *rpc.Error) (outcome, string, error) {
-	if e.Code == rpc.DeadlineExceeded {
-		return done, "", cc.expired(e)
-	}
-	return ambiguous, "", fmt.Errorf("%s: %w", peer, e)
 }
 
 // handleFailure classifies an attempt that failed in the transport, without a reply.
@@ -252,15 +280,20 @@ func (cc *clientCall) unknown(err error) error {
 // When calls on an open connection get no reply for the probe timeout, the transport probes the peer
 // once for all of them. A process with slow handlers still answers the probe. Until the peer
 // answers, the connection rejects new calls, which then bypass that owner. In-flight calls that may
-// be retried are aborted and sent to the fallback owner. The others keep waiting.
+// be retried are aborted and sent to the fallback owner. Without one, or without
+// retries left, they are aborted once the peer
+// answers on another connection, such as a relayed one. The others keep waiting.
 func (cc *clientCall) watch(t *attempt) transport.Watch {
+	hasID := rpcstate.OfCall(cc.call).ID.Sent()
 	switch {
-	case !t.canFailOver: // there is no fallback owner
-		return transport.Unwatched
-	case rpcstate.OfCall(cc.call).ID.Sent():
-		return transport.Abortable
-	case !cc.call.Spec.Idempotent(), cc.nested, cc.route.repeats >= cc.retries():
+	case rpcstate.OfCall(cc.call).Resumable:
+		return transport.Reroutable
+	case !hasID && (!cc.call.Spec.Idempotent() || cc.nested || cc.retries() <= 0):
 		return transport.Watched
+	case !t.canFailOver, cc.call.Spec.IsStream(), !hasID && cc.route.repeats >= cc.retries():
+		return transport.Reroutable
+	case hasID:
+		return transport.Abortable
 	}
 	return transport.Yielding
 }
@@ -278,6 +311,7 @@ func (cc *clientCall) writeMeta(m *wire.Meta, t *attempt) {
 	m.Attempt = uint8(min(cc.route.repeats, 255))
 	m.Priority = uint8(cc.priority)
 	m.Origin = cc.origin
+	m.Replaces = rpcstate.OfCall(cc.call).Replaces
 	m.User = rpcwire.AppendID(rpcwire.PairsOf(cc.call.Metadata), cc.idText())
 	if t.partition != wire.NoPartition {
 		m.Key = unsafeBytes(cc.call.Dest.Key)
@@ -296,6 +330,7 @@ func (cc *clientCall) openStream(ctx context.Context, conn *transport.Conn, peer
 		req.Deadline = time.Time{}
 		req.Left = 0
 	}
+	req.Meta.Resumable = rpcstate.OfCall(cc.call).Resumable
 	s, refusal, err := conn.Open(ctx, req)
 	if err != nil || refusal != nil {
 		return refusal, err

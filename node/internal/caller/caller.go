@@ -60,6 +60,7 @@ type Caller struct {
 
 	invoker    rpc.Invoker // the client interceptor chain
 	ids        dedup.Methods
+	failing    failingServices
 	started    atomic.Bool
 	calls      *inflight.Counter
 	budget     *budget.Budget // limits retries and hedges
@@ -79,6 +80,7 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Caller {
 		calls: inflight.New(), budget: budget.New(),
 	}
 	c.picks.Store(cfg.Seed)
+	c.failing.streaks = map[string]*failureStreak{}
 	next := cfg.Next
 	if next == nil {
 		next = c.dispatch

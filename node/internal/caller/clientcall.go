@@ -53,13 +53,14 @@ type request struct {
 
 // lastAttempt is the result of the most recent attempt.
 type lastAttempt struct {
-	lastErr     error         // why it failed
-	answer      *rpc.Error    // the error that a node answered with
-	refused     bool          // that node refused it before any handler ran
-	lost        rpcwire.Loss  // how the connection failed, if it did
-	served      wire.Takeover // how it was served, according to the reply
-	unreachable bool          // no node that may serve the call was reachable; clients only
-	oneWayErr   error         // local error of a one-way call, not returned to the sender
+	lastErr       error         // why it failed
+	answer        *rpc.Error    // the error that a node answered with
+	refused       bool          // that node refused it before any handler ran
+	lost          rpcwire.Loss  // how the connection failed, if it did
+	served        wire.Takeover // how it was served, according to the reply
+	reachableRank int           // see event.rank
+	unreachable   bool          // no node that may serve the call was reachable; clients only
+	oneWayErr     error         // local error of a one-way call, not returned to the sender
 }
 
 // run makes the call, including retries, and records its metrics.
@@ -111,7 +112,9 @@ func (cc *clientCall) run(ctx context.Context) error {
 	c.budget.Deposit(cc.began)
 	err := cc.deliver(ctx)
 	if err != nil {
-		err = cc.markIfUnknown(cc.retryErrors(ctx, err))
+		err = cc.retryErrors(ctx, err)
+		cc.noteFailure(err)
+		err = cc.markIfUnknown(err)
 		cc.reportLoss()
 		if dedup.IsRefusal(err) { // the sender of a forwarded call sends it again
 			return err

@@ -40,17 +40,17 @@ func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition
 		name: name, peer: p, partition: int64(partition), hops: cc.route.hops,
 		fingerprint: uint64(placement.Table.Fingerprint()), takeover: wire.ForFailover, canFailOver: true,
 	})
-	// The fallback owner may have relayed the call to one of the bypassed owners.
-	if by := slices.Index(before, cc.call.Peer); by >= 0 && f == done {
-		before = before[:by]
-	}
-	switch cc.served {
-	case wire.ServedByFallback:
+	switch rank := slices.Index(before, owner); {
+	case cc.served == wire.ServedByFallback:
 		cc.caller.stats.Add(stats.Failovers)
 		cc.caller.router.Links.MarkDown(v, before)
-	case wire.Relayed:
-		cc.caller.stats.Add(stats.RelayedCalls)
-		cc.caller.router.Links.MarkUnreachable(v, owners[0])
+	case cc.served == wire.OwnerReachable && f == redirect && rank >= 0:
+		cc.caller.router.Links.MarkDown(v, before[:rank])
+		if p := v.Peers[owner]; p != nil {
+			p.MarkUp()
+		}
+		cc.reachableRank = rank
+		f = reachable
 	}
 	return f, owner, err
 }
@@ -58,7 +58,7 @@ func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition
 // takeover serves a call on this node as the fallback for the owners in before, if each fails a
 // probe and another node has recently confirmed that it is down; this node may itself be
 // partitioned. Without that confirmation the outcome is unsent, and the route tries the next
-// fallback owner, which relays the call back to this node if it cannot reach them either. If
+// fallback owner, which sends the call back to this node if it cannot reach them either. If
 // there is none, a call with an id needs no confirmation, because its store rejects a second writer.
 func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition uint32, before []string, last bool) (outcome, string, error) {
 	now := cc.caller.router.Now()
@@ -69,7 +69,7 @@ func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition u
 		if p == nil {
 			continue // no longer a live member
 		}
-		alive, err := cc.caller.router.Links.Probe(bounded, p)
+		alive, err := cc.caller.router.Links.IsAlive(bounded, p)
 		switch {
 		case bounded.Err() != nil:
 			return done, "", cc.contextError(bounded)

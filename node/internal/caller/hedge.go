@@ -208,7 +208,7 @@ func (cc *clientCall) chargeHedge() bool {
 
 // hedgeAtFallback sends the second attempt of a keyed call to a fallback owner. If the owner
 // answers a probe, it is merely slow, and the attempt is sent only if the method may spill.
-// Otherwise the fallback owner would just relay it to the owner.
+// Otherwise the fallback owner would just redirect the caller to the owner.
 func (cc *clientCall) hedgeAtFallback(ctx context.Context) error {
 	v := cc.caller.router.View()
 	if !v.Ready || !cc.mayFailOver(v) {

@@ -1,6 +1,7 @@
 package caller
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -32,6 +33,8 @@ func (cc *clientCall) toOne(ctx context.Context) error {
 		switch {
 		case o == done:
 			return err
+		case o == missing && keyed:
+			return cmp.Or(v.CheckServed(cc.call.Spec.ServiceID()), cc.annotateUnimplemented(err))
 		case o == missing:
 			return cc.annotateUnimplemented(err)
 		case o == unsent && !keyed && try >= maxPeerAttempts && !cc.unresolved():
@@ -42,7 +45,7 @@ func (cc *clientCall) toOne(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if do == awaitChange && cc.caller.server == nil && (cc.lost != rpcwire.NotLost || !v.Ready) {
+		if do == awaitChange && cc.caller.server == nil && (cc.lost != rpcwire.NotLost || o == reachable || !v.Ready) {
 			cc.unreachable = true
 			return rpc.Errorf(rpc.Unavailable, "%v", cc.lastErr)
 		}
@@ -95,7 +98,7 @@ func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, st
 		}
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "no live node owns the key")
 	}
-	if w.bypassed == 0 && w.hint == "" && cc.caller.router.Links.Bypasses(p) && cc.mayFailOver(v) {
+	if w.bypassed == 0 && cc.caller.router.Links.Bypasses(p) && cc.isFirstPass() && cc.mayFailOver(v) {
 		w.next(event{outcome: bypassed})
 	}
 	if w.bypassed > 0 {
@@ -148,7 +151,7 @@ func (cc *clientCall) toNamed(ctx context.Context, v *routing.View) (outcome, er
 		p = cc.awaitSender(ctx, name)
 	}
 	if p == nil {
-		return done, rpc.Errorf(rpc.NotFound, "no live member is called %q", name)
+		return done, rpc.Errorf(rpc.Unavailable, "no live member is called %q", name)
 	}
 	o, _, err := cc.send(ctx, attempt{name: name, peer: p, partition: wire.NoPartition})
 	return o, err

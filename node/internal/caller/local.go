@@ -31,6 +31,13 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 		}
 		req.Body = cc.body
 	}
+	if replaces := rpcstate.OfCall(cc.call).Replaces; len(replaces) > 0 { // A client has abandoned an attempt at this node.
+		bounded, cancel := context.WithDeadline(ctx, cc.deadline)
+		defer cancel()
+		if c.router.Endpoint.AwaitReplaced(bounded, replaces) != nil {
+			return done, cc.contextError(bounded)
+		}
+	}
 	result := c.server.ServeLocal(ctx, &req)
 	switch result.Outcome {
 	case server.Unserved:

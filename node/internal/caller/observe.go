@@ -15,11 +15,11 @@ import (
 func (cc *clientCall) observe(t *attempt, start time.Duration, o outcome, owner string, err error) {
 	cc.notifyObserver(calltrace.Attempt{
 		Began: cc.caller.router.Started.Add(start), Ended: time.Now(), Node: t.name, Owner: owner, Hedge: cc.isHedge,
-		Outcome: cc.attemptOutcome(o, err), Err: err,
+		Outcome: cc.attemptOutcome(t, o, err), Err: err,
 	})
 }
 
-func (cc *clientCall) attemptOutcome(o outcome, err error) string {
+func (cc *clientCall) attemptOutcome(t *attempt, o outcome, err error) string {
 	switch {
 	case o == redirect:
 		return calltrace.Redirected
@@ -33,10 +33,11 @@ func (cc *clientCall) attemptOutcome(o outcome, err error) string {
 	switch cc.served {
 	case wire.ServedByFallback:
 		return calltrace.TakenOver
-	case wire.Relayed:
-		return calltrace.Relayed
 	case wire.Spilled:
 		return calltrace.Spilled
+	}
+	if t.relayed {
+		return calltrace.Relayed
 	}
 	return calltrace.Answered
 }

@@ -61,7 +61,7 @@ func (c *Caller) random() *rand.Rand { return rand.New(rand.NewPCG(c.cfg.Seed, c
 // next advances the route after an attempt failed with cause, and charges the retry budget if
 // needed. owner is the node that a redirect named. A non-nil error is the call's final result.
 func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owner string, cause error) (action, error) {
-	e := event{outcome: o, lost: cc.lost}
+	e := event{outcome: o, lost: cc.lost, rank: cc.reachableRank}
 	if v.Peers[owner] != nil { // ignore redirects to unknown nodes
 		e.owner = owner
 	}
@@ -99,7 +99,7 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 }
 
 func (cc *clientCall) fillRetryPolicy(e *event) {
-	e.idempotent = cc.call.Spec.Idempotent()
+	e.idempotent = cc.isRepeatable()
 	e.nested = cc.nested
 	e.retries = cc.retries()
 	e.identified, e.unresolved = rpcstate.OfCall(cc.call).ID.Sent(), cc.unresolved()

@@ -31,6 +31,7 @@ type event struct {
 	lost    rpcwire.Loss // how the connection failed, if it did
 	owner   string       // redirect: the new owner, if it is a known peer
 	owners  int          // nodes that may serve the key; less than 2: no failover
+	rank    int          // reachable: how many owners precede the one that answers
 
 	// The error reply, if the outcome is erred:
 	code    rpc.Code
@@ -57,6 +58,7 @@ const (
 	ambiguous                // may or may not have been executed
 	erred                    // answered with an error that may be transient
 	bypassed                 // not attempted, because the owner is currently bypassed
+	reachable                // not executed: the fallback owner reaches one of the bypassed owners
 )
 
 // budgetAnswer is the result of consulting the node's retry budget.
@@ -82,7 +84,7 @@ const (
 // gives the reason for the error message.
 func (r *route) next(e event) (do action, why string) {
 	switch e.outcome {
-	case unsent, redirect:
+	case unsent, redirect, reachable:
 		return r.reroute(e), ""
 	case bypassed:
 		r.bypassed = 1
@@ -123,6 +125,9 @@ func (r *route) reroute(e event) action {
 	switch {
 	case e.outcome == redirect && e.owner != "" && e.owner != r.hint && r.hops < maxHops:
 		*r = route{repeats: r.repeats, hint: e.owner, hops: r.hops + 1}
+		return sendAgain
+	case e.outcome == reachable && r.hops < maxHops:
+		*r = route{repeats: r.repeats, bypassed: e.rank, hops: r.hops + 1}
 		return sendAgain
 	case e.lost == rpcwire.NotLost || e.owners < 2 || r.hint != "":
 	case e.lost == rpcwire.BrokeInFlight && !r.redialed:

@@ -18,7 +18,7 @@ import (
 var updateRoutes = flag.Bool("update", false, "write the decisions in testdata/route.txt anew")
 
 var (
-	outcomeNames = []string{"done", "unsent", "redirect", "missing", "ambiguous", "erred", "bypassed"}
+	outcomeNames = []string{"done", "unsent", "redirect", "missing", "ambiguous", "erred", "bypassed", "reachable"}
 	lossNames    = []string{"", "no-connection", "broke", "silent"}
 	budgetNames  = []string{"", "allowed", "denied"}
 	actionNames  = []string{"finish", "give up", "send again", "await change", "ask budget"}
@@ -105,6 +105,8 @@ func (e *event) read(words []string) (err error) {
 			e.refused = true
 		case "owner":
 			e.owner = value
+		case "rank":
+			e.rank, err = number, numberErr
 		case "owners":
 			e.owners, err = number, numberErr
 		case "retries":

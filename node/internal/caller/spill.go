@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -17,7 +18,7 @@ import (
 // spillFactor returns the multiple of its fair share of this node's in-flight calls above which an
 // owner's calls spill to a fallback owner. 0 disables spilling.
 func (cc *clientCall) spillFactor() float64 {
-	if cc.call.OwnerOnly || !cc.call.Spec.Idempotent() {
+	if cc.call.OwnerOnly || rpcstate.OfCall(cc.call).Resumable || !cc.call.Spec.Idempotent() {
 		return 0
 	}
 	if cc.call.Dest.Balancer == dispatch.Bounded {

@@ -1,17 +1,20 @@
 // Package epoch issues ownership epochs: values that change whenever another node may have served a
-// partition. Apps that cache state by key compare them. docs/reference/app-protocol.md has the contract.
+// partition. Handlers and apps that cache state by key compare them; see rpc.Info.Epoch.
 //
-// A node has a stable epoch only for the partitions that it owns by its own table. It replaces:
+// A node has a stable epoch only for the partitions that it owns by its own table. It ends:
 //
-//   - the epoch of a partition that it gains, or that a peer's notice names;
-//   - all epochs, if a notice may be late or lost: its process was stalled, it has refuted a
-//     suspicion, a member is gone without a final notice, or such a member has returned.
+//   - the epoch of a partition that it loses, or that a peer's notice names;
+//   - all epochs, if a notice may be lost: it has refuted a suspicion, a member is gone without a
+//     final notice, or such a member has returned.
 //
 // A node sends a notice for a partition that it has served:
 //
 //   - to the owner, if that is another node;
-//   - to the first fallback owner, once per epoch, because that node may not know of this one yet;
 //   - to every later owner, which may never have seen the partition move.
 //
 // Notices are retried until they are acknowledged or their recipient is no longer a member.
+//
+// For apps, two precautions shorten the time in which an epoch is outdated. A node ends all epochs after a stall of its
+// process, and it sends a notice to the first fallback owner once per epoch, because that node may not know of this one yet.
+// Go handlers do without them. They share the node's process, so their own load would cause stalls and empty their caches.
 package epoch

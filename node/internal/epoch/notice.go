@@ -2,18 +2,19 @@ package epoch
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-var notify = rpc.NewMethod[notice, struct{}]("mesh.ServedPartitions", rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
+var notify = rpc.NewMethod[notice, struct{}]("mesh.ServedPartitions", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 
 // notice lists partitions that its sender has served.
 type notice struct {
@@ -49,11 +50,18 @@ func (t *Tracker) queueLocked(to string, service uint64, partition uint32) {
 	queue.pending[servicePartition{service, partition}] = queue.last
 }
 
+// maxNoticeDelay lets an owner learn of a failover within a second of its return.
+const maxNoticeDelay = 500 * time.Millisecond
+
 // deliver sends notices until queue is empty or its recipient is no longer a member.
 func (t *Tracker) deliver(to string, queue *noticeQueue) {
+	var delay time.Duration
 	for done := false; !done; {
-		t.Flush(to)
-		if !pause.For(t.ctx, t.cfg.ProbeTimeout/4) { // batches notices, and spaces retries
+		if t.send(t.ctx, to, 0) {
+			delay = 0
+		}
+		delay = backoff.Next(delay, t.cfg.ProbeTimeout/4, maxNoticeDelay)
+		if !pause.For(t.ctx, delay) { // batches notices, and spaces retries
 			return
 		}
 		t.mu.Lock()
@@ -67,7 +75,7 @@ func (t *Tracker) deliver(to string, queue *noticeQueue) {
 // Flush makes one attempt to deliver the pending notices for a member, if there are any.
 func (t *Tracker) Flush(to string) { t.send(t.ctx, to, 0) }
 
-func (t *Tracker) send(ctx context.Context, to string, final uint64) {
+func (t *Tracker) send(ctx context.Context, to string, final uint64) (delivered bool) {
 	var sent map[servicePartition]uint64
 	t.mu.Lock()
 	queue := t.queues[to]
@@ -76,16 +84,17 @@ func (t *Tracker) send(ctx context.Context, to string, final uint64) {
 	}
 	t.mu.Unlock()
 	if len(sent) == 0 && final == 0 {
-		return
+		return true
 	}
 	n := &notice{Served: slices.Collect(maps.Keys(sent)), Final: final}
-	_, err := notify.Call(ctx, outbound.PlusLatency(dispatch.IsolatedCaller{Caller: t.cfg.Node}), n, rpc.Peer(to), rpc.Timeout(4*t.cfg.ProbeTimeout))
-	if queue == nil || err != nil && !errors.Is(err, rpc.Unimplemented) { // Unimplemented: it has no epochs
-		return
+	_, err := notify.Call(ctx, outbound.PlusLatency(dispatch.IsolatedCaller{Caller: t.cfg.Caller}), n, rpc.Peer(to), rpc.Timeout(4*t.cfg.ProbeTimeout))
+	if queue == nil || err != nil {
+		return err == nil
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(queue.pending, func(p servicePartition, queued uint64) bool { return sent[p] == queued })
+	return true
 }
 
 // Leave sends the final notice, so that the other members keep their epochs when this one is gone.
@@ -108,10 +117,10 @@ func (t *Tracker) receive(ctx context.Context, n *notice) (*struct{}, error) {
 	info, _ := rpc.InfoFrom(ctx)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	epoch := t.newEpoch()
 	for _, p := range n.Served {
-		if s := t.services[p.Service]; s != nil && p.Partition < uint32(len(s.partitions)) {
-			s.partitions[p.Partition].renew(epoch)
+		if s := t.services[p.Service]; s != nil {
+			s.endLocked(p.Partition)
+			t.cfg.OnNotice(p.Service, p.Partition)
 		}
 	}
 	if m, ok := t.cfg.Router.View().Members.Find(info.Peer); ok && m.Boot == n.Final {

@@ -12,38 +12,33 @@ import (
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
-	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Node is the part of a node that carries notices.
-type Node interface {
-	rpc.Caller
-	rpc.Registrar
-}
-
 type Config struct {
-	Node   Node
+	Caller rpc.Caller // carries the notices
 	Router *routing.Router
 	Name   string
 	Boot   uint64
 	// ProbeTimeout is the shortest silence after which a fallback owner takes over. It is positive.
 	ProbeTimeout time.Duration
+	// OnNotice runs for each partition that another node reports to have served. It must not block.
+	OnNotice func(service uint64, partition uint32)
 }
 
-// Tracker holds the epochs of one node. It does nothing until the first call of Track.
+// Tracker holds the epochs of one node.
 //
 // Invariant: no epoch is issued again after it has been replaced, not even by another process.
 type Tracker struct {
 	cfg        Config
 	ctx        context.Context
-	start      sync.Once
 	tasks      sync.WaitGroup
 	issued     atomic.Uint64
+	detecting  sync.Once                 // starts detectStalls
 	awakeUntil atomic.Pointer[time.Time] // after this time, the process counts as stalled
 
 	mu       sync.Mutex
-	services map[uint64]*service
+	services map[uint64]*Service
 	queues   map[string]*noticeQueue // by recipient
 	left     map[string]uint64       // the boot ids of the members that have sent their final notice
 	lost     []uint64                // the boot ids of the last maxLost members that departed without one
@@ -53,8 +48,13 @@ const maxLost = 1024
 
 // New returns a tracker whose background work stops when ctx is done.
 func New(ctx context.Context, cfg Config) *Tracker {
-	return &Tracker{cfg: cfg, ctx: ctx, services: map[uint64]*service{}, queues: map[string]*noticeQueue{}, left: map[string]uint64{}}
+	t := &Tracker{cfg: cfg, ctx: ctx, services: map[uint64]*Service{}, queues: map[string]*noticeQueue{}, left: map[string]uint64{}}
+	cfg.Router.Subscribe(t.onView)
+	return t
 }
+
+// Register serves the other members' notices.
+func (t *Tracker) Register(r rpc.Registrar) { notify.Handle(r, t.receive) }
 
 // Wait waits for the tracker's goroutines. Cancel its context first.
 func (t *Tracker) Wait() {
@@ -64,90 +64,102 @@ func (t *Tracker) Wait() {
 	t.tasks.Wait()
 }
 
-// service holds the epochs of one service. It implements extension.Epochs.
+// Service holds the epochs of one service. It issues each when a call first needs it, so an unused service costs nothing.
 //
-// Invariant: a partition has an epoch if and only if the node is ready and owns it in table.
-type service struct {
-	tracker    *Tracker
-	id         uint64
-	partitions []partition
+// Invariant: a partition has an epoch only if it is in served, and the node has been its ready owner since the epoch began.
+type Service struct {
+	tracker *Tracker
+	id      uint64
+	epochs  atomic.Pointer[[]atomic.Pointer[string]] // by partition; nil before the first call; written under Tracker.mu
 
-	table *router.Table // guarded by Tracker.mu, like ready
-	ready bool
+	// Tracker.mu guards these.
+	served map[uint32]string // the partitions that this process has ever served, and their latest owners
+	forApp bool
 }
 
-// partition is written under Tracker.mu.
-type partition struct {
-	epoch    atomic.Pointer[string]
-	reported atomic.Bool // a notice was queued during this epoch; false without an epoch
-	served   bool        // this process has ever served the partition
-}
-
-// Track returns the epochs of a service, given by its wire.ServiceID. Call it before the node
-// starts.
-func (t *Tracker) Track(id uint64) extension.Epochs {
-	t.start.Do(func() {
-		notify.Handle(t.cfg.Node, t.receive)
-		t.cfg.Router.Subscribe(t.onView)
-		t.awakeUntil.Store(new(time.Now().Add(t.cfg.ProbeTimeout)))
-		t.tasks.Go(t.detectStalls)
-	})
+// Of returns the epochs of a service, given by its wire.ServiceID.
+func (t *Tracker) Of(id uint64) *Service {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.services[id] == nil {
-		v := t.cfg.Router.View()
-		s := &service{tracker: t, id: id, partitions: make([]partition, v.Table.Params().Partitions)}
-		s.table, _ = v.Table.With(nil) // cannot fail for an empty table
-		s.applyLocked(v)
-		t.services[id] = s
+		t.services[id] = &Service{tracker: t, id: id, served: map[uint32]string{}}
 	}
 	return t.services[id]
 }
 
-func (t *Tracker) newEpoch() *string {
-	return new(strconv.FormatUint(t.cfg.Boot, 36) + "-" + strconv.FormatUint(t.issued.Add(1), 36))
+func (t *Tracker) newEpoch() string {
+	return strconv.FormatUint(t.cfg.Boot, 36) + "-" + strconv.FormatUint(t.issued.Add(1), 36)
 }
 
-func (s *service) Current(partition uint32) string {
-	// Check for a stall first: detectStalls replaces the epochs before it renews awakeUntil.
-	if !s.tracker.stalled(time.Now()) {
-		if epoch := s.partitions[partition].epoch.Load(); epoch != nil {
-			return *epoch
-		}
+// stable returns a partition's epoch, or nil if it has none.
+func (s *Service) stable(partition uint32) *string {
+	if all := s.epochs.Load(); all != nil {
+		return (*all)[partition].Load()
 	}
-	return *s.tracker.newEpoch()
+	return nil
 }
 
-func (s *service) Served(partition uint32) {
-	p := &s.partitions[partition]
+// Current returns the epoch for a call that is about to run. Unless the node owns the partition, no other call gets it.
+func (s *Service) Current(partition uint32) string {
+	if epoch := s.stable(partition); epoch != nil {
+		return *epoch
+	}
+	return s.issue(partition)
+}
+
+func (s *Service) issue(partition uint32) string {
 	t := s.tracker
-	if p.reported.Load() {
-		return
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	p.served = true
-	p.reported.Store(p.epoch.Load() != nil)
-	for _, name := range s.table.Owners(partition, 2, nil) {
-		if name != t.cfg.Name {
-			t.queueLocked(name, s.id, partition)
-			return
-		}
+	if epoch := s.stable(partition); epoch != nil {
+		return *epoch
+	}
+	epoch := t.newEpoch()
+	v := t.cfg.Router.View()
+	table := v.Of(s.id).Table
+	if table.Owner(partition) != t.cfg.Name || !v.Ready {
+		return epoch
+	}
+	if s.epochs.Load() == nil {
+		s.epochs.Store(new(make([]atomic.Pointer[string], table.Params().Partitions)))
+	}
+	(*s.epochs.Load())[partition].Store(&epoch)
+	s.served[partition] = t.cfg.Name
+	if s.forApp && table.Len() > 1 {
+		t.queueLocked(table.Owners(partition, 2, nil)[1], s.id, partition)
+	}
+	return epoch
+}
+
+// Served records that a call has ended. If another node owns the partition, it is told.
+func (s *Service) Served(partition uint32) {
+	if s.stable(partition) == nil {
+		s.report(partition)
 	}
 }
 
-func (p *partition) set(epoch *string) {
-	p.reported.Store(false)
-	p.epoch.Store(epoch)
+func (s *Service) report(partition uint32) {
+	t := s.tracker
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s.tellOwnerLocked(partition, t.cfg.Router.View().Announced(s.id).Owner(partition))
 }
 
-// renew replaces the partition's epoch, if it has one.
-func (p *partition) renew(epoch *string) {
-	if p.epoch.Load() != nil {
-		p.set(epoch)
+func (s *Service) tellOwnerLocked(partition uint32, owner string) {
+	s.served[partition] = owner
+	if t := s.tracker; owner != t.cfg.Name && owner != "" {
+		t.queueLocked(owner, s.id, partition)
 	}
 }
 
+// endLocked ends the epoch of a partition, which may be out of range.
+func (s *Service) endLocked(partition uint32) {
+	if all := s.epochs.Load(); all != nil && partition < uint32(len(*all)) {
+		(*all)[partition].Store(nil)
+	}
+}
+
+// Reset ends all epochs.
 func (t *Tracker) Reset() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -156,10 +168,9 @@ func (t *Tracker) Reset() {
 	}
 }
 
-func (s *service) resetLocked() {
-	epoch := s.tracker.newEpoch()
-	for i := range s.partitions {
-		s.partitions[i].renew(epoch)
+func (s *Service) resetLocked() {
+	for partition := range s.served {
+		s.endLocked(partition)
 	}
 }
 
@@ -183,11 +194,13 @@ func (t *Tracker) onView(old, next *routing.View) {
 		}
 	})
 	for _, s := range t.services {
-		s.applyLocked(next)
+		if len(s.served) > 0 && (old.Announced(s.id) != next.Announced(s.id) || !next.Ready) {
+			s.applyLocked(next)
+		}
 	}
 }
 
-// resetSharedLocked replaces all epochs of the services that m serves too.
+// resetSharedLocked ends all epochs of the services that m serves too.
 func (t *Tracker) resetSharedLocked(m *member.Info) {
 	for id, s := range t.services {
 		if serves, _ := m.Services.Has(id); serves {
@@ -196,27 +209,40 @@ func (t *Tracker) resetSharedLocked(m *member.Info) {
 	}
 }
 
-func (s *service) applyLocked(v *routing.View) {
-	t := s.tracker
+func (s *Service) applyLocked(v *routing.View) {
 	table := v.Announced(s.id)
-	if table.Fingerprint() == s.table.Fingerprint() && v.Ready == s.ready {
-		return
-	}
-	epoch := t.newEpoch()
-	for i := range uint32(len(s.partitions)) {
-		p := &s.partitions[i]
-		owner := table.Owner(i)
-		if owner != t.cfg.Name || !v.Ready {
-			p.set(nil)
-		} else if p.epoch.Load() == nil {
-			p.set(epoch)
+	for partition, previous := range s.served {
+		owner := table.Owner(partition)
+		if owner != s.tracker.cfg.Name || !v.Ready {
+			s.endLocked(partition)
 		}
-		if p.served && owner != t.cfg.Name && owner != "" && owner != s.table.Owner(i) {
-			t.queueLocked(owner, s.id, i)
+		if owner != previous {
+			s.tellOwnerLocked(partition, owner)
 		}
 	}
-	s.table = table
-	s.ready = v.Ready
+}
+
+// ForApp is like Of, with the two precautions for apps that the package comment describes. Call it before the node starts.
+func (t *Tracker) ForApp(id uint64) extension.Epochs {
+	t.detecting.Do(func() {
+		t.awakeUntil.Store(new(time.Now().Add(t.cfg.ProbeTimeout)))
+		t.tasks.Go(t.detectStalls)
+	})
+	s := t.Of(id)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s.forApp = true
+	return appEpochs{s}
+}
+
+type appEpochs struct{ *Service }
+
+func (s appEpochs) Current(partition uint32) string {
+	// Check for a stall first: detectStalls ends the epochs before it renews awakeUntil.
+	if s.tracker.stalled(time.Now()) {
+		return s.tracker.newEpoch()
+	}
+	return s.Service.Current(partition)
 }
 
 func (t *Tracker) stalled(now time.Time) bool {
@@ -224,7 +250,7 @@ func (t *Tracker) stalled(now time.Time) bool {
 	return now.After(*until) || now.UnixNano() > until.UnixNano() // the monotonic clock stops during system sleep
 }
 
-// detectStalls replaces all epochs when the process was paused long enough to fail a probe.
+// detectStalls ends all epochs when the process was paused long enough to fail a probe.
 // The requests that were queued meanwhile may be read before the fallback owner's notice.
 func (t *Tracker) detectStalls() {
 	for pause.For(t.ctx, t.cfg.ProbeTimeout/4) {

@@ -4,14 +4,21 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/stats"
 )
 
 func TestStallReplacesEpochs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tracker := New(t.Context(), Config{ProbeTimeout: 50 * time.Millisecond})
-		s := &service{tracker: tracker, partitions: make([]partition, 1)}
-		tracker.services[1] = s
-		s.partitions[0].set(tracker.newEpoch())
+		r, _ := routing.New(t.Context(), routing.Config{Name: "a", External: true, Stats: stats.New()})
+		owner := adminrpc.WatchMember{Name: "a", Addr: "10.0.0.1:7101", Weight: 1, State: "serving"}
+		if err := r.Apply(&adminrpc.WatchEvent{All: true, Changed: []adminrpc.WatchMember{owner}}); err != nil {
+			t.Fatal(err)
+		}
+		tracker := New(t.Context(), Config{Name: "a", Router: r, ProbeTimeout: 50 * time.Millisecond})
+		s := appEpochs{tracker.Of(1)}
 		tracker.awakeUntil.Store(new(time.Now().Add(tracker.cfg.ProbeTimeout)))
 		before := s.Current(0)
 

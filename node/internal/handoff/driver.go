@@ -90,6 +90,7 @@ type Driver struct {
 	arrivals map[transfer]*arrival
 	queries  map[Process]uint64 // the round of the query in flight to each member
 	orphans  orphans
+	stuck    []Wait           // those that were the same in the last two reports
 	failures map[string]error // latest error by peer name; local imports use this node's name
 	partial  error            // the latest ErrPartialExport since this node left the table
 	// deadOwner is the member whose death has emptied the table, if any. It may still be alive.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -103,7 +104,7 @@ func (d *Driver) cancelQueuedLocked(q *sendQueue) {
 }
 
 func (d *Driver) sendBatch(q *sendQueue) {
-	s, err := Push.Open(d.ctx, d.cfg.Mesh, rpc.Peer(q.to.Name)) // before exporting, in case the peer is down
+	s, err := Push.Open(d.ctx, outbound.Resumable(d.cfg.Mesh), rpc.Peer(q.to.Name)) // before exporting, in case the peer is down
 	if err != nil {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -119,7 +120,7 @@ func (d *Driver) sendBatch(q *sendQueue) {
 
 // sendEarly sends a batch's finished exports on a new stream, once exportStall has elapsed.
 func (d *Driver) sendEarly(q *sendQueue, batch []export) {
-	s, err := Push.Open(d.ctx, d.cfg.Mesh, rpc.Peer(q.to.Name))
+	s, err := Push.Open(d.ctx, outbound.Resumable(d.cfg.Mesh), rpc.Peer(q.to.Name))
 	if err != nil {
 		for _, e := range batch {
 			d.step(sent{e.partition, unsent})

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
 // Wait is a group of partitions that are not served yet, for one reason.
@@ -106,13 +108,40 @@ func (d *Driver) waitsLocked() []Wait {
 // reportInterval is how often a handoff that takes long is logged.
 const reportInterval = 10 * time.Second
 
-// logWaits logs the current waits that are also in before, and returns all current ones.
+// logWaits logs the current waits that are also in before, and returns all current ones. It also updates Driver.stuck.
 func (d *Driver) logWaits(before []Wait) []Wait {
-	now := d.Waits()
+	d.mu.Lock()
+	now := d.waitsLocked()
+	d.stuck = unchanged(now, before)
+	d.mu.Unlock()
 	for _, w := range now {
 		if slices.ContainsFunc(before, func(b Wait) bool { return b.Reason == w.Reason && b.Node == w.Node }) {
 			d.cfg.Log.Warn().Str("reason", w.Reason).Str("member", w.Node).Int("partitions", w.Partitions).Err(w.Err).Msg("a handoff is still waiting")
 		}
 	}
 	return now
+}
+
+// unchanged returns those waits that were the same before, apart from their errors.
+func unchanged(now, before []Wait) []Wait {
+	return slices.DeleteFunc(slices.Clone(now), func(w Wait) bool {
+		return !slices.ContainsFunc(before, func(b Wait) bool { return b.Reason == w.Reason && b.Node == w.Node && b.Partitions == w.Partitions })
+	})
+}
+
+// Warnings returns the waits that have not changed for at least reportInterval, sorted by service.
+func (s *Set) Warnings() (all []adminrpc.MeshWarning) {
+	for _, d := range s.all() {
+		d.mu.Lock()
+		if len(d.stuck) > 0 {
+			d.stuck = unchanged(d.waitsLocked(), d.stuck)
+		}
+		for _, w := range d.stuck {
+			text := fmt.Sprintf("the handoff of %s is stuck on %s: %s", d.cfg.Service, d.cfg.Self.Name, w)
+			all = append(all, adminrpc.MeshWarning{Type: adminrpc.StuckHandoff, Node: d.cfg.Self.Name, Peer: w.Node, Service: d.cfg.Service, Text: text})
+		}
+		d.mu.Unlock()
+	}
+	slices.SortStableFunc(all, func(a, b adminrpc.MeshWarning) int { return strings.Compare(a.Service, b.Service) })
+	return all
 }

@@ -7,7 +7,7 @@ var (
 	// Push carries a batch of partitions to their owner. The reply follows the last import.
 	Push = rpc.NewStream[PushRequest, PushReply]("mesh.HandoffPush", rpc.Requires(rpc.RoleAdmin))
 	// Confirm asks a member whether it holds partitions.
-	Confirm = rpc.NewMethod[ConfirmRequest, ConfirmReply]("mesh.HandoffConfirm", rpc.Requires(rpc.RoleAdmin))
+	Confirm = rpc.NewMethod[ConfirmRequest, ConfirmReply]("mesh.HandoffConfirm", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 )
 
 // Limits of a batch and of its messages. The partition that reaches batchBytes is a batch's last.

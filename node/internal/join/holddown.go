@@ -8,28 +8,30 @@ import (
 	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
-// holdDownLeft returns the remaining time for which flap damping keeps this node from owning keys.
-// It returns 0 if the hold-down has expired or no other verified member serves.
+// holdDownLeft returns the remaining time for which flap damping keeps this node from owning keys. It returns 0 if the
+// hold-down has expired or was waived, or if one of the node's services has no other server.
 func (j *Joiner) holdDownLeft(v *routing.View, cluster *membership.Cluster) time.Duration {
 	until := cluster.DampedUntil()
-	if until.IsZero() {
+	if until.IsZero() || until.UnixNano() == j.waived.Load() {
 		return 0
 	}
-	left := time.Until(until)
-	for _, m := range v.Members.Members {
-		if left > 0 && m.Name != j.cfg.Name && m.State == membership.StateServing && v.IsVerified(m.Name) {
-			return left
+	for _, service := range append(j.announcer.Offered(), routing.MeshName) {
+		if !v.HasOtherServer(service) {
+			return 0
 		}
 	}
-	return 0
+	return max(time.Until(until), 0)
 }
 
 // waitHoldDown waits until this node's hold-down no longer applies, or ctx is done.
 func (j *Joiner) waitHoldDown(ctx context.Context, cluster *membership.Cluster) error {
 	for {
 		v := j.router.View()
+		until := cluster.DampedUntil()
 		left := j.holdDownLeft(v, cluster)
 		if left <= 0 {
+			// The waiver is final. Otherwise servers that return together would see each other, and all go on standby.
+			j.waived.Store(until.UnixNano())
 			return nil
 		}
 		select {
@@ -49,7 +51,7 @@ func (j *Joiner) onDamped() {
 	}
 }
 
-// holdDown puts this node on standby until its hold-down expires or no other member serves.
+// holdDown puts this node on standby until its hold-down expires or a service needs it.
 func (j *Joiner) holdDown() {
 	cluster := j.router.Cluster()
 	if cluster == nil || j.holdDownLeft(j.router.View(), cluster) <= 0 {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
@@ -36,6 +37,7 @@ type Joiner struct {
 	router    *routing.Router
 	announcer *announce.Announcer
 	caller    rpc.Caller
+	waived    atomic.Int64 // the DampedUntil of the last waived hold-down, in Unix nanoseconds
 
 	// Start sets these. Read them only after the router has a Cluster.
 	hasSeeds   bool

@@ -106,7 +106,7 @@ func (vf *Verifier) reverify(p *Peer) {
 	case <-vf.ctx.Done():
 		return
 	}
-	conn, err := vf.router.Endpoint.Dial(vf.ctx, p.Addr(), p.Name())
+	conn, err := p.DialAnew(vf.ctx)
 	var chain []*x509.Certificate
 	if err == nil {
 		chain, err = peerChain(conn, p.boot)

@@ -10,23 +10,79 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/membership/member"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 const (
-	linkInterval = 3 * time.Second
+	linkInterval = 3 * time.Second // between the starts of two checks
 	linkTimeout  = 2 * time.Second // unlike Config.ProbeTimeout, it outlasts an overload
-	// linkRounds is how many checks in a row must fail. Members that have crashed are suspect by then.
+	// linkRounds is how many checks in a row must fail.
 	linkRounds = 2
 	maxLinks   = 16 // that one check tests, however large the cluster is
 )
 
-// Isolation finds out whether this node is cut off from most members. Gossip does not notice that while
-// one member relays its probes.
+// pingBack asks a member whether it can call the sender without a relay.
+var pingBack = rpc.NewMethod[struct{}, bool]("mesh.PingBack", rpc.Unlimited(), rpc.Requires(rpc.RoleRead))
+
+// Isolation finds out whether this node is cut off from most members, and whether no member can call it. Gossip notices
+// neither while UDP works, or while the node can open connections to refute suspicions.
 type Isolation struct {
 	part
-	once sync.Once
-	why  atomic.Pointer[string] // nil unless the node is cut off
+	once       sync.Once
+	why        atomic.Pointer[string] // nil unless the node is cut off from most members
+	uncallable atomic.Bool
+}
+
+// linkCheck is what one check has found out about the direct link to a member.
+type linkCheck uint8
+
+const (
+	linkSilent      linkCheck = iota // the member may have failed, so it is no witness
+	linkUDPOnly                      // only gossip gets through
+	linkUnconfirmed                  // this node can connect, and the member has not said whether it can
+	linkOutbound                     // only this node can connect
+	linkBothWays
+)
+
+// callability counts the checks in a row that have found that no member can call this node. It is pure.
+type callability struct {
+	uncallableRounds int
+	udpOnlyRounds    int // of those, the latest ones in which this node could not call any member either
+}
+
+// next applies the results of one check. If all members are silent, gossip removes them or this node, so nothing changes.
+func (c callability) next(links []linkCheck) callability {
+	switch {
+	case len(links) == 0, slices.Contains(links, linkBothWays):
+		return callability{}
+	case slices.Contains(links, linkOutbound):
+		return callability{uncallableRounds: c.uncallableRounds + 1}
+	case slices.Contains(links, linkUDPOnly) && !slices.Contains(links, linkUnconfirmed):
+		return callability{uncallableRounds: c.uncallableRounds + 1, udpOnlyRounds: c.udpOnlyRounds + 1}
+	}
+	return c
+}
+
+// yieldsKeys reports whether the node should leave its keys to other members. It hands off their state through its own
+// connections.
+func (c callability) yieldsKeys() bool { return c.uncallableRounds >= linkRounds }
+
+// withdraws reports whether the others should stop waiting for this node's handoffs. It takes longer than yieldsKeys, so
+// that members with the same fault have yielded their keys first.
+func (c callability) withdraws() bool { return c.udpOnlyRounds >= 2*linkRounds }
+
+// Register serves the other members' checks.
+func (is *Isolation) Register(r rpc.Registrar) {
+	pingBack.Handle(r, func(ctx context.Context, _ *struct{}) (*bool, error) {
+		info, _ := rpc.InfoFrom(ctx)
+		p := is.router.View().Peers[info.Peer]
+		if p == nil || !info.Caller.Member {
+			return nil, rpc.Errorf(rpc.Unavailable, "node %s does not know the caller as a member", is.cfg.Name)
+		}
+		return new(is.responds(ctx, p)), nil
+	})
 }
 
 // Start starts the checks, unless they are running.
@@ -40,61 +96,128 @@ func (is *Isolation) Problem() string {
 	return ""
 }
 
-// watch pings only one member per round while all is well.
+// watch checks only one link per round while all is well.
 func (is *Isolation) watch() {
-	for round, failures := 0, 0; pause.For(is.ctx, linkInterval); round++ {
-		peers := is.successors(is.router.View())
-		var cut []string
-		if len(peers) >= 2 && (failures > 0 || !is.responds(peers[round%2])) {
-			cut = is.unreachable(peers)
+	var state callability
+	cutRounds := 0
+	began := time.Now()
+	for round := 0; pause.For(is.ctx, linkInterval-time.Since(began)) && !is.router.Stopping(); round++ {
+		began = time.Now()
+		peers := is.router.View().successors(is.cfg.Name, maxLinks)
+		isSuspicious := cutRounds > 0 || state.uncallableRounds > 0
+		if !isSuspicious && (len(peers) == 0 || is.looksWell(peers[round%min(len(peers), 2)])) {
+			continue
 		}
-		if failures++; len(cut) < 2 || 2*len(cut) <= len(peers) {
-			failures = 0
-			is.why.Store(nil)
-		} else if failures >= linkRounds {
-			why := fmt.Sprintf("it cannot connect to %d of %d members: %s; open the port between these hosts", len(cut), len(peers), strings.Join(cut, ", "))
-			if is.why.Swap(&why) == nil {
-				is.cfg.Log.Error().Strs("members", cut).Msg("cannot connect to most members; this node is not ready")
-			}
+		links := make([]linkCheck, len(peers))
+		var wg sync.WaitGroup
+		for i, p := range peers {
+			wg.Go(func() { links[i] = is.check(p) })
 		}
+		wg.Wait()
+		cutRounds = is.reportCut(peers, links, cutRounds)
+		if state = state.next(links); is.wasCalledAfter(began) { // A busy node is still called.
+			state = callability{}
+		}
+		is.reportCallability(state)
 	}
 }
 
-// successors returns up to maxLinks members that follow this node in the order of names, and are not suspect.
-func (is *Isolation) successors(v *View) (peers []*Peer) {
-	members := v.Members.Members
-	self, _ := slices.BinarySearchFunc(members, is.cfg.Name, func(m member.Info, name string) int { return strings.Compare(m.Name, name) })
-	for i := 1; i < len(members) && len(peers) < maxLinks; i++ {
-		m := &members[(self+i)%len(members)]
-		if p := v.Peers[m.Name]; p != nil && m.Health == member.HealthAlive {
-			peers = append(peers, p)
-		}
+// looksWell reports whether this node can call p, and any member can call this node. On an idle node, the pings of its
+// predecessors show the latter.
+func (is *Isolation) looksWell(p *Peer) bool {
+	if is.wasCalledAfter(time.Now().Add(-2 * linkInterval)) {
+		return is.responds(is.ctx, p)
 	}
-	return peers
+	return is.check(p) == linkBothWays
 }
 
-func (is *Isolation) unreachable(peers []*Peer) []string {
-	names := make([]string, len(peers))
-	var wg sync.WaitGroup
+func (is *Isolation) wasCalledAfter(t time.Time) bool {
+	for _, p := range is.router.View().Peers {
+		if p.CalledAfter(t) {
+			return true
+		}
+	}
+	return false
+}
+
+// reportCut updates Problem, and returns in how many rounds in a row most links were cut. before excludes this one.
+func (is *Isolation) reportCut(peers []*Peer, links []linkCheck, before int) (rounds int) {
+	var cut []string
 	for i, p := range peers {
-		wg.Go(func() {
-			if !is.responds(p) {
-				names[i] = p.Name()
-			}
-		})
+		if links[i] == linkSilent || links[i] == linkUDPOnly {
+			cut = append(cut, p.Name())
+		}
 	}
-	wg.Wait()
-	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
+	if len(cut) < 2 || 2*len(cut) <= len(peers) {
+		is.why.Store(nil)
+		return 0
+	}
+	why := fmt.Sprintf("it cannot connect to %d of %d members: %s; open the port between these hosts", len(cut), len(peers), strings.Join(cut, ", "))
+	if before+1 >= linkRounds && is.why.Swap(&why) == nil {
+		is.cfg.Log.Error().Strs("members", cut).Msg("cannot connect to most members; this node is not ready")
+	}
+	return before + 1
 }
 
-// responds pings p. Unlike Probe, it does not affect the routing of calls.
-func (is *Isolation) responds(p *Peer) bool {
-	ctx, cancel := context.WithTimeout(is.ctx, linkTimeout)
-	defer cancel()
-	conn, err := p.Probe(ctx)
-	if err != nil {
-		return rejectedByLivePeer(err)
+func (is *Isolation) reportCallability(state callability) {
+	switch was := is.uncallable.Swap(state.yieldsKeys()); {
+	case !was && !state.yieldsKeys():
+		return
+	case !was:
+		is.cfg.Log.Error().Msg("no member can connect to this node; leaving its keys to others. Check its advertised address and its firewall")
+	case !state.yieldsKeys():
+		is.cfg.Log.Info().Msg("members can connect to this node again")
 	}
-	err = sendPing(ctx, conn)
-	return err == nil || rejectedByLivePeer(err)
+	var withdrawn []string
+	for _, service := range is.cfg.Services() {
+		if state.withdraws() && is.router.View().HasOtherServer(service) {
+			withdrawn = append(withdrawn, service)
+		}
+	}
+	is.cfg.OnUncallable(state.yieldsKeys(), withdrawn)
+}
+
+func (is *Isolation) check(p *Peer) linkCheck {
+	if !is.responds(is.ctx, p) {
+		if is.router.Cluster().Ping(p.Name()) {
+			return linkUDPOnly
+		}
+		return linkSilent
+	}
+	ctx, cancel := context.WithTimeout(is.ctx, 2*linkTimeout)
+	defer cancel()
+	conn, err := p.Conn(ctx)
+	if err != nil {
+		return linkUnconfirmed
+	}
+	reply, err := callWithoutRequest(ctx, conn, pingBack.Name())
+	if err != nil {
+		return linkUnconfirmed
+	}
+	defer reply.Release()
+	switch canCall, ok := wire.Bool(reply.Body); {
+	case !ok || reply.Code != transport.CodeOK:
+		return linkUnconfirmed
+	case canCall:
+		return linkBothWays
+	}
+	return linkOutbound
+}
+
+// responds reports whether p answers a ping, or a handshake if the open connection is silent. That connection may have lost
+// its route, or a handler may block it.
+func (is *Isolation) responds(ctx context.Context, p *Peer) bool {
+	ctx, cancel := context.WithTimeout(ctx, linkTimeout)
+	defer cancel()
+	if conn := p.Current(); conn != nil {
+		heard := conn.LastActivity()
+		brief, cancel := context.WithTimeout(ctx, linkTimeout/2)
+		defer cancel()
+		if err := sendPing(brief, conn); err == nil || rejectedByLivePeer(err) {
+			return true
+		}
+		conn.MarkUnresponsive(heard)
+	}
+	_, err := p.Probe(ctx)
+	return err == nil || p.Current() != nil || ctx.Err() == nil && rejectedByLivePeer(err)
 }

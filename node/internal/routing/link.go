@@ -15,9 +15,9 @@ import (
 // link holds the probe results, bypass state and call statistics of one peer process. All views
 // share it for as long as that process is a member.
 type link struct {
-	// Keyed calls bypass the peer until bypassUntil. downUntil is set as well if a fallback owner
-	// also failed to reach the peer. Both are durations since Router.Started.
-	bypassUntil, downUntil atomic.Int64
+	// downUntil is when the finding expires that neither this node nor a fallback owner reaches the peer, as a duration
+	// since Router.Started. Keyed calls bypass the peer until then.
+	downUntil atomic.Int64
 
 	relayLog, takeoverLog logLimit
 
@@ -39,15 +39,9 @@ func (l *logLimit) allow(now time.Duration) bool {
 	return int64(now) >= next && l.next.CompareAndSwap(next, int64(now+time.Minute))
 }
 
-const (
-	// bypassDown is how long calls bypass an owner that a fallback owner confirmed down. Each call
-	// that is served by a takeover restarts the period.
-	bypassDown = time.Second
-	// bypassUnreachable is how long calls bypass a live owner that only this node cannot reach.
-	bypassUnreachable = 250 * time.Millisecond
-)
-
-func (l *link) bypassed(now time.Duration) bool { return l.bypassUntil.Load() > int64(now) }
+// bypassDown is how long calls bypass an owner that a fallback owner confirmed down. Each call
+// that is served by a takeover restarts the period.
+const bypassDown = time.Second
 
 // onEject counts and logs the ejection of an outlier from calls to rpc.Any.
 func (ls *Links) onEject(of *outlier.Peer, wait time.Duration) {
@@ -81,26 +75,9 @@ func (ls *Links) MarkDown(v *View, names []string) {
 				ls.repeats.Warn().Str("member", name).Msg("member is unreachable from this node and another one: calls for its keys go to fallback owners, or wait where takeover is disabled")
 			}
 			until := now + p.extendForDistance(bypassDown)
-			p.link.bypassUntil.Store(int64(until))
 			p.link.downUntil.Store(int64(until))
 			ls.suspect(p)
 		}
-	}
-}
-
-// MarkUnreachable records that a fallback owner has reached an owner that this node did not. If the
-// owner was marked down, the mark is cleared. Otherwise calls bypass it briefly, to be relayed.
-func (ls *Links) MarkUnreachable(v *View, owner string) {
-	p := v.Peers[owner]
-	switch now := ls.router.Now(); {
-	case p == nil:
-	case p.ConfirmedDown(now):
-		p.MarkUp()
-	case !p.link.bypassed(now): // a call that bypassed the owner must not extend the bypass
-		if p.link.relayLog.allow(now) {
-			ls.repeats.Warn().Str("member", owner).Msg("member is unreachable from this node but not from another one: sending its calls to another member for relaying")
-		}
-		p.link.bypassUntil.Store(int64(now + bypassUnreachable))
 	}
 }
 
@@ -114,7 +91,7 @@ func (ls *Links) suspect(p *Peer) {
 
 // Bypasses reports whether keyed calls currently bypass p. The fast path does not read the clock.
 func (ls *Links) Bypasses(p *Peer) bool {
-	return p.link.bypassUntil.Load() != 0 && p.link.bypassed(ls.router.Now())
+	return p.link.downUntil.Load() != 0 && p.ConfirmedDown(ls.router.Now()) && p.Relay() == ""
 }
 
 // ConfirmedDown reports whether another member has recently failed to reach p too.
@@ -122,7 +99,6 @@ func (p *Peer) ConfirmedDown(now time.Duration) bool { return p.link.downUntil.L
 
 // MarkUp records that p has responded, so that calls stop bypassing it.
 func (p *Peer) MarkUp() {
-	p.link.bypassUntil.Store(0)
 	p.link.downUntil.Store(0)
 }
 
@@ -158,9 +134,9 @@ const (
 	LinkDown
 )
 
-// StateOf returns p's reachability according to recent calls and probes. It sends nothing.
+// StateOf returns the state of the direct link to p, according to recent calls and probes. It sends nothing.
 func (ls *Links) StateOf(p *Peer) LinkState {
-	if p.link.bypassed(ls.router.Now()) {
+	if p.ConfirmedDown(ls.router.Now()) || p.Relay() != "" {
 		return LinkDown
 	}
 	if p.Current() != nil {

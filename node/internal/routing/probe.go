@@ -214,13 +214,17 @@ func rejectedByLivePeer(err error) bool {
 }
 
 func sendPing(ctx context.Context, conn *transport.Conn) error {
-	const emptyMap = 0x80
-	due, _ := ctx.Deadline()
-	reply, err := conn.Call(ctx, &transport.Request{Method: adminrpc.Ping.Name(), Deadline: due, Body: []byte{emptyMap}, Meta: rpcwire.NodeMeta()})
+	reply, err := callWithoutRequest(ctx, conn, adminrpc.Ping.Name())
 	if err == nil {
 		reply.Release()
 	}
 	return err
+}
+
+func callWithoutRequest(ctx context.Context, conn *transport.Conn, method string) (*transport.Reply, error) {
+	const emptyMap = 0x80
+	due, _ := ctx.Deadline()
+	return conn.Call(ctx, &transport.Request{Method: method, Deadline: due, Body: []byte{emptyMap}, Meta: rpcwire.NodeMeta()})
 }
 
 // HasExited reports whether a process counts as exited: it is no longer a member (even if wrongly
@@ -234,6 +238,17 @@ func (ls *Links) HasExited(ctx context.Context, name string, boot uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, max(ls.cfg.ProbeTimeout, aliveTTL, now.LikelyLatency().Dial))
 	defer cancel()
 	conn, err := now.Probe(ctx)
+	return provesExit(ctx, conn, err, boot)
+}
+
+// RedialProvesExit redials a partition's broken connection, and reports whether the result shows that the process has
+// exited. Unlike with HasExited, concurrent calls share the dial.
+func (p *Peer) RedialProvesExit(ctx context.Context, partition int64, boot uint64) bool {
+	conn, err := p.ForPartition(partition).Conn(ctx)
+	return !errors.Is(err, transport.ErrClosed) && provesExit(ctx, conn, err, boot)
+}
+
+func provesExit(ctx context.Context, conn *transport.Conn, err error, boot uint64) bool {
 	switch {
 	case err == nil:
 		return conn.Peer().Boot != boot // gossip may not have seen the restart yet

@@ -3,11 +3,13 @@ package routing
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // WhyNotReady describes the condition that keeps this node from being ready.
@@ -83,8 +85,12 @@ func (r *Router) AwaitRoutable(ctx context.Context, service uint64, timeout time
 // CheckServed returns Unavailable if no member can serve a service and none is expected to soon:
 // every member with handlers for it is on standby or an observer, and at least one is on standby.
 // With observers alone it returns nil, because the servers may be restarting. If no member has
-// handlers for the service, all members are considered.
+// handlers for the service, all members are considered. It also returns Unavailable if the service has lost its
+// last member while others remain, which would answer Unimplemented.
 func (v *View) CheckServed(service uint64) error {
+	if v.IsOrphaned(service) && v.Table.Len() > 0 {
+		return rpc.Errorf(rpc.Unavailable, "%s", WhyOrphaned)
+	}
 	if err, some := v.checkStandby(func(m *member.Info) bool { there, _ := m.Services.Has(service); return there }); some {
 		return err
 	}
@@ -114,4 +120,46 @@ func (v *View) checkStandby(counts func(*member.Info) bool) (err error, some boo
 		return nil, all > 0
 	}
 	return rpc.Errorf(rpc.Unavailable, "no member serves: %d of %d are on standby or cordoned, and any others are observers", standby, all), true
+}
+
+// A view remembers up to maxOrphaned services without a member, each for orphanMemory. After that, a service counts as removed.
+const (
+	orphanMemory = 24 * time.Hour
+	maxOrphaned  = 1024
+)
+
+// WhyOrphaned is the message of a call to a service for which IsOrphaned is true.
+const WhyOrphaned = "no live member serves the service; its last one has crashed or left"
+
+// IsOrphaned reports whether a service had members, and has none now.
+func (v *View) IsOrphaned(service uint64) bool {
+	if len(v.orphaned) == 0 {
+		return false
+	}
+	since, ok := v.orphaned[service]
+	return ok && time.Since(since) < orphanMemory
+}
+
+// orphansSince returns View.orphaned for v, whose placements are complete.
+func (v *View) orphansSince(old *View) map[uint64]time.Time {
+	orphaned := map[uint64]time.Time{}
+	for id, since := range old.orphaned {
+		if v.services[id] == nil && old.IsOrphaned(id) {
+			orphaned[id] = since
+		}
+	}
+	for id := range old.services {
+		if v.services[id] == nil && len(orphaned) < maxOrphaned {
+			orphaned[id] = time.Now()
+		}
+	}
+	return orphaned
+}
+
+// HasOtherServer reports whether a verified member other than this node owns keys of a service, and can serve them.
+func (v *View) HasOtherServer(service string) bool {
+	return slices.ContainsFunc(v.Members.Members, func(m member.Info) bool {
+		_, can := m.Services.Has(wire.ServiceID(service))
+		return (can || service == MeshName) && m.Name != v.Members.Self && m.State == membership.StateServing && v.IsVerified(m.Name)
+	})
 }

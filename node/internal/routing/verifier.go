@@ -123,7 +123,12 @@ func (vf *Verifier) verifyOnce(slots chan struct{}, p *transport.Peer, boot uint
 	case <-vf.ctx.Done():
 		return nil, vf.ctx.Err()
 	}
-	conn, err := p.Conn(vf.ctx)
+	conn, err := p.Conn(vf.ctx) // Handshakes are slow when many nodes start at once, and relays would add to them.
+	if err != nil && !isRejection(err) {
+		if relayed, relayErr := p.Reach(vf.ctx, transport.TryRelays); relayErr == nil {
+			conn, err = relayed, nil
+		}
+	}
 	if err != nil {
 		return nil, rpcwire.Cause(err)
 	}

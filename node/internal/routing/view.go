@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
@@ -31,6 +32,8 @@ type View struct {
 
 	deduplicated []uint64 // the ids of the services whose calls a member deduplicates
 	ownCertErr   *error   // why this node's certificate is invalid; nil if it is valid
+	// orphaned has the services whose last member is gone, and since when.
+	orphaned map[uint64]time.Time
 }
 
 // IsDeduplicated reports whether a service, given by its wire.ServiceID, needs an id with each call.
@@ -67,6 +70,7 @@ func (r *Router) replaceLocked(old *View, s *member.Snapshot, peers map[string]*
 		next.applyRecords(old)
 		r.recordChangesLocked(next, old)
 	}
+	next.orphaned = next.orphansSince(old)
 	r.placer.fillSets(next)
 	r.publishLocked(old, next)
 }

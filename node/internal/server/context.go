@@ -182,7 +182,7 @@ func (s *Server) trustsForwarder(in *transport.Incoming) bool {
 
 // authorizeMessage reports whether a call may proceed, and rejects messages from non-members,
 // which could otherwise reuse the ID of another caller's call. The handler cannot check this
-// itself, because a relay hides the sender.
+// itself, because a member that passes a call on hides the sender.
 func (s *Server) authorizeMessage(in *transport.Incoming) bool {
 	delivers := slices.ContainsFunc(in.Meta.User, func(p wire.Pair) bool { return string(p.Key) == messages.ReceiptKey })
 	if !delivers || s.router.Vouches(in.Peer()) {

@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
+	"github.com/meshnode/meshnode/node/internal/epoch"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -34,7 +35,8 @@ type handler struct {
 	class    *admission.Class // nil if exempt from admission control
 	queue    *admission.Queue // of its calls; nil unless HandlerState.Queue is set
 	load     *serviceLoad
-	wildcard bool // created on demand for a service registered with HandleService
+	epochs   *epoch.Service // nil for the built-in methods
+	wildcard bool           // created on demand for a service registered with HandleService
 
 	intercepted bool // runs behind interceptors, and the call waits for it; see rpcstate.Runs
 }
@@ -42,6 +44,9 @@ type handler struct {
 func (s *Server) newHandler(h *rpc.Handler) *handler {
 	wrapped := &handler{Handler: h, HandlerState: *rpcstate.OfHandler(h), stats: s.stats.Methods.Of(h.Spec.Name())}
 	wrapped.load = s.loads.of(h.Spec.Service())
+	if h.Spec.Service() != routing.MeshName {
+		wrapped.epochs = s.cfg.Epochs.Of(h.Spec.ServiceID())
+	}
 	if wrapped.Queue {
 		wrapped.queue = wrapped.load.queueOf(h.Spec)
 	} else {

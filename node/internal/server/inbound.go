@@ -42,6 +42,13 @@ func (s *Server) DrainHandlers() <-chan struct{} { return s.running.Swap(infligh
 
 // handle runs a handler through the server interceptors. It must be called under Guard.Protect.
 func (s *Server) handle(ctx *callContext, h *handler, req any) (any, error) {
+	if ctx.Info.Keyed && h.epochs != nil {
+		ctx.Info.Epoch = h.epochs.Current(ctx.Info.Partition)
+		if h.Spec.IsStream() {
+			h.epochs.Served(ctx.Info.Partition) // It may write long before it returns.
+		}
+		defer h.epochs.Served(ctx.Info.Partition)
+	}
 	if s.Policy.Enabled() && h.Spec.Role() == rpc.RoleCall && s.Policy.Restricts(ctx.Info.Caller) {
 		s.Policy.Audit(&ctx.Info)
 	}
@@ -145,7 +152,7 @@ func (c *inboundCall) execute() (any, error) {
 	}
 	c.decoded = true
 	c.timer.begin(c.server, c.h, &c.ctx.Info)
-	reply, err := c.server.handleInSlot(c.ctx, c.h, req, len(c.in.Body))
+	reply, err := c.server.handleInSlot(c.ctx, c.in, c.h, req, len(c.in.Body))
 	if err != nil || c.in.OneWay() {
 		return nil, err
 	}

@@ -78,7 +78,7 @@ func (c *localCall) Run() {
 			decoded = true
 			timer.begin(s, c.h, &c.Info)
 		}
-		reply, err := s.handleInSlot(&c.callContext, c.h, c.req, int(c.bytes))
+		reply, err := s.handleInSlot(&c.callContext, nil, c.h, c.req, int(c.bytes))
 		if err != nil || c.waiter == nil {
 			return nil, err
 		}

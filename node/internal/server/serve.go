@@ -130,7 +130,7 @@ func (s *Server) replyBody(in *transport.Incoming, key *Key, body []byte, consum
 
 // admit reports whether this node should serve a call. It checks the caller's identity and role and
 // the ownership of the key, and fills in key. If it returns false, the call has already been
-// rejected or relayed.
+// rejected or passed on.
 func (s *Server) admit(in *transport.Incoming, h *handler, key *Key) bool {
 	// Reach is called before joining, so its sender is not a member yet.
 	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors) > 0) && h.Spec != join.Reach.Spec() {
@@ -156,7 +156,7 @@ func (s *Server) admit(in *transport.Incoming, h *handler, key *Key) bool {
 	takeoverKey, alive, refusal := s.admitTakeover(in.Context(), h.Spec, in.Meta)
 	switch {
 	case alive != nil:
-		s.relay(in, alive)
+		s.redirectToReachable(in, alive)
 	case refusal != nil:
 		_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 	case takeoverKey.Takeover == wire.ServedByOwner: // the caller did not know that this node is the owner
@@ -284,6 +284,10 @@ func (s *Server) refuseUnserved(in *transport.Incoming) {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 			return
 		}
+	}
+	if v.IsOrphaned(wire.ServiceID(wire.ServiceOf(method))) { // The caller may be too new to know the service.
+		_ = in.Reply(uint64(rpc.Unavailable), s.refusal(v, "%s", routing.WhyOrphaned), nil)
+		return
 	}
 	_ = in.Reply(uint64(rpc.Unimplemented), s.refusal(v, "%s", s.unservedMessage(method, key)), nil)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
+	"github.com/meshnode/meshnode/node/internal/epoch"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
@@ -34,6 +35,7 @@ type Config struct {
 	Memory       admission.Memory  // of the calls that wait for a slot
 	Spill        float64           // the default of rpc.CallPolicy.Spill
 	Handoffs     *handoff.Set      // their partition gates admit keyed calls
+	Epochs       *epoch.Tracker
 
 	Invoke        rpc.Invoker // routes the calls of MessagePack-RPC clients
 	GatewayLimits mprpc.Limits
@@ -69,6 +71,7 @@ type Server struct {
 	loads      serviceLoads
 	shed       atomic.Uint64 // numbers the calls that countShed samples
 	unserved   unserved
+	followed   followedStreams
 	workers    *workerpool.Pool
 	waiters    sync.Pool           // of *waiter
 	localOrder sequencer.Sequencer // orders local calls

@@ -10,11 +10,13 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// handleInSlot is handle for a unary call, which may need a slot first. bytes is the size of its request.
-func (s *Server) handleInSlot(ctx *callContext, h *handler, req any, bytes int) (any, error) {
+// handleInSlot is handle for a unary call, which may need a slot first. bytes is the size of its request. in is nil
+// for a local call.
+func (s *Server) handleInSlot(ctx *callContext, in *transport.Incoming, h *handler, req any, bytes int) (any, error) {
 	state := rpcstate.OfInfo(&ctx.Info)
 	queue, class := h.queue, &h.load.calls
 	switch state.Origin {
@@ -26,7 +28,7 @@ func (s *Server) handleInSlot(ctx *callContext, h *handler, req any, bytes int) 
 		queue = nil
 	}
 	if queue == nil || h.Spec.Inline() {
-		return s.handle(ctx, h, req)
+		return s.handleUnlessAbandoned(ctx, in, h, req)
 	}
 
 	deadline, _ := ctx.Deadline()
@@ -58,6 +60,15 @@ func (s *Server) handleInSlot(ctx *callContext, h *handler, req any, bytes int) 
 			slot.Release(state.Waited - waited)
 		}
 	}()
+	return s.handleUnlessAbandoned(ctx, in, h, req)
+}
+
+func (s *Server) handleUnlessAbandoned(ctx *callContext, in *transport.Incoming, h *handler, req any) (any, error) {
+	if in != nil {
+		if err := in.AwaitStart(ctx); err != nil {
+			return nil, dispatch.Refuse(ctx, rpc.Errorf(rpc.Unavailable, "%v", err))
+		}
+	}
 	return s.handle(ctx, h, req)
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
@@ -52,6 +53,11 @@ func (s *serverStream) Close() {}
 // serveStream serves a stream that a peer opened.
 func (s *Server) serveStream(in *transport.Incoming, h *handler, key Key) {
 	ctx := s.contextFor(in, h, &key)
+	if err := in.AwaitStart(ctx); err != nil {
+		key.Release()
+		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.router.View(), "%v", err), nil)
+		return
+	}
 	running := s.enter()
 	stream := in.Stream()
 	stream.Accept()
@@ -60,7 +66,7 @@ func (s *Server) serveStream(in *transport.Incoming, h *handler, key Key) {
 		aborted.Store(e)
 		ctx.call.End(context.Canceled)
 	}
-	unregister := s.onAbort(h, &key, &ctx.Info, abort)
+	unregister := s.onAbort(h, &key, &ctx.Info, in.Meta.Resumable, abort)
 	stopExpiry := s.onExpiry(in, abort)
 	finish := func(e *rpc.Error) {
 		unregister()
@@ -92,9 +98,14 @@ func (s *Server) serveStream(in *transport.Incoming, h *handler, key Key) {
 }
 
 // onAbort registers abort to be called when a stream must close, because its key moves or the access
-// policy no longer allows it.
-func (s *Server) onAbort(h *handler, key *Key, info *rpc.Info, abort func(*rpc.Error)) (unregister func()) {
-	unregisterMove := key.permit.OnClose(func() { abort(errStreamMoved(h.Spec.Name(), key.Partition)) })
+// policy no longer allows it. A move ends the streams that would delay a handoff, and those that their caller resumes
+// at the new owner. Any other may finish.
+func (s *Server) onAbort(h *handler, key *Key, info *rpc.Info, resumable bool, abort func(*rpc.Error)) (unregister func()) {
+	moved := func() { abort(errStreamMoved(h.Spec.Name(), key.Partition)) }
+	unregisterMove := key.permit.OnClose(moved)
+	if hasGate := key.permit != (handoff.Permit{}); resumable && key.Keyed && !hasGate {
+		unregisterMove = s.follow(&followedStream{servicePartition: servicePartition{h.Spec.ServiceID(), key.Partition}, failover: info.Failover, moved: moved})
+	}
 	if h.Spec.Role() != rpc.RoleCall || !s.Policy.Restricts(info.Caller) {
 		return unregisterMove
 	}
@@ -168,7 +179,7 @@ func (s *Server) openLocal(ctx context.Context, req *LocalRequest, h *handler) L
 	stopAbort := context.AfterFunc(streamCtx, func() { p.Abort(streamCtx.Err()) })
 	stopCut := context.AfterFunc(s.ctx, func() { p.Cut(transport.ErrStopped) })
 	req.Key.permit = handoff.Permit{}
-	unregister := s.onAbort(h, &key, &handlerCtx.Info, func(e *rpc.Error) {
+	unregister := s.onAbort(h, &key, &handlerCtx.Info, rpcstate.OfCall(req.Call).Resumable, func(e *rpc.Error) {
 		p.End(e)
 		handlerCtx.call.End(context.Canceled)
 	})

@@ -3,11 +3,9 @@ package server
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -16,34 +14,8 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-func (s *Server) setRelayMeta(m *wire.Meta, in *transport.Incoming) {
-	*m = wire.Meta{
-		Partition: in.Meta.Partition, Fingerprint: in.Meta.Fingerprint, Hops: in.Meta.Hops + 1,
-		Attempt: in.Meta.Attempt, Encoding: in.Meta.Encoding, Priority: in.Meta.Priority, Origin: in.Meta.Origin,
-		Takeover: in.Meta.Takeover, Key: in.Meta.Key, User: in.Meta.User,
-	}
-	caller := s.callerOf(in)
-	rpcwire.SetCaller(m, &caller)
-}
-
-// relayedReplyMeta returns the metadata for passing a peer's reply back to the original caller.
-func relayedReplyMeta(m *wire.Meta, peer string) wire.Meta {
-	meta := wire.Meta{
-		Partition: wire.NoPartition, Fingerprint: m.Fingerprint, Refused: m.Refused, Owner: m.Owner,
-		Message: m.Message, Encoding: m.Encoding, Pushback: m.Pushback, Takeover: wire.Relayed, Consumed: m.Consumed, User: m.User,
-		StoreTime: m.StoreTime, Aborted: m.Aborted, HTTPStatus: m.HTTPStatus, Public: m.Public,
-	}
-	if m.Takeover == wire.ServedByFallback {
-		meta.Takeover = wire.ServedByFallback
-	}
-	if !meta.Refused {
-		meta.Owner = []byte(peer)
-	}
-	return meta
-}
-
 // admitTakeover handles a call that bypassed the key's owner for failover or spillover. It returns
-// one of: the Key to serve the call with, a reachable owner to relay it to, or a refusal.
+// one of: the Key to serve the call with, a preceding owner that this node reaches, or a refusal.
 //
 // Invariant: this node serves a failover only if its own table lists it among the partition's first
 // routing.MaxOwners owners, and every owner ranked before it has just failed a probe.
@@ -74,7 +46,7 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		if p == nil {
 			continue
 		}
-		alive, err := s.router.Links.Probe(ctx, p)
+		alive, err := s.router.Links.IsAlive(ctx, p)
 		switch {
 		case err != nil: // the call was canceled or timed out, so the caller will not see this
 			return Key{}, nil, s.refusal(v, "the call was canceled or timed out while probing %s", name)
@@ -82,9 +54,6 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 			continue
 		}
 		s.router.Links.MarkDown(v, owners[:i])
-		if m.Hops > 0 {
-			return Key{}, nil, s.notOwner(v, partition, name)
-		}
 		return Key{}, p, nil
 	}
 	s.router.Links.MarkDown(v, owners[:rank])
@@ -110,63 +79,27 @@ func (s *Server) allowsSpill(spec *rpc.Spec) bool {
 	return spec.Idempotent() && cmp.Or(spec.Policy().Spill, s.cfg.Spill) > 0 && s.cfg.Handoffs.Of(spec.ServiceID()) == nil
 }
 
-// relay forwards a call to an owner that this node can reach but the caller cannot, and passes the
-// reply back. A call is relayed at most once. Streams are redirected instead.
-func (s *Server) relay(in *transport.Incoming, p *routing.Peer) {
-	s.stats.Add(stats.Relays)
-	v := s.router.View()
-	if in.Stream() != nil {
-		_ = in.Reply(uint64(rpc.NotOwner), s.notOwner(v, uint32(in.Meta.Partition), p.Name()), nil)
+// redirectToReachable refuses a failover, because this node reaches the preceding owner p. The caller then connects to p
+// through a relay. A one-way call gets no reply, so it is passed on instead, at most once.
+func (s *Server) redirectToReachable(in *transport.Incoming, p *routing.Peer) {
+	if in.OneWay() && in.Meta.Hops == 0 && s.passOn(in, p) == nil {
 		return
 	}
-	ctx := in.Context()
-	conn, err := p.Conn(ctx)
-	if err == nil {
-		err = s.relayOver(ctx, conn, in)
-	}
-	var e *rpc.Error
-	var victim uint64
-	switch {
-	case err == nil:
-		return
-	case transport.IsUnsent(err):
-		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "relaying the call to %s: %v", p.Name(), err), nil)
-		return
-	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
-		e = rpc.Errorf(rpc.DeadlineExceeded, "the call timed out after it was relayed to %s", p.Name())
-	default:
-		e = rpc.Errorf(rpc.Unavailable, "the connection to %s broke after the call was relayed: %v", p.Name(), err)
-		if rpcwire.BrokenByPeer(err) {
-			victim = conn.Peer().Boot
-		}
-	}
-	meta := messageMeta("%s", e.Message)
-	meta.Takeover = wire.Relayed
-	if victim != 0 {
-		meta.Owner = []byte(conn.Peer().Name)
-		meta.Victim = victim
-	}
-	_ = in.Reply(uint64(e.Code), meta, nil)
+	refusal := s.notOwner(s.router.View(), uint32(in.Meta.Partition), p.Name())
+	refusal.Takeover = wire.OwnerReachable
+	_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 }
 
-// relayOver forwards a call over conn. If it returns an error, no reply has been sent.
-func (s *Server) relayOver(ctx context.Context, conn *transport.Conn, in *transport.Incoming) error {
-	req := transport.Request{Method: string(in.Method), Body: in.Body, Deadline: in.Deadline}
-	s.setRelayMeta(&req.Meta, in)
-	if in.OneWay() {
-		return conn.Notify(&req)
-	}
-	if _, identified := rpcwire.Lookup(in.Meta.User, callid.Metadata); identified {
-		req.Watch = transport.Abortable // the caller retries it
-	}
-	reply, err := conn.Call(ctx, &req)
+func (s *Server) passOn(in *transport.Incoming, p *routing.Peer) error {
+	conn, err := p.Reach(in.Context(), transport.TryRelays)
 	if err != nil {
 		return err
 	}
-	defer reply.Release()
-	meta := relayedReplyMeta(reply.Meta, conn.Peer().Name)
-	_ = in.Reply(reply.Code, &meta, reply.Body)
-	return nil
+	req := transport.Request{Method: string(in.Method), Meta: *in.Meta, Body: in.Body, Deadline: in.Deadline}
+	req.Meta.Hops++
+	req.Meta.StartBy = 0 // Only this node may extend the lease of its connection.
+	rpcwire.SetCaller(&req.Meta, new(s.callerOf(in)))
+	return conn.Notify(&req)
 }
 
 // MaySpill reports whether this node serves calls of a method for an overloaded owner.

@@ -18,8 +18,7 @@ const (
 	Retries                         // retries and backoff waits, but not redirects or failovers
 	Failovers                       // calls that a fallback owner answered
 	FailoversServed                 // calls that this node served as a fallback owner
-	RelayedCalls                    // calls that reached their owner through another node
-	Relays                          // calls relayed to an owner that the caller could not reach
+	RelayedCalls                    // attempts that were sent over a relayed connection
 	Spills                          // calls that bypassed an overloaded owner
 	SpillsServed                    // calls that this node served for an overloaded owner
 	Hedges                          // hedged attempts
@@ -62,8 +61,7 @@ var counters = [counterCount]struct{ name, help string }{
 	Retries:              {"retries", "Call retries and backoff waits, excluding redirects and failovers. An increase means failing or unreachable peers."},
 	Failovers:            {"failovers", "Outgoing calls answered by a fallback owner. An increase means that an owner is unreachable."},
 	FailoversServed:      {"failovers_served", "Calls that this node served as a fallback owner. An increase means that an owner is unreachable."},
-	RelayedCalls:         {"relayed_calls", "Outgoing calls that another member relayed to the owner. An increase means that this node cannot reach a live owner."},
-	Relays:               {"relays", "Calls that this node relayed to an owner that the caller could not reach. An increase means a partial network partition."},
+	RelayedCalls:         {"relayed_calls", "Outgoing calls that another member relayed. An increase means that this node cannot connect to a live member; meshnode doctor names the link."},
 	Spills:               {"spills", "Outgoing calls that bypassed an overloaded owner. An increase means hot keys or a slow owner."},
 	SpillsServed:         {"spills_served", "Calls that this node served for an overloaded owner. An increase means hot keys or a slow owner."},
 	Hedges:               {"hedges", "Hedged attempts, sent while a slow first attempt was still in flight. An increase means slow responses."},

@@ -57,6 +57,7 @@ func main() {
 	flags.DurationVar(&o.timeout, "timeout", 2*time.Second, "timeout of each call")
 	flags.DurationVar(&o.moveGrace, "move-grace", 100*time.Millisecond, "how long after losing a partition a member may start one of its calls")
 	flags.DurationVar(&o.work, "work", 0, "how long a handler takes")
+	flags.StringVar(&o.values, "values", "", "also serve package values: plain or handoff")
 	if err := flags.Parse(os.Args[2:]); err != nil {
 		fail(err.Error())
 	}
@@ -89,6 +90,7 @@ type options struct {
 	hedge         time.Duration
 	timeout, work time.Duration
 	moveGrace     time.Duration
+	values        string
 }
 
 // methods returns the two methods. The first is idempotent, the second is not.

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -49,6 +50,12 @@ func serve(cfg node.Config, o options) error {
 		}
 		return s.handle(ctx, req)
 	})
+	switch o.values {
+	case "plain":
+		values.Serve(0, n)
+	case "handoff":
+		values.ServeWithHandoff(0, n)
+	}
 	return n.Run(ctx)
 }
 

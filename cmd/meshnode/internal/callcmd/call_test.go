@@ -169,7 +169,7 @@ func testCallFails(t *testing.T) {
 	for _, c := range []struct{ args, code, text string }{
 		{"call no.Such --any", "Unimplemented", "no.Such"},
 		{"call no.Such --key a", "Unimplemented", "no.Such"},
-		{"call test.Who --peer nobody", "NotFound", "nobody"},
+		{"call test.Who --peer nobody", "Unavailable", "nobody"},
 		{"call test.Picky --peer n2", "PermissionDenied", "not on [31mmy watch"}, // without the escape character
 		{"call mesh.Owner [1] --any", "InvalidArgument", "mesh.Owner"},
 		{"call test.Hang --peer n2 --timeout 20ms", "DeadlineExceeded", ""},

@@ -19,6 +19,7 @@ const long = `Checks a running cluster, and says how to fix what it finds. It ch
 needs the role admin.
 
   members        all members answer, and they and their apps are ready
+  mesh           no link is cut, no handoff is stuck, and no calls keep failing
   listeners      the mesh and HTTP ports are encrypted, and require credentials
   store          it accepts writes, and has enough healthy copies
   backups        they are scheduled, and the last one is recent
@@ -106,6 +107,7 @@ func diagnose(f *facts) *report {
 		r.Passed = r.Passed && c.Status.severity() <= warning.severity()
 	}
 	run("members", f.checkMembers)
+	run("mesh", f.checkMesh)
 	run("listeners", f.checkListeners)
 	run("store", f.checkStore)
 	run("backups", f.checkBackups)

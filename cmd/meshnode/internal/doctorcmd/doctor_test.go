@@ -44,6 +44,12 @@ func TestHealthyClusterHasNoFindings(t *testing.T) {
 	}
 }
 
+func warn(of adminrpc.MeshWarningType) func(*facts, *member) {
+	return func(_ *facts, m *member) {
+		m.warnings = []adminrpc.MeshWarning{{Type: of, Node: "a", Peer: "b", Service: "cart"}}
+	}
+}
+
 func TestEachProblemIsFoundWithItsFix(t *testing.T) {
 	timeout := errors.New("timeout")
 	for _, c := range []struct {
@@ -56,6 +62,10 @@ func TestEachProblemIsFoundWithItsFix(t *testing.T) {
 		{"members", unknown, "role admin", func(_ *facts, m *member) { m.err = rpc.Errorf(rpc.PermissionDenied, "no") }},
 		{"members", failed, "app on a", func(_ *facts, m *member) { m.ping.App = new(admin.AppStatus) }},
 		{"members", warning, "uncordon a", func(_ *facts, m *member) { m.Serving = "cordoned" }},
+		{"mesh", warning, "from a to b", warn(adminrpc.CutLink)},
+		{"mesh", failed, "open 127.0.0.1:7101", warn(adminrpc.Uncallable)},
+		{"mesh", failed, "state-handoff.md", warn(adminrpc.StuckHandoff)},
+		{"mesh", failed, "serves cart", warn(adminrpc.FailingCalls)},
 		{"listeners", warning, "no TLS", func(f *facts, _ *member) { f.hasTLS = false }},
 		{"listeners", failed, "reaches a", func(f *facts, m *member) { f.hasTLS, m.info.Bind = false, "0.0.0.0:7101" }},
 		{"listeners", failed, "insecure-http", func(_ *facts, m *member) { m.info.Listeners[0].Authenticated = false }},

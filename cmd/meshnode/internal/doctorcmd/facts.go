@@ -40,10 +40,11 @@ type answer[T any] struct {
 // member has the answers of one member. They are complete unless err is set.
 type member struct {
 	admin.MemberInfo
-	err    error
-	ping   *adminrpc.PingReply
-	expiry time.Time      // of its certificate; zero without TLS
-	info   *nodeinfo.Info // nil if it is no daemon
+	err      error
+	ping     *adminrpc.PingReply
+	expiry   time.Time      // of its certificate; zero without TLS
+	info     *nodeinfo.Info // nil if it is no daemon
+	warnings []adminrpc.MeshWarning
 }
 
 func gather(ctx context.Context, c rpc.Caller, clientCert string, timeout rpc.CallOption) (*facts, error) {
@@ -83,6 +84,15 @@ func (m *member) ask(ctx context.Context, c rpc.Caller, hasTLS bool, opts ...rpc
 	if m.ping, err = adminrpc.Ping.Call(ctx, c, nil, opts...); err != nil {
 		return err
 	}
+	// The check makes the member call all others, so that it finds its cut links even if it is idle.
+	if _, err := admin.Members.Call(ctx, c, &admin.MembersRequest{Check: true}, opts...); err != nil {
+		return err
+	}
+	activity, err := adminrpc.Activity.Call(ctx, c, nil, opts...)
+	if err != nil {
+		return err
+	}
+	m.warnings = activity.Warnings
 	if m.info, err = nodeinfo.Describe.Call(ctx, c, nil, opts...); err != nil && !errors.Is(err, rpc.Unimplemented) {
 		return err
 	}

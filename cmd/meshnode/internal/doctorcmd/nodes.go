@@ -44,6 +44,26 @@ func (f *facts) checkMembers(c *check) {
 	}
 }
 
+func (f *facts) checkMesh(c *check) {
+	f.reportSilentMembers(c)
+	for _, m := range f.members {
+		for _, w := range m.warnings {
+			switch w.Type {
+			case adminrpc.CutLink:
+				c.add(warning, w.Text, "repair the route or the firewall from "+w.Node+" to "+w.Peer)
+			case adminrpc.Uncallable:
+				c.add(failed, w.Text, "open "+m.Addr+" to all nodes; if the host has a new address, restart the node")
+			case adminrpc.StuckHandoff:
+				c.add(failed, w.Text, "see the logs of both nodes, and docs/how-to/state-handoff.md")
+			case adminrpc.FailingCalls:
+				c.add(failed, w.Text, "start a node that serves "+w.Service+", or repair the other findings")
+			default:
+				c.add(warning, w.Text, "see the log of "+w.Node)
+			}
+		}
+	}
+}
+
 // answering returns the members that have answered, and records in c that the others are not checked.
 func (f *facts) answering(c *check) []*member {
 	f.reportSilentMembers(c)

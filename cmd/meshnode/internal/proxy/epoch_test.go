@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,11 +26,15 @@ type epochCluster struct {
 	t       *testing.T
 	mode    string
 	clients map[string]*http.Client
+	work    atomic.Pointer[func()] // if set, the apps run it before they answer
 }
 
-// runEpochTest runs test in virtual time, for each way in which a request reaches an app.
-func runEpochTest(t *testing.T, test func(c *epochCluster)) {
-	for _, mode := range []string{"fast", "slow", "h2c", "upgrade", "serve"} {
+// runEpochTest runs test in virtual time, by default for each way in which a request reaches an app.
+func runEpochTest(t *testing.T, test func(c *epochCluster), modes ...string) {
+	if modes == nil {
+		modes = []string{"fast", "slow", "h2c", "upgrade", "serve"}
+	}
+	for _, mode := range modes {
 		t.Run(mode, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
 				c := &epochCluster{t: t, mode: mode, clients: map[string]*http.Client{}}
@@ -51,6 +56,9 @@ func runEpochTest(t *testing.T, test func(c *epochCluster)) {
 
 func (c *epochCluster) addApp(n *node.Node) {
 	server, scheme := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if work := c.work.Load(); work != nil {
+			(*work)()
+		}
 		fmt.Fprintf(w, `"%s %s"`, n.Name(), strings.Join(r.Header.Values(sidecar.EpochHeader), ","))
 	})}, "http://"
 	if c.mode == "h2c" {
@@ -63,7 +71,7 @@ func (c *epochCluster) addApp(n *node.Node) {
 	if err != nil || app.Register(n, epochsOf) != nil {
 		c.t.Fatal("cannot register the app", err)
 	}
-	p := newProxy(Config{Node: n, App: app, Service: "web", Routes: routes(c.t, "header:X-User"), Retries: 1, slowPath: c.mode == "slow"})
+	p := newProxy(Config{Node: n, App: app, Service: "web", Routes: routes(c.t, "header:X-User"), Retries: 1, RetryIdempotent: true, slowPath: c.mode == "slow"})
 	front := c.Listen(n.Name() + "-app")
 	p.Start(front)
 	c.clients[n.Name()] = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -216,4 +224,35 @@ func (c *epochCluster) setServing(can bool) {
 		}
 	}
 	time.Sleep(2 * time.Second)
+}
+
+// Most apps finish a request although it is canceled, so the retry of a write must wait for their answer.
+func TestRetriedWriteWaitsForTheApp(t *testing.T) {
+	runEpochTest(t, func(c *epochCluster) {
+		var started, running atomic.Int64
+		c.work.Store(new(func() {
+			defer running.Add(-1)
+			if running.Add(1) > 1 {
+				c.t.Error("the retry has overtaken the first attempt")
+			}
+			if started.Add(1) == 1 {
+				c.Cut("d", "a")
+				time.Sleep(2 * time.Second)
+			}
+		}))
+		if key := c.keyOf("ab"); c.mode == "serve" {
+			c.get("d", key)
+		} else {
+			r, _ := http.NewRequestWithContext(c.t.Context(), http.MethodPut, "http://proxy/", nil)
+			r.Header.Set("X-User", key)
+			resp, err := c.clients["d"].Do(r)
+			if err != nil {
+				c.t.Fatal(err)
+			}
+			resp.Body.Close()
+		}
+		if started.Load() != 2 {
+			c.t.Errorf("the app has got %d attempts, want 2", started.Load())
+		}
+	}, "fast", "serve")
 }

@@ -57,7 +57,9 @@ func (p *Proxy) forwardCall(ctx context.Context, x *exchange, dest rpc.Dest) err
 		call.Spec = p.methods.retryable.Spec()
 		outbound.Observe(call, &x.attempts)
 	}
+	outbound.Replace(call, x.attempts.abandoned)
 	err := p.cfg.Node.Invoke(ctx, call)
+	x.attempts.abandoned = outbound.Abandoned(call)
 	if x.node = call.Peer; err != nil {
 		return fromMesh(err, x.node)
 	}
@@ -194,6 +196,11 @@ func (p *Proxy) serveCall(ctx context.Context, request *[]byte) (*[]byte, error)
 		if len(x.hints) < maxBufferedResponse {
 			x.hints = m.Append(x.hints)
 		}
+	}
+	if isRetriedWrite := p.cfg.RetryIdempotent && (x.req.Method == http.MethodPut || x.req.Method == http.MethodDelete); isRetriedWrite {
+		var cancel context.CancelFunc
+		ctx, cancel = inbound.OutlastRetry(ctx)
+		defer cancel()
 	}
 	if err := p.callAppForPeer(ctx, x, func() {}); err != nil {
 		return nil, err

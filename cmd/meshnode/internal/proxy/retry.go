@@ -40,6 +40,7 @@ type attempts struct {
 	waitStart time.Time // start of the current wait for an app
 	droppedBy string    // the node whose app has dropped the request; empty: none
 	unpinned  bool      // the session's node has left the service's table
+	abandoned []byte    // see outbound.Abandoned
 }
 
 // Attempted implements calltrace.Observer. It counts the node's attempts with an unknown outcome.

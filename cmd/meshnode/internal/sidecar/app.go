@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/node"
@@ -155,7 +156,9 @@ func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, err
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s takes JSON or msgpack: %v", method, err)
 	}
-	requestCtx, done := a.dialer.forCall(ctx)
+	lasting, cancel := inbound.OutlastRetry(ctx)
+	defer cancel()
+	requestCtx, done := a.dialer.forCall(lasting)
 	defer done()
 	r, err := http.NewRequestWithContext(requestCtx, http.MethodPost, a.cfg.URL+"/"+url.PathEscape(method), bytes.NewReader(text))
 	if err != nil {

@@ -26,6 +26,9 @@ an invariant breaks. It then minimizes the failing scenario and writes it to a f
 'meshnode sim FILE' can run. Every fourth scenario checks that in-memory entities keep
 their state across handoffs.
 
+Every fifth scenario, or each with --mesh, checks what plain keyed calls promise: ordered
+writes, epochs, handoffs and followed streams, while links stay cut and nodes stall or crash.
+
 Every tenth scenario, or each with --shop, runs a shop that uses all features at once:
 transactions, indexes, messages, timers, workflows, live queries and end users. Its faults
 overlap with deploys, restores and spikes of load. With -o json, "overlaps" counts how often
@@ -47,12 +50,15 @@ type fuzzFlags struct {
 	workers int
 	set     []string
 	shop    bool
+	mesh    bool
 }
 
 func (f *fuzzFlags) generate(seed uint64) (*scenario.Scenario, error) {
 	s := scenario.Random(seed)
 	if f.shop {
 		s = scenario.RandomShop(seed)
+	} else if f.mesh {
+		s = scenario.RandomMesh(seed)
 	}
 	if len(f.set) == 0 {
 		return s, nil
@@ -89,6 +95,8 @@ func newSimFuzz(a *cli.App) *cobra.Command {
 	flags.IntVar(&f.workers, "workers", 0, "number of worker `processes`; 0 uses one per CPU")
 	flags.StringArrayVar(&f.set, "set", nil, "override a setting of every scenario as `path=value`; repeatable")
 	flags.BoolVar(&f.shop, "shop", false, "run only scenarios of the shop, which uses all features at once")
+	flags.BoolVar(&f.mesh, "mesh", false, "run only scenarios of plain keyed calls under lasting faults")
+	cmd.MarkFlagsMutuallyExclusive("shop", "mesh")
 	a.OutputFlag(cmd)
 	return cmd
 }

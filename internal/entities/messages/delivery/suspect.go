@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"context"
-	"errors"
 	"math"
 	"sync"
 	"time"
@@ -83,8 +82,7 @@ func (a *attempt) awaitTurn() bool {
 	})
 	if err != nil {
 		// An interceptor that rejects the stream must not keep suspects from ever running.
-		forbidden := isPermanent(rpc.AsError(err)) && !errors.Is(err, rpc.NotFound)
-		if !forbidden {
+		if !isPermanent(rpc.AsError(err)) {
 			a.postponeUnsent(a.retryDelay())
 			return false
 		}

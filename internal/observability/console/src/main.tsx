@@ -137,6 +137,16 @@ function Content({ view, words }: { view: string; words: URLSearchParams }) {
           {mesh.silent.length > 5 && " and others"}
         </p>
       )}
+      {link === "live" && mesh.warnings && (
+        <div class="problem" role="alert" data-mesh-warnings>
+          {mesh.warnings.slice(0, 5).map((w) => (
+            <div key={w.text}>{w.text}</div>
+          ))}
+          {mesh.warnings.length > 5 && (
+            <div>and {mesh.warnings.length - 5} more, which meshnode doctor lists</div>
+          )}
+        </div>
+      )}
       {link === "live" && <UnhealthyApps members={mesh.members} />}
       {link === "live" && <Overload loads={mesh.loads ?? []} />}
       {view === "cluster" && <Cluster {...state} mesh={mesh} />}

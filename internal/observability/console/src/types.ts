@@ -124,6 +124,7 @@ export interface Mesh {
   partitions: number;
   members: Member[];
   silent: { node: string; error: string }[];
+  warnings?: { type: string; node: string; text: string }[];
   seconds: number;
   total: Traffic;
   methods: Method[];

@@ -1,0 +1,151 @@
+# Mutants of what plain keyed calls promise. A test that aims at each must detect it, and for most also the random search.
+
+- name: no-lease
+  why: A canceled attempt seems to be harmless, because it is idempotent.
+  package: sim
+  test: TestAbandonedAttemptsUndoNoWrite
+  reports: want 3
+  edits: &no-lease
+    - file: node/internal/caller/attempt.go
+      old: req.Retriable = cc.needsLease()
+      new: req.Retriable = false
+
+- name: no-lease-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke order
+  edits: *no-lease
+
+- name: retry-overtakes
+  why: The abandoned attempt is canceled, so its handler seems to have ended.
+  package: sim
+  test: TestRetryWaitsForItsRunningAttempt
+  reports: the value is 2
+  edits:
+    - file: node/internal/caller/attempt.go
+      old: m.Replaces = rpcstate.OfCall(cc.call).Replaces
+      new: m.Replaces = nil
+
+- name: silent-takeover
+  why: An owner's memory seems to stay valid for as long as its process runs.
+  package: sim
+  test: TestEpochChangesOnlyIfAnotherNodeHasServed
+  reports: the epoch of
+  edits: &silent-takeover
+    - file: node/internal/epoch/tracker.go
+      old: (*all)[partition].Store(nil)
+      new: ''
+
+- name: silent-takeover-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke epoch
+  edits: *silent-takeover
+
+- name: handoff-needs-its-link
+  why: Only keyed calls seem to need a relay.
+  package: sim
+  test: TestCutLinkStopsNoHandoff
+  reports: DeadlineExceeded|Unavailable
+  edits: &handoff-needs-its-link
+    - file: node/internal/caller/attempt.go
+      old: conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.effort(t))
+      new: |-
+        if spec := cc.call.Spec; spec == handoff.Push.Spec() || spec == handoff.Confirm.Spec() {
+          return to.Conn(bounded)
+        }
+        conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.effort(t))
+
+- name: handoff-needs-its-link-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke (available|handoff)
+  edits: *handoff-needs-its-link
+
+- name: dialing-proves-callable
+  why: A node that can call its peers seems to be reachable.
+  package: sim
+  test: TestMemberThatNobodyCanDialHandsOffItsKeys
+  reports: the servers are
+  edits:
+    - file: node/internal/routing/isolation.go
+      old: return linkOutbound
+      new: return linkBothWays
+
+- name: damping-ignores-services
+  why: Any other member that serves seems to be enough.
+  package: sim
+  test: TestDampingLeavesAServiceItsLastServer
+  reports: 200 keys
+  edits: &damping-ignores-services
+    - file: node/internal/join/holddown.go
+      old: append(j.announcer.Offered(), routing.MeshName)
+      new: '[]string{routing.MeshName}'
+
+- name: damping-ignores-services-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke available
+  edits: *damping-ignores-services
+
+- name: dead-service-is-unknown
+  why: A service without a member looks like one that never had one.
+  package: sim
+  test: TestDeadServiceAndDeadPeerAreUnavailable
+  reports: Unimplemented
+  edits: &dead-service-is-unknown
+    - file: node/internal/routing/ready.go
+      old: return ok && time.Since(since) < orphanMemory
+      new: return ok && time.Since(since) < 0
+
+- name: dead-service-is-unknown-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke codes
+  edits: *dead-service-is-unknown
+
+- name: follow-needs-a-handoff
+  why: The gate of a handoff seems to end all streams that must move.
+  package: sim
+  test: TestFollowMovesWithoutAHandoff
+  reports: receives from
+  edits: &follow-needs-a-handoff
+    - file: node/internal/server/stream.go
+      old: resumable && key.Keyed && !hasGate {
+      new: resumable && key.Keyed && !hasGate && false {
+
+- name: follow-needs-a-handoff-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke (follow|handoff)
+  edits: *follow-needs-a-handoff
+
+- name: verdicts-are-gossiped
+  why: It is what memberlist does.
+  package: sim
+  test: TestHealingEvictsNoHealthyMember
+  reports: has dropped
+  edits: &verdicts-are-gossiped
+    - file: membership/internal/swim/delegate.go
+      old: c.list.suspectInsteadOfDead(n)
+      new: ''
+
+- name: verdicts-are-gossiped-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke eviction
+  edits: *verdicts-are-gossiped

@@ -1,0 +1,21 @@
+package adminrpc
+
+// MeshWarning is a fault that one node has observed, and that does not change its readiness.
+type MeshWarning struct {
+	Type    MeshWarningType `json:"type"`
+	Node    string          `json:"node"`           // the observer
+	Peer    string          `json:"peer,omitempty"` // the other end of the link, or the member that a handoff waits for
+	Service string          `json:"service,omitempty"`
+	Text    string          `json:"text"` // a whole statement, for people
+}
+
+// MeshWarningType is the kind of a MeshWarning.
+type MeshWarningType string
+
+// The kinds.
+const (
+	CutLink      MeshWarningType = "cut-link"      // calls from Node to Peer cross a relay
+	Uncallable   MeshWarningType = "uncallable"    // no member can connect to Node
+	StuckHandoff MeshWarningType = "stuck-handoff" // a handoff of Service has made no progress for 10 s
+	FailingCalls MeshWarningType = "failing-calls" // calls from Node to Service keep reaching no handler
+)

@@ -1,0 +1,115 @@
+package routing
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
+	"github.com/meshnode/meshnode/transport"
+)
+
+// randomRelays is how many members a search for a relay asks, besides one of the target's successors.
+const randomRelays = 3
+
+// Candidates implements transport.Relays. It includes one of the target's successors, because a member that nobody can
+// dial keeps connections to those; see Isolation.
+func (r *Router) Candidates(target string) (relays []*transport.Peer) {
+	v := r.View()
+	random := rand.New(rand.NewPCG(r.cfg.Seed, r.picks.Add(1)))
+	pick := func(peers []*Peer, count int) {
+		for _, i := range random.Perm(len(peers)) {
+			p := peers[i]
+			mayRelay := p.identity == identityVerified && p.state != membership.StateDraining && !p.ConfirmedDown(r.Now())
+			if count > 0 && mayRelay && !slices.Contains(relays, p.Peer) {
+				relays = append(relays, p.Peer)
+				count--
+			}
+		}
+	}
+	pick(v.successors(target, maxLinks), 1)
+	pick(v.successors(target, len(v.Peers)), randomRelays)
+	return relays
+}
+
+// Member implements transport.Relays.
+func (r *Router) Member(name string) *transport.Peer {
+	if p := r.View().Peers[name]; p != nil && !r.cfg.External {
+		return p.Peer
+	}
+	return nil
+}
+
+// successors returns up to limit peers that follow a member in the order of names.
+func (v *View) successors(name string, limit int) (peers []*Peer) {
+	members := v.Members.Members
+	at, _ := slices.BinarySearchFunc(members, name, func(m member.Info, name string) int { return strings.Compare(m.Name, name) })
+	for i := 0; i < len(members) && len(peers) < limit; i++ {
+		if p := v.Peers[members[(at+i)%len(members)].Name]; p != nil && p.Name() != name {
+			peers = append(peers, p)
+		}
+	}
+	return peers
+}
+
+// Connect returns a direct or relayed connection for handle, which is one of p's.
+func (ls *Links) Connect(ctx context.Context, p *Peer, handle *transport.Peer, effort transport.Effort) (*transport.Conn, error) {
+	conn, err := handle.Reach(ctx, effort)
+	ls.NoteConn(p, conn)
+	if err == nil && conn.Relay() != "" && p.link.relayLog.allow(ls.router.Now()) {
+		ls.repeats.Warn().Str("member", p.Name()).Str("relay", conn.Relay()).Msg("cannot connect to a member; its calls go through a relay")
+	}
+	return conn, err
+}
+
+// IsAlive reports whether the owner p responds, so that this node must not take over. It is Probe, unless calls to p
+// already cross a relay. The failure of a probe would then show only the cut link.
+func (ls *Links) IsAlive(ctx context.Context, p *Peer) (bool, error) {
+	if conn := p.Best(); conn != nil && conn.Relay() != "" && conn.Peer().Boot == p.boot {
+		heard := conn.LastActivity()
+		brief, cancel := context.WithTimeout(ctx, max(ls.cfg.ProbeTimeout, 2*p.LikelyLatency().Reply))
+		defer cancel()
+		if sendPing(brief, conn) == nil || conn.LastActivity() != heard {
+			return true, nil
+		}
+		if ctx.Err() == nil {
+			conn.MarkUnresponsive(heard)
+		}
+	}
+	return ls.Probe(ctx, p)
+}
+
+// Relay returns the member through which calls to p go, or "" if there is none.
+func (p *Peer) Relay() string {
+	for _, handle := range p.link.conns {
+		if conn := handle.Best(); conn != nil && conn.Relay() != "" {
+			return conn.Relay()
+		}
+	}
+	return ""
+}
+
+// Warnings returns the cut links that calls have found, and whether no member can call this node.
+func (r *Router) Warnings() (all []adminrpc.MeshWarning) {
+	if r.Isolation.uncallable.Load() {
+		text := fmt.Sprintf("no member can connect to %s, so it leaves its keys to the other servers", r.cfg.Name)
+		all = append(all, adminrpc.MeshWarning{Type: adminrpc.Uncallable, Node: r.cfg.Name, Text: text})
+	}
+	v := r.View()
+	for _, p := range v.successors(r.cfg.Name, len(v.Peers)) {
+		relay := p.Relay()
+		if relay == "" {
+			continue
+		}
+		if relay == p.Name() {
+			relay = "a connection that " + relay + " has opened"
+		}
+		text := fmt.Sprintf("%s cannot connect to %s at %s, so it calls through %s", r.cfg.Name, p.Name(), p.Addr(), relay)
+		all = append(all, adminrpc.MeshWarning{Type: adminrpc.CutLink, Node: r.cfg.Name, Peer: p.Name(), Text: text})
+	}
+	return all
+}

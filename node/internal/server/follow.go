@@ -1,0 +1,140 @@
+package server
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/node/internal/routing"
+)
+
+// followInterval is how often outdated streams are ended, and a fallback owner with followed streams probes the
+// preceding owners.
+const followInterval = 250 * time.Millisecond
+
+type servicePartition struct {
+	service   uint64
+	partition uint32
+}
+
+// followedStream is a stream of rpc.Stream.Follow that no partition gate watches.
+type followedStream struct {
+	servicePartition
+	failover bool   // this node has accepted it as a fallback owner
+	moved    func() // ends it
+}
+
+// followedStreams holds the streams that must end when the calls for their key go to another node.
+//
+// Invariant: while all is not nil, one goroutine checks it.
+type followedStreams struct {
+	mu  sync.Mutex
+	all map[*followedStream]struct{}
+	// failovers counts those in all whose field failover is set.
+	failovers int
+	// outdated has the partitions that another node has served since the latest check.
+	outdated map[servicePartition]bool
+}
+
+// ReopenFollowed makes the followers of a partition reopen their streams, so that they can catch up with what another node
+// has served. It spares services that deduplicate calls, because those share their state between nodes.
+func (s *Server) ReopenFollowed(service uint64, partition uint32) {
+	f := &s.followed
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if v := s.router.View(); f.all != nil && partition < v.Table.Params().Partitions && !v.IsDeduplicated(service) {
+		f.outdated[servicePartition{service, partition}] = true
+	}
+}
+
+// follow ends a stream when its key moves, unless stop is called first.
+func (s *Server) follow(stream *followedStream) (stop func()) {
+	f := &s.followed
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	v := s.router.View()
+	if f.all == nil {
+		f.all = map[*followedStream]struct{}{}
+		f.outdated = map[servicePartition]bool{}
+		go s.watchFollowed(v)
+	}
+	f.all[stream] = struct{}{}
+	if stream.failover {
+		f.failovers++
+	} else if !s.stillServes(v, stream) { // The key has moved since the stream was admitted.
+		go stream.moved()
+	}
+	return func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		delete(f.all, stream)
+		if stream.failover {
+			f.failovers--
+		}
+	}
+}
+
+// watchFollowed checks the streams after each view that follows v, and regularly during a failover.
+func (s *Server) watchFollowed(v *routing.View) {
+	for {
+		select {
+		case <-v.Changed:
+		case <-time.After(followInterval):
+		case <-s.ctx.Done():
+			return
+		}
+		checked := v
+		v = s.router.View()
+		streams, ok := s.followed.due(v != checked)
+		if !ok {
+			return
+		}
+		for _, stream := range streams {
+			if !s.stillServes(s.router.View(), stream) {
+				stream.moved()
+			}
+		}
+	}
+}
+
+// due ends the outdated streams, and returns the streams to check.
+// If ok is false, there are no streams, and the goroutine must exit.
+func (f *followedStreams) due(viewChanged bool) (streams []*followedStream, ok bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.all) == 0 {
+		f.all = nil
+		return nil, false
+	}
+	if len(f.outdated) > 0 {
+		for stream := range f.all {
+			if f.outdated[stream.servicePartition] {
+				go stream.moved()
+			}
+		}
+		clear(f.outdated)
+	}
+	if viewChanged || f.failovers > 0 {
+		streams = slices.Collect(maps.Keys(f.all))
+	}
+	return streams, true
+}
+
+// stillServes reports whether the calls for a stream's key come to this node. For a failover, it may wait for probes.
+func (s *Server) stillServes(v *routing.View, stream *followedStream) bool {
+	placement := v.Of(stream.service)
+	if !stream.failover {
+		return placement.Table.Owner(stream.partition) == s.cfg.Name
+	}
+	owners := placement.Owners(stream.partition, routing.MaxOwners)
+	rank := slices.Index(owners, s.cfg.Name)
+	return rank >= 0 && !slices.ContainsFunc(owners[:rank], func(name string) bool {
+		p := v.Peers[name]
+		if p == nil {
+			return false
+		}
+		alive, _ := s.router.Links.IsAlive(s.ctx, p)
+		return alive
+	})
+}

@@ -1,0 +1,200 @@
+package promises
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	maxGap     = 600 * time.Millisecond // between two calls of one caller
+	ownKeys    = 16                     // of each process, in each service with one writer
+	sharedKeys = 30                     // of the cache
+	// maxFollowGap is how long a followed stream may miss all values.
+	maxFollowGap = 5 * time.Second
+)
+
+// caller makes the calls of one process to one service, one after another.
+type caller struct {
+	*process
+	ctx   context.Context
+	rnd   *rand.Rand
+	value int  // the latest
+	known bool // the service has answered this process
+}
+
+// run returns when the process or the workload ends.
+func (p *process) run() {
+	select {
+	case <-p.started:
+	case <-p.node.Stopping():
+		return
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go p.watchMembers(ctx)
+	for i, loop := range []func(*caller){(*caller).writeRegisters, (*caller).useCache, (*caller).raiseCounters, (*caller).followFeed, (*caller).pingPeers} {
+		go loop(&caller{process: p, ctx: ctx, rnd: rand.New(rand.NewPCG(p.cfg.Scenario.Seed, uint64(p.id<<8|i)))})
+	}
+	select {
+	case <-p.ended:
+	case <-p.node.Stopping():
+	}
+}
+
+// next waits until the node should make another call. It returns false at the end.
+func (c *caller) next() bool {
+	for pause.For(c.ctx, time.Duration(c.rnd.Int64N(int64(maxGap)))) {
+		if ready, _ := c.node.Ready(); ready && !c.cfg.Cluster.Member(c.index).Paused() {
+			c.value++
+			return true
+		}
+	}
+	return false
+}
+
+func (c *caller) ownKey() string { return fmt.Sprintf("key-%d-%d", c.id, c.rnd.IntN(ownKeys)) }
+
+// hasEnded reports whether the result of a call means nothing, because its caller is gone.
+func (c *caller) hasEnded() bool {
+	return c.ctx.Err() != nil || c.cfg.Cluster.Node(c.index) != c.node
+}
+
+// call makes a keyed call with the default timeout, and checks its error.
+func (c *caller) call(method rpc.Method[write, int], req write) (reply int, ok bool) {
+	began := time.Now()
+	result, err := method.Call(c.ctx, c.node, &req, rpc.Key(req.Key))
+	if c.hasEnded() {
+		return 0, false
+	}
+	c.cfg.Done(time.Since(began), err)
+	if c.conditions.promiseService(method.Spec().Service(), began) && !c.conditions.mayExhaustRetries(c.index, began) {
+		c.cfg.Check(invAvailable, err == nil, "%s called %s for %s: %v", c.node.Name(), method.Name(), req.Key, err)
+	}
+	if c.known {
+		c.cfg.Check(invCodes, !errors.Is(err, rpc.Unimplemented), "%s called %s: %v", c.node.Name(), method.Name(), err)
+	}
+	if err != nil {
+		return 0, false
+	}
+	c.known = true
+	return *result, true
+}
+
+func (c *caller) writeRegisters() {
+	for c.next() {
+		set := write{Key: c.ownKey(), Value: c.value}
+		if c.rnd.IntN(3) == 0 {
+			set.Work = time.Duration(c.rnd.IntN(500)) * time.Millisecond
+		}
+		if by, ok := c.call(setRegister, set); ok {
+			c.mu.Lock()
+			c.acked[set] = by
+			c.mu.Unlock()
+		}
+	}
+}
+
+func (c *caller) useCache() {
+	for c.next() {
+		method := getCache
+		if c.rnd.IntN(3) == 0 {
+			method = putCache
+		}
+		c.call(method, write{Key: fmt.Sprint("key-", c.rnd.IntN(sharedKeys))})
+	}
+}
+
+// ack is a value that was acknowledged, and the start of its call.
+type ack struct {
+	value int
+	began time.Time
+}
+
+func (c *caller) raiseCounters() {
+	acks := map[string]ack{}
+	for c.next() {
+		key := c.ownKey()
+		began := time.Now()
+		previous, ok := c.call(raiseCounter, write{Key: key, Value: c.value})
+		if !ok {
+			continue
+		}
+		if last, wrote := acks[key]; wrote && c.conditions.promiseState(counterService, last.began) {
+			c.cfg.Check(invHandoff, previous >= last.value, "%s was %d, and is %d after %v", key, last.value, previous, time.Since(last.began))
+		}
+		acks[key] = ack{c.value, began}
+	}
+}
+
+func (c *caller) followFeed() {
+	key := c.ownKey()
+	var received atomic.Int64
+	follow := sync.OnceFunc(func() {
+		go func() {
+			for value, err := range subscribe.Follow(c.ctx, c.node, key, func(*int) *struct{} { return nil }) {
+				if err == nil {
+					received.Store(int64(*value))
+				} else if !c.hasEnded() {
+					c.cfg.Check(invFollow, false, "%s stopped following %s: %v", c.node.Name(), key, err)
+				}
+			}
+		}()
+	})
+	var awaited ack // the stream must receive this value, or a later one
+	for c.next() {
+		if received.Load() >= int64(awaited.value) || !c.conditions.promiseService(feedService, awaited.began) {
+			awaited = ack{c.value, time.Now()}
+		}
+		c.cfg.Check(invFollow, time.Since(awaited.began) <= maxFollowGap, "%s has received nothing of %s for %v", c.node.Name(), key, time.Since(awaited.began))
+		if _, ok := c.call(publish, write{Key: key, Value: c.value}); ok {
+			follow()
+		} else {
+			awaited = ack{}
+		}
+	}
+}
+
+func (c *caller) pingPeers() {
+	for c.next() {
+		peer := c.cfg.Cluster.Member(c.rnd.IntN(c.cfg.Cluster.Len()))
+		_, listed := c.node.Members().Find(peer.Name)
+		began := time.Now()
+		_, err := adminrpc.Ping.Call(c.ctx, c.node, nil, rpc.Peer(peer.Name))
+		if c.hasEnded() {
+			return
+		}
+		if !listed {
+			c.cfg.Check(invCodes, !errors.Is(err, rpc.NotFound), "%s called %s: %v", c.node.Name(), peer.Name, err)
+		} else if c.conditions.calmSince(began) && c.conditions.upSince(peer.Index, began) {
+			c.cfg.Check(invAvailable, err == nil, "%s called %s: %v", c.node.Name(), peer.Name, err)
+		}
+	}
+}
+
+func (p *process) watchMembers(ctx context.Context) {
+	for before := p.node.Members(); ctx.Err() == nil; {
+		changed := p.node.Changed()
+		now := p.node.Members()
+		for j := range p.cfg.Cluster.Len() {
+			name := p.cfg.Cluster.Member(j).Name
+			_, was := before.Find(name)
+			if _, is := now.Find(name); was && !is {
+				p.cfg.Check(invEviction, !p.conditions.reachedThroughout(p.index, j), "%s dropped %s", p.node.Name(), name)
+			}
+		}
+		before = now
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}

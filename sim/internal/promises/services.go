@@ -1,0 +1,192 @@
+package promises
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	registerService = "register" // values with one writer each, which stay where they were written
+	cacheService    = "cache"    // a cache over a database, which compares epochs
+	counterService  = "counter"  // values that are handed off with their keys
+	feedService     = "feed"     // passes values to the streams that follow their key
+)
+
+// write gives a key a value. The values of a key grow.
+type write struct {
+	Key   string
+	Value int
+	Work  time.Duration // for the handler, which ignores its context
+}
+
+var (
+	setRegister  = rpc.NewMethod[write, int](registerService+".Set", rpc.Idempotent()) // returns process.id
+	putCache     = rpc.NewMethod[write, int](cacheService+".Put", rpc.Idempotent())
+	getCache     = rpc.NewMethod[write, int](cacheService+".Get", rpc.Idempotent())
+	raiseCounter = rpc.NewMethod[write, int](counterService+".Raise", rpc.Idempotent()) // returns the previous value
+	publish      = rpc.NewMethod[write, int](feedService+".Publish", rpc.Idempotent())
+	subscribe    = rpc.NewStream[struct{}, int](feedService + ".Subscribe")
+)
+
+// maxStaleness is how long the epoch of a key may outlive another node's write.
+const maxStaleness = time.Second
+
+func (p *process) serve() {
+	if p.conditions.serves(p.index, registerService) {
+		setRegister.Handle(p.node, p.setRegister)
+	}
+	if p.conditions.serves(p.index, cacheService) {
+		p.serveCache()
+	}
+	if p.conditions.serves(p.index, counterService) {
+		p.serveCounter()
+	}
+	if p.conditions.serves(p.index, feedService) {
+		p.serveFeed()
+	}
+}
+
+// Intercept must be the first server interceptor, because the simulator's own stalls a handler that has started.
+func (w *Workload) Intercept(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+	if info.Method == setRegister.Name() {
+		set := req.(*write)
+		w.cfg.Check(invOrder, w.answeredBy(set) == 0, "attempt %d at setting %s to %d started after its call had succeeded", info.Attempt, set.Key, set.Value)
+	}
+	return next(ctx, req)
+}
+
+func (w *Workload) answeredBy(set *write) (process int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.acked[*set]
+}
+
+func (p *process) setRegister(ctx context.Context, set *write) (*int, error) {
+	if info, _ := rpc.InfoFrom(ctx); info.Attempt == 0 { // so that a retry could overtake it
+		time.Sleep(set.Work)
+	}
+	p.cfg.Check(invOrder, p.answeredBy(set) != p.id, "%s set %s to %d after it had acknowledged a retry of that", p.node.Name(), set.Key, set.Value)
+	return &p.id, nil
+}
+
+func (p *process) serveCache() {
+	type entry struct {
+		version int
+		epoch   string
+	}
+	cache := map[string]entry{} // guarded by Workload.mu
+	putCache.Handle(p.node, func(ctx context.Context, req *write) (*int, error) {
+		info, _ := rpc.InfoFrom(ctx)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.database[req.Key] = append(p.database[req.Key], time.Now())
+		cache[req.Key] = entry{len(p.database[req.Key]), info.Epoch}
+		return new(cache[req.Key].version), nil
+	})
+	getCache.Handle(p.node, func(ctx context.Context, req *write) (*int, error) {
+		info, _ := rpc.InfoFrom(ctx)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		versions := p.database[req.Key]
+		cached, ok := cache[req.Key]
+		if !ok || cached.epoch != info.Epoch {
+			cached = entry{len(versions), info.Epoch}
+			cache[req.Key] = cached
+		}
+		var stale time.Duration
+		if cached.version < len(versions) {
+			stale = time.Since(versions[cached.version])
+		}
+		if p.conditions.calmSince(time.Now().Add(-maxStaleness)) {
+			p.cfg.Check(invEpoch, stale <= maxStaleness, "%s has the same epoch for %s, which another node wrote %v ago", p.node.Name(), req.Key, stale)
+		}
+		return &cached.version, nil
+	})
+}
+
+func (p *process) serveCounter() {
+	var mu sync.Mutex
+	partitions := map[uint32]map[string]int{}
+	raise := func(partition uint32, key string, value int) (previous int) {
+		mu.Lock()
+		defer mu.Unlock()
+		if partitions[partition] == nil {
+			partitions[partition] = map[string]int{}
+		}
+		previous = partitions[partition][key]
+		partitions[partition][key] = max(previous, value)
+		return previous
+	}
+	raiseCounter.Handle(p.node, func(ctx context.Context, req *write) (*int, error) {
+		info, _ := rpc.InfoFrom(ctx)
+		return new(raise(info.Partition, req.Key, req.Value)), nil
+	})
+	err := p.node.OnHandoff(counterService, node.Handoff{
+		Export: func(partition uint32, w io.Writer) error {
+			mu.Lock()
+			defer mu.Unlock()
+			return json.NewEncoder(w).Encode(partitions[partition])
+		},
+		Import: func(a *node.Arrival) (err error) {
+			var values map[string]int
+			if a.State != nil {
+				err = json.NewDecoder(a.State).Decode(&values)
+			}
+			for key, value := range values {
+				raise(a.Partition, key, value)
+			}
+			return err
+		},
+		Drop: func(partition uint32) {
+			mu.Lock()
+			defer mu.Unlock()
+			delete(partitions, partition)
+		},
+	})
+	if err != nil {
+		panic(err) // fails this start
+	}
+}
+
+func (p *process) serveFeed() {
+	var mu sync.Mutex
+	subscribers := map[chan int]string{} // their keys
+	publish.Handle(p.node, func(_ context.Context, req *write) (*int, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		for values, key := range subscribers {
+			if key == req.Key && len(values) < cap(values) {
+				values <- req.Value
+			}
+		}
+		return &req.Value, nil
+	})
+	subscribe.Handle(p.node, func(ctx context.Context, s *rpc.ServerStream[struct{}, int]) error {
+		info, _ := rpc.InfoFrom(ctx)
+		values := make(chan int, 16)
+		mu.Lock()
+		subscribers[values] = info.Key()
+		mu.Unlock()
+		defer func() {
+			mu.Lock()
+			defer mu.Unlock()
+			delete(subscribers, values)
+		}()
+		for {
+			select {
+			case value := <-values:
+				if err := s.Send(&value); err != nil {
+					return err
+				}
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+	})
+}

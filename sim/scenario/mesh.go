@@ -1,0 +1,115 @@
+package scenario
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"time"
+
+	"github.com/meshnode/meshnode/membership"
+)
+
+const (
+	meshAt    = 1
+	meshEvery = 5
+)
+
+// meshServices are the services of Workload.Mesh.
+func meshServices() []string { return []string{"cache", "counter", "feed", "register"} }
+
+// RandomMesh generates a scenario with Workload.Mesh, whose services run on different members. Some faults of links last
+// throughout, while other faults come and go.
+func RandomMesh(seed uint64) *Scenario {
+	g := meshGenerator{rnd: rand.New(rand.NewPCG(seed, 0x6d657368)), unit: time.Second}
+	g.Scenario = &Scenario{
+		Name: fmt.Sprintf("mesh-%d", seed), Seed: seed, Nodes: 5 + g.rnd.IntN(5), Profile: membership.Local, Partitions: 256,
+		Join: JoinName, Services: map[string]Nodes{}, Workload: Workload{Mesh: true},
+	}
+	if g.rnd.IntN(6) == 0 {
+		g.Profile = membership.LAN
+		g.unit *= 3
+	}
+	for _, service := range meshServices() {
+		g.Services[service] = g.someNodes([]int{1, 2, 3, g.Nodes, g.Nodes}[g.rnd.IntN(5)])
+	}
+	at := g.between(2, 4)
+	for range 2 + g.rnd.IntN(4) {
+		f := g.passingFault()
+		f.At = at
+		g.Timeline = append(g.Timeline, f)
+		g.Duration = max(g.Duration, at+f.For+f.Every*Duration(f.Times)+Duration(18*g.unit))
+		at += g.between(0.1, 25)
+	}
+	g.addLastingFaults()
+	return g.Scenario
+}
+
+type meshGenerator struct {
+	*Scenario
+	rnd  *rand.Rand
+	unit time.Duration // of the times that depend on the profile
+}
+
+func (g meshGenerator) between(low, high float64) Duration {
+	return logUniform(g.rnd, time.Duration(low*float64(g.unit)), time.Duration(high*float64(g.unit)))
+}
+
+func (g meshGenerator) someNodes(count int) (nodes Nodes) {
+	for _, i := range g.rnd.Perm(g.Nodes)[:count] {
+		nodes = append(nodes, strconv.Itoa(i))
+	}
+	return nodes
+}
+
+// passingFault returns a fault without its time.
+func (g meshGenerator) passingFault() Fault {
+	pair := g.someNodes(2)
+	one := pair[:1]
+	briefly := logUniform(g.rnd, 200*time.Millisecond, 600*time.Millisecond)
+	times := 2 + g.rnd.IntN(6)
+	every := logUniform(g.rnd, 2*time.Second, 4*time.Second)
+	switch g.rnd.IntN(10) {
+	case 0:
+		return Fault{Do: "cut", Nodes: one, To: pair[1:], OneWay: true, For: briefly, Times: times, Every: every}
+	case 1, 2:
+		return Fault{Do: "pause", Nodes: one, For: briefly, Times: times, Every: every}
+	case 3:
+		return Fault{Do: []string{"crash", "power-off", "pause"}[g.rnd.IntN(3)], Nodes: one, For: g.between(1, 25)}
+	case 4, 5:
+		return Fault{Do: "stop", Nodes: one, For: g.between(0.5, 10)}
+	case 6: // a crash loop, of one node or of all that have some code
+		if servers := g.Services[meshServices()[g.rnd.IntN(len(g.Services))]]; len(servers) < g.Nodes {
+			one = servers
+		}
+		return Fault{Do: "crash", Nodes: one, For: g.between(0.2, 1.5), Times: times, Every: g.between(2, 3)}
+	case 7:
+		return Fault{Do: "partition", Nodes: g.someNodes(1 + g.rnd.IntN(g.Nodes/2)), For: g.between(1, 6)}
+	case 8:
+		return Fault{Do: []string{"reset", "half-open"}[g.rnd.IntN(2)], Nodes: one}
+	}
+	return Fault{Do: "link", Nodes: one, Link: Link{Loss: float64(1+g.rnd.IntN(4)) / 10}, For: g.between(0.5, 5)}
+}
+
+// addLastingFaults impairs up to two links without a node in common, until the end of the script.
+func (g meshGenerator) addLastingFaults() {
+	ends := g.someNodes(4)
+	for i := range []int{0, 1, 1, 2}[g.rnd.IntN(4)] {
+		f := Fault{At: g.between(0.5, 8), Do: "link", Nodes: Nodes{ends[2*i]}, To: Nodes{ends[2*i+1]}}
+		f.For = g.Duration - f.At
+		switch kind := g.rnd.IntN(10); {
+		case kind == 0:
+			f.Link.Loss = 0.2
+		case kind == 1:
+			f.Link.NoTCP = true
+		case kind == 2 && i == 0: // a new firewall, or a new address
+			f.Link.NoDial = true
+			f.Nodes = Nodes{"all"}
+			f.OneWay = true
+			g.Timeline = append(g.Timeline, Fault{At: f.At, Do: "half-open", Nodes: f.To})
+		default:
+			f.Do = "cut"
+			f.OneWay = kind%2 == 0
+		}
+		g.Timeline = append(g.Timeline, f)
+	}
+}
