@@ -113,7 +113,7 @@ func TestOperateGeneratedCluster(t *testing.T) {
 	g.start()
 	g.await("doctor", 1, `ok +listeners.*`+noStore)
 	g.run("store init --nodes 3")
-	g.await("doctor", 0, `^ok +members\nok +listeners\nok +store\nwarning +backups.*\n(ok +\w+\n){5}$`)
+	g.await("doctor", 0, `^ok +members\nok +mesh\nok +listeners\nok +store\nwarning +backups.*\n(ok +\w+\n){5}$`)
 	g.run("call counter.Increment {} --key alice --timeout 30s")
 	statuses := fmt.Sprint(g.get("/metrics", "metrics"), g.get("/debug/pprof/", "call"), g.get("/debug/pprof/", "admin"), g.get("/debug/pprof/cmdline", "admin"))
 	if statuses != "200 403 200 404" {

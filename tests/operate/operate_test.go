@@ -60,7 +60,7 @@ type operated struct {
 }
 
 // previousCommit is an early one with the same node.Protocol. Move it forward whenever you raise that.
-const previousCommit = "47ed0b54706ecd4e6ed72ab5db6673b9fb01ed9d"
+const previousCommit = "327535c9f1c6b5d324c304deaca899f128a88eac"
 
 // A cluster under load gets new keys, certificates, tokens and a new policy. Each member is drained,
 // upgraded from previousCommit, and rolled back. In the short form, one member restarts twice instead.
