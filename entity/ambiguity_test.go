@@ -17,7 +17,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// commitHook lets a test replace the next commit of the harness's store.
+// commitHook lets a test replace the next commit of an account.
 type commitHook struct {
 	store.Store
 	next atomic.Pointer[func(apply func())]
@@ -33,6 +33,10 @@ func hookCommits(h *harness) *commitHook {
 func (s *commitHook) failNext(f func(apply func())) { s.next.Store(&f) }
 
 func (s *commitHook) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
+	isAccount := func(c store.Change) bool { return c.Entity.Kind == "account" }
+	if !slices.ContainsFunc(txns, func(txn store.Txn) bool { return slices.ContainsFunc(txn.Changes, isAccount) }) {
+		return s.Store.Commit(ctx, txns) // such as a node's periodic check
+	}
 	f := s.next.Swap(nil)
 	if f == nil {
 		return s.Store.Commit(ctx, txns)

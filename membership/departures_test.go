@@ -193,13 +193,11 @@ func TestFalseLeaveIsRefuted(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
 				nodes, names := startMany(h, LAN, 4)
 				h.noUDP.Store(!udp)
-				nodes[0].injectDead(nodes[0].incarnation(names[3]), names[3], names[3])
-				testkit.Eventually(t, time.Second, "it is gone", func() bool {
-					_, ok := nodes[0].Snapshot().Find(names[3])
-					return !ok
-				})
-				took := waitMembers(t, 5*time.Second, nodes, names...)
-				t.Logf("back after %v", took)
+				before := nodes[0].incarnation(names[3])
+				nodes[0].injectDead(before, names[3], names[3])
+				// The refutation may arrive before any snapshot shows the departure.
+				testkit.Eventually(t, 5*time.Second, "it refutes", func() bool { return nodes[0].incarnation(names[3]) > before })
+				waitMembers(t, time.Second, nodes, names...)
 				h.sleep(5 * time.Second) // until it would get a tombstone
 				waitMembers(t, 0, nodes, names...)
 				for _, n := range nodes {
