@@ -10,7 +10,7 @@ import (
 
 // bridgeLoop keeps this node a member while it reaches only a few others. Indirect probes and gossip pick members at random,
 // and mostly miss those bridges. So after a failed probe, the node finds them, and exchanges suspicions and refutations
-// with one of them until it reaches most members again.
+// with one of them until it reaches half of the members again.
 func (c *Cluster) bridgeLoop() {
 	for {
 		select {
@@ -39,7 +39,7 @@ func (c *Cluster) exchangeWithBridge() bool {
 		})
 	}
 	pings.Wait()
-	if len(answered) == 0 || 2*len(answered) > len(neighbors) {
+	if len(answered) == 0 || 2*len(answered) >= len(neighbors) {
 		return false
 	}
 	c.pushPullNode(<-answered)

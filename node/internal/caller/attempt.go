@@ -133,6 +133,9 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*transport.Conn,
 	cc.remaining = 0 // stale after the dial
 	bounded, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
+	if cc.call.Spec == handoff.Push.Spec() {
+		cc.caller.router.Links.AwaitDirect(bounded, t.peer, to)
+	}
 	conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.effort(t))
 	if t.relayed = err == nil && conn.Relay() != ""; t.relayed {
 		cc.caller.stats.Add(stats.RelayedCalls)

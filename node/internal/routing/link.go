@@ -28,6 +28,8 @@ type link struct {
 	health   *outlier.Peer // outlier statistics of calls to the process
 
 	probe probeState
+
+	slowUntil atomic.Int64 // AwaitDirect does not wait again before this Router.Now
 }
 
 // logLimit allows one log line per minute. next is the earliest time of the next line, as a

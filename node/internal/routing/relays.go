@@ -6,7 +6,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
@@ -64,6 +66,27 @@ func (ls *Links) Connect(ctx context.Context, p *Peer, handle *transport.Peer, e
 		ls.repeats.Warn().Str("member", p.Name()).Str("relay", conn.Relay()).Msg("cannot connect to a member; its calls go through a relay")
 	}
 	return conn, err
+}
+
+// AwaitDirect waits for directPatience, and after a failure not again for directRest.
+const (
+	directPatience = time.Second
+	directRest     = 30 * time.Second
+)
+
+// AwaitDirect gives a slow link to p time to provide a connection for handle. Call it before a bulk transfer, which would
+// congest the links of a relay too, and so starve the indirect probes of gossip.
+func (ls *Links) AwaitDirect(ctx context.Context, p *Peer, handle *transport.Peer) {
+	began := ls.router.Now()
+	for ls.router.Now() >= time.Duration(p.link.slowUntil.Load()) && ctx.Err() == nil {
+		if _, err := handle.Reach(ctx, transport.DialBriefly); handle.Current() != nil || err != nil && handle.Failing() != nil {
+			return
+		}
+		if ls.router.Now()-began >= directPatience {
+			p.link.slowUntil.Store(int64(began + directRest))
+		}
+		pause.For(ctx, directPatience/100)
+	}
 }
 
 // IsAlive reports whether the owner p responds, so that this node must not take over. It is Probe, unless calls to p
