@@ -96,7 +96,9 @@ func TestMemberBehindOneBridgeKeepsItsState(t *testing.T) {
 			time.Sleep(time.Second)
 			wantServers(t, c, nodes)
 		}
-		values.WantAll(t, c.Node(3), 1) // Another node may need longer than one timeout to find this relay.
+		for i := range nodes {
+			values.WantAll(t, c.Node(i), 1)
+		}
 	})
 }
 

@@ -236,7 +236,7 @@ func (p *Peer) dial(done chan struct{}) {
 // open opens a new connection.
 func (p *Peer) open(ctx context.Context) (*Conn, error) {
 	if p.direct != nil {
-		return p.ep.dialWith(ctx, p.direct.connectThroughRelay, p.addr, p.name)
+		return p.ep.dialWith(ctx, p.connectThroughRelay, p.addr, p.name)
 	}
 	return p.ep.Dial(ctx, p.addr, p.name)
 }

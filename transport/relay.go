@@ -26,8 +26,8 @@ import (
 //
 // Unstable: it serves package node.
 type Relays interface {
-	// Candidates returns a few members that may reach the target. Later calls should return others.
-	Candidates(target string) []*Peer
+	// Candidates returns up to limit members that may reach the target. Later calls should return others.
+	Candidates(target string, limit int) []*Peer
 	// Member returns the live member with that name, or nil.
 	Member(name string) *Peer
 	// Vouches reports whether a peer is a verified member.
@@ -67,9 +67,23 @@ func (c *Conn) Relay() string {
 	return c.carrier.peer.Name
 }
 
-// connectThroughRelay returns a tunnel to p, for a handshake.
+// A search asks fewRelays members. After its first failure it asks manyRelays, because only one may reach the target. It
+// repeats that only at every wideSearchEvery failures, because the target is then probably dead.
+const (
+	fewRelays       = 4
+	manyRelays      = 64
+	wideSearchEvery = 8
+)
+
+// connectThroughRelay returns a tunnel for a handshake. p is a relayed handle.
 func (p *Peer) connectThroughRelay(ctx context.Context) (net.Conn, error) {
-	s, err := p.openTunnel(ctx, p.ep.cfg.Relays.Candidates(p.name), 2)
+	limit := fewRelays
+	p.mu.Lock()
+	if p.failures%wideSearchEvery == 1 {
+		limit = manyRelays
+	}
+	p.mu.Unlock()
+	s, err := p.direct.openTunnel(ctx, p.ep.cfg.Relays.Candidates(p.name, limit), 2)
 	if err != nil {
 		return nil, err
 	}

@@ -10,9 +10,9 @@ import (
 // noMembers is a cluster in which all peers are clients.
 type noMembers struct{}
 
-func (noMembers) Candidates(string) []*Peer { return nil }
-func (noMembers) Member(string) *Peer       { return nil }
-func (noMembers) Vouches(Identity) bool     { return false }
+func (noMembers) Candidates(string, int) []*Peer { return nil }
+func (noMembers) Member(string) *Peer            { return nil }
+func (noMembers) Vouches(Identity) bool          { return false }
 
 // tunnelTo returns nil if the tunnel is refused.
 func tunnelTo(t *testing.T, c *Conn, target string) *Stream {

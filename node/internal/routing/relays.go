@@ -15,12 +15,9 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// randomRelays is how many members a search for a relay asks, besides one of the target's successors.
-const randomRelays = 3
-
 // Candidates implements transport.Relays. It includes one of the target's successors, because a member that nobody can
 // dial keeps connections to those; see Isolation.
-func (r *Router) Candidates(target string) (relays []*transport.Peer) {
+func (r *Router) Candidates(target string, limit int) (relays []*transport.Peer) {
 	v := r.View()
 	random := rand.New(rand.NewPCG(r.cfg.Seed, r.picks.Add(1)))
 	pick := func(peers []*Peer, count int) {
@@ -34,7 +31,7 @@ func (r *Router) Candidates(target string) (relays []*transport.Peer) {
 		}
 	}
 	pick(v.successors(target, maxLinks), 1)
-	pick(v.successors(target, len(v.Peers)), randomRelays)
+	pick(v.successors(target, len(v.Peers)), limit-len(relays))
 	return relays
 }
 
