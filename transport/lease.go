@@ -35,7 +35,7 @@ const (
 	maxRenewal = 30 * time.Second
 	// A peer's clock may run faster by one part in 2^driftShift, which is twice the largest correction of ntpd.
 	driftShift = 10
-	// renewalPatience is for how many lease lengths an attempt waits for a renewal. It holds resources meanwhile.
+	// renewalPatience limits the wait for a renewal, in lease lengths, because a waiting attempt holds memory and a slot.
 	renewalPatience = 20
 )
 
@@ -235,7 +235,8 @@ func (c *Conn) awaitLease(ctx context.Context, startBy int64) error {
 	}
 	var giveUp <-chan time.Time
 	for {
-		// In this order: a cancel frame has taken effect before any extension that follows it.
+		// Read the lease before the context. If the caller canceled the attempt and then extended the lease, this sees
+		// the cancellation.
 		until := c.lease.until.Load()
 		if err := ctx.Err(); err != nil {
 			c.ep.stats.add(callsAbandoned, 1)

@@ -140,7 +140,8 @@ func (t *outCalls) addLocked(r *Reply, left time.Duration) {
 	t.rearmLocked()
 }
 
-// sentAt returns the current time, or a slightly earlier one. left is as for addLocked.
+// sentAt returns when the call r is sent, in nanoseconds since the endpoint's start. The result may be slightly early.
+// left is the time until the call's deadline, if it has one.
 func (t *outCalls) sentAt(r *Reply, left time.Duration) int64 {
 	if r.deadline == 0 {
 		return int64(time.Since(t.start))

@@ -47,7 +47,7 @@ const (
 	relayDrainTimeout = 5 * time.Second
 	// tunnelLinger is how long the last bytes of a closed connection have to get through its tunnel.
 	tunnelLinger = time.Second
-	// tunnelBufferBytes is the longest message of a tunnel.
+	// tunnelBufferBytes is the maximum size of one message in a tunnel.
 	tunnelBufferBytes = 32 << 10
 )
 

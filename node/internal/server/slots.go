@@ -14,8 +14,8 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// handleInSlot is handle for a unary call, which may need a slot first. bytes is the size of its request. in is nil
-// for a local call.
+// handleInSlot runs the handler of a unary call, after waiting for a slot if it needs one. bytes is the size of the
+// request. The argument in is nil for a local call.
 func (s *Server) handleInSlot(ctx *callContext, in *transport.Incoming, h *handler, req any, bytes int) (any, error) {
 	state := rpcstate.OfInfo(&ctx.Info)
 	queue, class := h.queue, &h.load.calls

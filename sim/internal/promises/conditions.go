@@ -202,7 +202,8 @@ func (c *conditions) promiseService(service string, from time.Time) bool {
 	return c.calmSince(from) && c.servedSince(service, from)
 }
 
-// mayExhaustRetries reports whether a call that node i has begun at from may have met more broken connections than it has retries.
+// mayExhaustRetries reports whether all connections of node i have broken shortly before from, or since. A call may then
+// use up its retries on them.
 func (c *conditions) mayExhaustRetries(i int, from time.Time) bool {
 	const keepalive = 30 * time.Second // until an unused connection is found to be broken
 	c.mu.Lock()
