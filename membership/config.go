@@ -49,6 +49,9 @@ type EmbedConfig struct {
 	// called concurrently, and must return when ctx is done. If it is nil, reachability is not
 	// tested and unreachable nodes can join.
 	Reach func(ctx context.Context, addr netip.AddrPort, req member.ReachRequest) (member.ReachReply, error)
+	// Services returns what this node will serve once it has joined. The only server of a service may join even if it
+	// reaches few members. It may be nil.
+	Services func() member.Services
 
 	Profile Profile
 	// GossipKey encrypts gossip: 16, 24 or 32 bytes, or nil for no encryption. The caller must not

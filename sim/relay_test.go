@@ -225,3 +225,23 @@ func TestBusyMemberKeepsItsKeys(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyServerRestartsBehindOneBridge(t *testing.T) {
+	const server = 4
+	setup := func(i int, n *node.Node) {
+		if i == server {
+			values.ServeWithHandoff(i, n)
+		}
+	}
+	sim.Test(t, sim.Config{Nodes: 5, Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+		for i := 1; i < server; i++ {
+			c.Link(i, server).Cut()
+		}
+		c.Crash(server)
+		if err := c.Restart(server); err != nil {
+			t.Fatal(err)
+		}
+		c.MustConverge(t, time.Minute)
+		values.SetAll(t, c.Node(1), 1)
+	})
+}

@@ -40,7 +40,11 @@ func RandomMesh(seed uint64) *Scenario {
 		g.Duration = max(g.Duration, at+f.For+f.Every*Duration(f.Times)+Duration(18*g.unit))
 		at += g.between(0.1, 25)
 	}
-	g.addLastingFaults()
+	if g.rnd.IntN(5) == 0 {
+		g.addBridge()
+	} else {
+		g.addLastingFaults()
+	}
 	return g.Scenario
 }
 
@@ -112,4 +116,14 @@ func (g meshGenerator) addLastingFaults() {
 		}
 		g.Timeline = append(g.Timeline, f)
 	}
+}
+
+// addBridge splits the nodes until the end of the script, except for one or two that still reach both sides.
+func (g meshGenerator) addBridge() {
+	sides := g.someNodes(g.Nodes - 1 - g.rnd.IntN(2))
+	split := 1 + g.rnd.IntN(len(sides)-1)
+	at := g.between(0.5, 8)
+	g.Timeline = append(g.Timeline, Fault{
+		At: at, For: g.Duration - at, Do: "cut", Nodes: sides[:split], To: sides[split:], OneWay: g.rnd.IntN(3) == 0,
+	})
 }

@@ -44,6 +44,7 @@ type Config struct {
 	Network   transport.Network
 	Identify  func(context.Context, netip.AddrPort) (member.Identity, error)
 	Reach     func(context.Context, netip.AddrPort, member.ReachRequest) (member.ReachReply, error)
+	Services  func() member.Services
 	Timing    *timing.Config
 	Logger    zerolog.Logger
 	Rand      *rand.Rand // owned by the Controller

@@ -33,11 +33,11 @@ type linkResult struct {
 // members, for example because it shares an IP family only with its seed p. Such a node would own
 // keys that most callers cannot reach, and its failed probes would make healthy members suspect.
 // The seed counts as one working link, and members that are down do not count. checkLinks returns
-// once a majority is certain to be up, or at once if this node has joined. Errors: errIsolated, and
-// those of requestReach and ctx.
+// once a majority is certain to be up, or at once if this node has joined or is needed. Errors: errIsolated,
+// and those of requestReach and ctx.
 func (c *Controller) checkLinks(ctx context.Context, p peer) error {
 	sample := c.linkSample(p)
-	if len(sample) == 0 || c.Joined() {
+	if len(sample) == 0 || c.Joined() || c.isOnlyServer(p) {
 		return nil
 	}
 	if err := c.requestReach(ctx, p, c.selfProbe()); err != nil {
@@ -70,6 +70,24 @@ func (c *Controller) checkLinks(ctx context.Context, p peer) error {
 		}
 	}
 	return nil
+}
+
+// isOnlyServer reports whether this node has a service that no member in p's list serves. Calls through relays are then
+// better than none.
+func (c *Controller) isOnlyServer(p peer) bool {
+	if c.cfg.Services == nil {
+		return false
+	}
+	for service := range c.cfg.Services().All() {
+		serves := func(m listedMember) bool {
+			_, available := m.services.Has(service)
+			return available && m.live && !m.draining && m.name != c.cfg.Name
+		}
+		if !slices.ContainsFunc(p.listed, serves) {
+			return true
+		}
+	}
+	return false
 }
 
 // selfProbe returns the request that makes a member connect back to this node.

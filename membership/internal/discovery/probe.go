@@ -45,6 +45,7 @@ type listedMember struct {
 	live bool
 
 	draining bool
+	services member.Services
 }
 
 // setMembers fills in p from its member list. self is this node's name.
@@ -52,7 +53,9 @@ func (p *peer) setMembers(states []swim.Node, self string) {
 	p.listed = make([]listedMember, len(states))
 	for i, s := range states {
 		meta, err := member.DecodeMeta(s.Meta) // CheckCompatible reports the error later
-		p.listed[i] = listedMember{name: s.Name, boot: meta.Boot, addr: s.Addr, live: s.Live(), draining: meta.State == member.StateDraining}
+		p.listed[i] = listedMember{
+			name: s.Name, boot: meta.Boot, addr: s.Addr, live: s.Live(), draining: meta.State == member.StateDraining, services: meta.Services,
+		}
 		p.clusterExists = p.clusterExists || s.Live() && s.Name != self && err == nil && meta.State != member.StateJoining
 		if s.Name == p.id.Name && s.Live() {
 			p.advertised = s.Addr

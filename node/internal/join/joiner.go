@@ -76,6 +76,7 @@ func (j *Joiner) Start(cfg membership.EmbedConfig, storeName string) (*membershi
 	cfg.Meta.Params = member.TableParams{Partitions: j.cfg.Table.Partitions, SlackPermille: uint16(j.cfg.Table.SlackPermille)}
 	cfg.Identify = membership.IdentifyThrough(j.router.Endpoint)
 	cfg.Reach = j.askReach
+	cfg.Services = func() member.Services { return member.NewServices(j.announcer.Offered()...) }
 	cfg.Events = membership.Events{OnChange: onChange, OnSuspect: j.onSuspect, OnRejoin: j.rejoin, OnDamped: j.onDamped, OnPaused: j.router.SetPaused}
 	cfg.Events.OnAck = j.router.Endpoint.ObserveRoundTrip
 	cfg.Events.OnRefute = j.events.OnRefute

@@ -76,7 +76,7 @@ func (c *caller) call(method rpc.Method[write, int], req write) (reply int, ok b
 		return 0, false
 	}
 	c.cfg.Done(time.Since(began), err)
-	if c.conditions.promiseService(method.Spec().Service(), began) && !c.conditions.mayExhaustRetries(c.index, began) {
+	if c.conditions.promiseService(method.Spec().Service(), began) {
 		c.cfg.Check(invAvailable, err == nil, "%s called %s for %s: %v", c.node.Name(), method.Name(), req.Key, err)
 	}
 	if c.known {

@@ -45,7 +45,6 @@ type conditions struct {
 	unsettledUntil time.Time            // the end of the disturbances that the timeline does not show; they lose state
 	upFrom         map[int]time.Time    // from when each node must serve; absent for its first process
 	undialable     map[int]disturbance  // a process that starts meanwhile cannot join
-	staleConns     map[int][]time.Time  // when all connections of each node break at once
 	brokenAt       map[[2]int]time.Time // when two nodes last could not talk directly
 }
 
@@ -53,7 +52,7 @@ func newConditions(cfg *Config) *conditions {
 	s := cfg.Scenario
 	return &conditions{
 		cfg: cfg, recovery: s.Profile.DetectionTime(s.Nodes) + startupTime, convergence: s.ConvergeTimeout(s.Nodes),
-		upFrom: map[int]time.Time{}, staleConns: map[int][]time.Time{},
+		upFrom:     map[int]time.Time{},
 		undialable: map[int]disturbance{}, brokenAt: map[[2]int]time.Time{},
 	}
 }
@@ -74,14 +73,10 @@ func (c *conditions) addLocked(ev *scenario.Event) {
 	until := time.Now().Add(cmp.Or(ev.Until, forever))
 	add := func(until time.Time, h harm) { c.disturbances = append(c.disturbances, disturbance{from, until, h}) }
 	switch link := ev.Fault.Link; ev.Do {
-	case "add", "stop", "plan", "rollout", "clock", "slow-disk", "unreachable":
+	case "add", "stop", "plan", "rollout", "clock", "slow-disk", "unreachable", "reset", "half-open":
 	case "cut", "partition", "isolate": // sampleLinks finds out whether a path remains
 	case "crash", "power-off", "restart", "move", "impostor":
 		add(from.Add(c.recovery), losesState)
-	case "reset", "half-open":
-		for _, i := range ev.Nodes {
-			c.staleConns[i] = append(c.staleConns[i], from)
-		}
 	case "pause":
 		if until.Sub(from) <= maxStall {
 			add(until, delaysCalls)
@@ -121,30 +116,35 @@ func (c *conditions) disturb() {
 	c.unsettledUntil = time.Now().Add(c.convergence)
 }
 
-// sampleLinks records the links that are down. While each node reaches most others, any two have a relay in common, and
-// can join.
+// sampleLinks records the links that are down, and suspends the promises if two nodes have no path.
 func (c *conditions) sampleLinks() {
 	cluster := c.cfg.Cluster
 	for i := range cluster.Len() {
-		others, cut := 0, 0
 		for j := range cluster.Len() {
-			linked := c.cfg.Control.Reaches(i, j) && c.cfg.Control.Reaches(j, i)
-			if !linked || cluster.Member(i).Paused() || cluster.Member(j).Paused() {
+			if !c.isLinked(i, j) || cluster.Member(i).Paused() || cluster.Member(j).Paused() {
 				c.mu.Lock()
 				c.brokenAt[[2]int{i, j}] = time.Now()
 				c.mu.Unlock()
 			}
-			if i != j && cluster.Node(i) != nil && c.isRunning(j) {
-				others++
-				if !linked {
-					cut++
-				}
+			if i != j && cluster.Node(i) != nil && c.isRunning(j) && !c.hasPath(i, j) {
+				c.disturb()
 			}
 		}
-		if cut > 0 && 2*cut >= others {
-			c.disturb()
+	}
+}
+
+func (c *conditions) isLinked(i, j int) bool {
+	return c.cfg.Control.Reaches(i, j) && c.cfg.Control.Reaches(j, i)
+}
+
+// hasPath reports whether two nodes reach each other, directly or through one running member.
+func (c *conditions) hasPath(i, j int) bool {
+	for relay := range c.cfg.Cluster.Len() {
+		if c.isLinked(i, j) || !c.isClient(relay) && c.isRunning(relay) && c.isLinked(i, relay) && c.isLinked(relay, j) {
+			return true
 		}
 	}
+	return false
 }
 
 // harmSince reports whether a disturbance since from may have done at least that harm.
@@ -181,11 +181,14 @@ func (c *conditions) upSince(i int, from time.Time) bool {
 	return isRunning && c.upFrom[i].Before(from)
 }
 
-func (c *conditions) serves(i int, service string) bool {
+func (c *conditions) isClient(i int) bool {
 	s := c.cfg.Scenario
+	return i >= s.Nodes && i < s.Nodes+s.Workload.Clients
+}
+
+func (c *conditions) serves(i int, service string) bool {
 	nodes, limited := c.cfg.Plan.Services[service]
-	isClient := i >= s.Nodes && i < s.Nodes+s.Workload.Clients
-	return !isClient && (!limited || slices.Contains(nodes, i))
+	return !c.isClient(i) && (!limited || slices.Contains(nodes, i))
 }
 
 func (c *conditions) servedSince(service string, from time.Time) bool {
@@ -200,15 +203,6 @@ func (c *conditions) servedSince(service string, from time.Time) bool {
 // promiseService reports whether a service must have worked since from.
 func (c *conditions) promiseService(service string, from time.Time) bool {
 	return c.calmSince(from) && c.servedSince(service, from)
-}
-
-// mayExhaustRetries reports whether all connections of node i have broken shortly before from, or since. A call may then
-// use up its retries on them.
-func (c *conditions) mayExhaustRetries(i int, from time.Time) bool {
-	const keepalive = 30 * time.Second // until an unused connection is found to be broken
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return slices.ContainsFunc(c.staleConns[i], func(at time.Time) bool { return !at.After(time.Now()) && from.Sub(at) < keepalive })
 }
 
 // promiseState reports whether a service must still have the state that it had at from.
