@@ -372,7 +372,7 @@ linters:
       - path: _test\.go$
         linters: [forbidigo, funlen, gochecknoinits]
       # Only packages for users must document every exported name.
-      - path: (^|/)internal/|^examples/|^sim/\w+/|^membership/member/|^transport/(callctx|connlimit|pipe|portmux|sequencer|wire)/
+      - path: (^|/)internal/|^examples/|^sim/\w+/|^membership/(gossip|member)/|^transport/(callctx|connlimit|mux|pipe|portmux|sequencer|wire)/
         text: "^exported:"
       # Package sockets implements transport.Network.
       - path: ^(transport/sockets|internal/checks|tests|bench)/

@@ -113,7 +113,7 @@ run_build() {
 run_lint() { .ci/lint; }
 # The step sim runs the shipped scenarios.
 run_test() { go_test -shuffle="${SHUFFLE:-on}" -tags "$(size '' long)" -skip "$(size '^$' '^TestShipped')" ./...; }
-run_soak() { go_test -v -run '^TestSoak$' ./transport -soak "${SOAK:-20s}"; }
+run_soak() { go_test -v -run '^TestSoak$' ./transport/mux -soak "${SOAK:-20s}"; }
 run_samples() { process_test -run '^TestSamples' ./cmd/meshnode; }
 run_shop() { process_test -parallel 1 -timeout "$((4 * ${SHOP_SECONDS:-0} + 1800))s" ./tests/shop; }
 run_mesh() { process_test -count "$(size 1 10)" ./tests/mesh; }
@@ -135,7 +135,7 @@ race_matching() {
 entity_layer='^(entity|workflow|queue|store|examples|internal/(entities|storage|checks))'
 run_race-entities() { race_matching "$entity_layer"; }
 run_race-mesh() { race_matching --invert-match "$entity_layer"; }
-run_race() { race_test ./node ./gateway ./transport ./node/client; }
+run_race() { race_test ./node ./gateway ./transport/mux ./node/client; }
 
 # These tests cross all features of entities, and the built-in store, with faults.
 run_race-faults() {

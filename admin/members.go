@@ -11,6 +11,8 @@ type (
 		// Check makes the asked node probe the live members first, 256 at most, so that
 		// MemberInfo.Reach is up to date.
 		Check bool `json:"check,omitempty"`
+		// Service, if set, selects the members that have handlers for it.
+		Service string `json:"service,omitempty"`
 	}
 	// MembersReply lists members, sorted by name.
 	MembersReply struct {
@@ -24,13 +26,14 @@ type (
 		// Serving is the state that the member announces: joining, serving, draining, standby, cordoned or
 		// observer. It is empty if the member is dead or has left. A member that announces serving
 		// but is not proven gets no calls, and Serving is then the same as Identity.
-		Serving     string  `json:"serving"`
-		Zone        string  `json:"zone"`
-		Weight      float64 `json:"weight"`
-		Share       float64 `json:"share"` // fraction of all partitions, 0 to 1
-		Incarnation uint32  `json:"incarnation"`
-		Boot        string  `json:"boot"`  // boot id of its process, 16 hex digits
-		AgeSeconds  float64 `json:"age_s"` // since its process started
+		Serving     string            `json:"serving"`
+		Zone        string            `json:"zone"`
+		Labels      map[string]string `json:"labels,omitempty"`
+		Weight      float64           `json:"weight"`
+		Share       float64           `json:"share"` // fraction of all partitions, 0 to 1
+		Incarnation uint32            `json:"incarnation"`
+		Boot        string            `json:"boot"`  // boot id of its process, 16 hex digits
+		AgeSeconds  float64           `json:"age_s"` // since its process started
 		// Identity says, with TLS, whether the member has proved its identity to the asked node:
 		// proven, pending, refused or expired (its certificate is no longer valid). Only proven
 		// members own keys. For the asked node itself it is empty or expired.

@@ -16,14 +16,5 @@
 // fails a probe is suspect, and is declared dead unless it refutes that in time. It is live, and in
 // each [Snapshot], while it is alive or suspect. [Profile.DetectionTime] says how long that takes.
 //
-// You need only [Join], [Config], and these methods of [Cluster]: Snapshot, Addr, Endpoint, Failed, Leave
-// and Stop. Of a [Member], read Name, Addr, Zone and Boot. Names whose comment says "Unstable" serve
-// package node, and any minor version may change them.
-//
-// # Where things are
-//
-// memberlist probes the members and suspects those that do not answer; internal/swim is its
-// adapter, and internal/timing has its intervals. suspect.go starts a suspicion early, when a call
-// has failed. internal/discovery joins and heals the cluster, internal/roster lists its members,
-// and internal/damping holds down those that flap. Package member has the types that they share.
+// Package gossip has the implementation.
 package membership

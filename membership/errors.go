@@ -1,6 +1,9 @@
 package membership
 
-import "github.com/meshnode/meshnode/membership/member"
+import (
+	"github.com/meshnode/meshnode/membership/gossip"
+	"github.com/meshnode/meshnode/membership/member"
+)
 
 // The errors of Join, ParseKey and a node's Start wrap these. Compare them with errors.Is.
 var (
@@ -21,4 +24,8 @@ var (
 	ErrUnreachable = member.ErrUnreachable
 	// ErrKey means that a text is not a gossip key.
 	ErrKey = member.ErrKey
+	// ErrLeft means that a method was called after Leave.
+	ErrLeft = gossip.ErrLeft
+	// ErrNotRunning means that a method was called after Stop.
+	ErrNotRunning = gossip.ErrNotRunning
 )

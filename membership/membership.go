@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
@@ -17,9 +16,11 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/membership/gossip"
+	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/portmux"
 )
 
@@ -32,6 +33,8 @@ type Config struct {
 	Cluster string
 	// Zone is shown to the other members: at most 128 bytes of printable UTF-8.
 	Zone string
+	// Labels are shown to the other members; see Cluster.SetLabels.
+	Labels map[string]string
 
 	// Bind is the "ip:port" at which the member listens, in TCP and UDP. The default is
 	// "127.0.0.1:0", a free port that only this machine can reach.
@@ -58,7 +61,7 @@ type Config struct {
 
 	// OnChange is called with each new snapshot, in order and on one goroutine, possibly before Join
 	// returns. While it blocks, snapshots are skipped, but never the latest. Stop does not wait for
-	// it, and a panic is logged. It may be nil.
+	// it, and a panic is logged. Snapshot.EventsSince tells what has changed. It may be nil.
 	OnChange func(*Snapshot)
 	// Handler serves the calls and streams that others make to this member's address; see
 	// Cluster.Endpoint. If it is nil, they are rejected.
@@ -109,11 +112,10 @@ func Join(ctx context.Context, cfg Config) (*Cluster, error) {
 		l.close()
 		return nil, err
 	}
-	c.listener = l
 
-	if err = c.Start(); err == nil {
-		l.serve(c.ServeStream)
-		err = c.Join(ctx)
+	if err = c.gossip.Start(); err == nil {
+		l.serve(c.gossip.ServeStream)
+		err = c.gossip.Join(ctx)
 	}
 	if err != nil {
 		c.Stop()
@@ -134,18 +136,22 @@ func embedIn(l *listener, cfg *Config, boot, seed uint64) (*Cluster, error) {
 	}
 	changed := make(chan struct{}, 1)
 	freePort := strings.HasSuffix(cfg.Bind, ":0") && !cfg.Advertise.IsValid()
-	c, err := Embed(EmbedConfig{
+	labels, err := member.NewLabels(cfg.Labels)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	inner, err := gossip.New(gossip.Config{
 		Name:      cfg.Name,
 		Cluster:   cfg.Cluster,
-		Meta:      member.Meta{Boot: boot, Zone: cfg.Zone},
+		Meta:      member.Meta{Boot: boot, Zone: cfg.Zone, Labels: labels},
 		Network:   network,
 		Packets:   l.port.Packets(),
 		Advertise: advertise,
 		Join:      member.JoinConfig{Seeds: cfg.Seeds, Bootstrap: cfg.Bootstrap, FreePort: freePort},
-		Identify:  IdentifyThrough(l.endpoint),
-		Profile:   cfg.Profile,
+		Identify:  gossip.IdentifyThrough(l.endpoint),
+		Profile:   gossip.Profile(cfg.Profile),
 		GossipKey: bytes.Clone(cfg.GossipKey),
-		Events:    Events{OnChange: func(*Snapshot) { pause.Wake(changed) }},
+		Events:    gossip.Events{OnChange: func(*Snapshot) { pause.Wake(changed) }},
 		Logger:    cfg.Logger,
 		RandSeed:  seed,
 	})
@@ -154,50 +160,11 @@ func embedIn(l *listener, cfg *Config, boot, seed uint64) (*Cluster, error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
+	c := &Cluster{gossip: inner, listener: l, addr: endpoint.Unmap(advertise), stopping: make(chan struct{})}
 	if cfg.OnChange != nil {
 		go c.notify(changed, cfg.OnChange)
 	}
 	return c, nil
-}
-
-// notify calls onChange with the latest snapshot after each signal, until Stop. It has its own
-// goroutine, so that the application cannot stall gossip.
-func (c *Cluster) notify(changed <-chan struct{}, onChange func(*Snapshot)) {
-	var last *Snapshot
-	for {
-		select {
-		case <-changed:
-		case <-c.ctx.Done():
-			return
-		}
-		if latest := c.Snapshot(); latest != last && c.ctx.Err() == nil {
-			last = latest
-			c.callOnChange(onChange, latest)
-		}
-	}
-}
-
-func (c *Cluster) callOnChange(onChange func(*Snapshot), s *Snapshot) {
-	defer func() {
-		if value := recover(); value != nil {
-			cause := panics.Error{Value: value}
-			c.cfg.Logger.Error().Str("panic", cause.Text()).Bytes("stack", debug.Stack()).Msg("OnChange panicked")
-		}
-	}()
-	onChange(s)
-}
-
-// Addr returns the address that this member advertises. Others can use it as a seed.
-func (c *Cluster) Addr() netip.AddrPort { return c.cfg.Advertise }
-
-// Endpoint returns the endpoint that shares this member's port. Use it to call the Config.Handler of
-// another member, at its Member.Addr. Stop closes it, and waits for its handlers. It is nil for a
-// Cluster from Embed.
-func (c *Cluster) Endpoint() *transport.Endpoint {
-	if c.listener == nil {
-		return nil
-	}
-	return c.listener.endpoint
 }
 
 // listener is the port of a member that runs without a node. Its endpoint serves Config.Handler, and
@@ -206,7 +173,7 @@ func (c *Cluster) Endpoint() *transport.Endpoint {
 // Invariant: after close, no socket is open and none of its goroutines runs.
 type listener struct {
 	port     *portmux.Port
-	endpoint *transport.Endpoint
+	endpoint *mux.Endpoint
 	log      zerolog.Logger
 	serving  sync.WaitGroup
 }
@@ -216,10 +183,14 @@ func openListener(ctx context.Context, cfg *Config, boot uint64) (*listener, err
 	if len(cfg.GossipKey) > 0 {
 		keyIDs = append(keyIDs, member.KeyID(cfg.GossipKey))
 	}
-	endpoint, err := transport.NewEndpoint(transport.Config{
+	var handler mux.Handler
+	if serve := cfg.Handler; serve != nil {
+		handler = mux.HandlerFunc(func(in *mux.Incoming) { serve.ServeCall((*transport.Incoming)(in)) })
+	}
+	endpoint, err := mux.NewEndpoint(mux.Config{
 		Name:    cfg.Name,
 		Cluster: cfg.Cluster,
-		Handler: cfg.Handler,
+		Handler: handler,
 		TLS:     cfg.TLS,
 		Network: cfg.Network,
 		Logger:  cfg.Logger,

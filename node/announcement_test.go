@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -183,7 +183,7 @@ func TestTakeoverWithoutOwners(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, way := range []wire.Takeover{wire.ServedByOwner, wire.ForFailover, wire.ForSpill, 99} {
-			reply, err := conn.Call(t.Context(), &transport.Request{Method: work.Name(), Meta: wire.Meta{
+			reply, err := conn.Call(t.Context(), &mux.Request{Method: work.Name(), Meta: wire.Meta{
 				Partition: int64(nodes[0].ClusterTable().Partition("k")), Key: []byte("k"), Takeover: way,
 			}})
 			if err != nil {

@@ -55,6 +55,7 @@ func (n *Node) ClusterTable() *router.Table { return n.core.ClusterTable() }
 func (n *Node) TableOf(service string) *router.Table { return n.core.TableOf(service) }
 
 // Members returns the live members that the node knows, itself included. The snapshot is immutable.
+// Its EventsSince tells which members have joined, left or restarted.
 func (n *Node) Members() *membership.Snapshot { return n.core.Members() }
 
 // Changed returns a channel that is closed at the next change of Members, a table or Ready, except
@@ -140,6 +141,10 @@ func (n *Node) SetServiceServing(service string, can bool) error {
 	return n.core.SetServiceServing(service, can)
 }
 
+// SetLabels replaces Config.Labels, and does not wait for them to spread. It moves no keys. If the labels are invalid or
+// too large, it changes nothing, and the error states the room.
+func (n *Node) SetLabels(labels map[string]string) error { return n.core.SetLabels(labels) }
+
 // SetAppStatus publishes the health of the node's app: in Healthy, the metrics, mesh.Ping and
 // mesh.Activity, and by gossip in mesh.Members of every member. It does not affect routing; use
 // SetServiceServing to move keys away from an unhealthy app. It may be called before Start.
@@ -217,6 +222,7 @@ type coreAPI interface {
 	HandleService(service string, fn ServiceFunc) error
 	SetNodeServing(can bool) error
 	SetServiceServing(service string, can bool) error
+	SetLabels(labels map[string]string) error
 	SetAppStatus(status admin.AppStatus)
 	Healthy() (ready bool, why string)
 	ServeMsgpackRPC(l net.Listener) error

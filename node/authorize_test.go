@@ -18,7 +18,7 @@ import (
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 func TestBuiltinRoles(t *testing.T) {
@@ -240,8 +240,8 @@ func TestRolesOverMessagePackRPC(t *testing.T) {
 func TestAdminRequiresMembership(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		m := l.serveGuarded(rpc.RoleAdmin)
-		call := func(conn *transport.Conn, method string) rpc.Code {
-			reply, err := conn.Call(t.Context(), &transport.Request{Method: method, Body: []byte{0x80}, Meta: rpcwire.NodeMeta()})
+		call := func(conn *mux.Conn, method string) rpc.Code {
+			reply, err := conn.Call(t.Context(), &mux.Request{Method: method, Body: []byte{0x80}, Meta: rpcwire.NodeMeta()})
 			if err != nil {
 				return rpc.Unavailable
 			}

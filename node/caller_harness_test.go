@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 type (
@@ -147,9 +148,9 @@ func (l *callerHarness) msgpackRPC(t *testing.T, at *Node) *mprpcClient {
 }
 
 // rawPeer is an endpoint that claims any name, with the certificate of that name.
-func (l *callerHarness) rawPeer(t *testing.T, name string, boot uint64, at *Node) *transport.Conn {
+func (l *callerHarness) rawPeer(t *testing.T, name string, boot uint64, at *Node) *mux.Conn {
 	t.Helper()
-	cfg := transport.Config{Network: hostNetwork(at), Name: name, Cluster: l.name, Boot: boot}
+	cfg := mux.Config{Network: hostNetwork(at), Name: name, Cluster: l.name, Boot: boot}
 	if name != "" {
 		cfg.KeyIDs = coreOf(l.a).keyring.IDs
 	}
@@ -159,7 +160,7 @@ func (l *callerHarness) rawPeer(t *testing.T, name string, boot uint64, at *Node
 	case l.pki != nil:
 		cfg.TLS = (*transport.TLS)(l.pki.client())
 	}
-	ep, err := transport.NewEndpoint(cfg)
+	ep, err := mux.NewEndpoint(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -66,6 +66,8 @@ type Config struct {
 	// Zone names the failure domain of this node: at most 128 bytes of printable
 	// text. May be empty.
 	Zone string
+	// Labels are shown in Members of all nodes, and do not affect ownership. See membership.Labels and Node.SetLabels.
+	Labels map[string]string
 	// Weight is this node's share relative to others, 0.1 to 100. 0 means 1.
 	Weight float64
 	// AppVersion is the version of your code, which admin.SetRollout names: at most 128 bytes. May be empty.

@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -254,7 +255,7 @@ func oneWays() []behaviour {
 	return []behaviour{
 		{name: "one-way, unknown", want: "<nil>", make: refused(false, 1)},
 		{name: "one-way, no request", want: "<nil>", make: refused(true, 1)},
-		{name: "one-way, too long", make: refused(false, transport.MaxOneWay+1)},
+		{name: "one-way, too long", make: refused(false, mux.MaxOneWay+1)},
 		{name: "one-way, far too long", make: refused(false, conformLimit+1)},
 		{name: "one-way, the caller has gone", want: "<nil> true", make: func(c *conform) observe {
 			release, seen := make(chan struct{}, 1), make(chan string, 1)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -20,7 +20,7 @@ func TestEncodedBodyIsRejected(t *testing.T) {
 		raw := rpc.NewMethod[[]byte, []byte]("test.Raw")
 		ran := 0
 		raw.Handle(n, func(_ context.Context, req *[]byte) (*[]byte, error) { ran++; return req, nil })
-		ep, err := transport.NewEndpoint(transport.Config{Network: l.Network("client"), Cluster: l.name})
+		ep, err := mux.NewEndpoint(mux.Config{Network: l.Network("client"), Cluster: l.name})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -30,7 +30,7 @@ func TestEncodedBodyIsRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, encoding := range []uint8{1, 2, 77, 0} {
-			req := transport.Request{Method: raw.Name(), Body: []byte("body")}
+			req := mux.Request{Method: raw.Name(), Body: []byte("body")}
 			req.Meta = wire.Meta{Partition: wire.NoPartition, Encoding: encoding}
 			reply, err := conn.Call(t.Context(), &req)
 			if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -37,7 +37,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 		}
 		for i, c := range []struct {
 			what string
-			conn *transport.Conn
+			conn *mux.Conn
 			meta wire.Meta
 			code rpc.Code
 			want rpc.Identity // if it is executed
@@ -62,7 +62,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 				t.Fatal(err)
 			}
 			before := l.a.Stats()["callers_refused"]
-			req := transport.Request{Method: who.Name(), Body: body, Meta: c.meta, Deadline: time.Now().Add(waitTimeout)}
+			req := mux.Request{Method: who.Name(), Body: body, Meta: c.meta, Deadline: time.Now().Add(waitTimeout)}
 			reply, err := c.conn.Call(t.Context(), &req)
 			if err != nil {
 				t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -231,7 +231,7 @@ func TestCallerMembershipFollowsView(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			reply, err := conn.Call(t.Context(), &transport.Request{Method: who.Name(), Body: body, Meta: wire.Meta{Partition: wire.NoPartition}})
+			reply, err := conn.Call(t.Context(), &mux.Request{Method: who.Name(), Body: body, Meta: wire.Meta{Partition: wire.NoPartition}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -253,7 +253,7 @@ func TestCallsFromNewMemberWaitForGossip(t *testing.T) {
 		stated := wire.Meta{Partition: wire.NoPartition, Caller: wire.CallerForwarded, CallerName: []byte("guest")}
 		answered := make(chan rpc.Code, 2)
 		for id, m := range map[string]wire.Meta{"itself": {Partition: wire.NoPartition}, "for another": stated} {
-			req := transport.Request{Method: who.Name(), Body: mustMarshal(t, whoRequest{ID: id}), Meta: m, Deadline: time.Now().Add(waitTimeout)}
+			req := mux.Request{Method: who.Name(), Body: mustMarshal(t, whoRequest{ID: id}), Meta: m, Deadline: time.Now().Add(waitTimeout)}
 			go func() {
 				reply, err := conn.Call(t.Context(), &req)
 				if err != nil {

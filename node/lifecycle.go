@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/traffic/placement"
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/advertise"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
@@ -190,9 +190,9 @@ func (n *core) openLocked(ctx context.Context) error {
 }
 
 // startGossip loads the known peers, chooses the advertised address, and starts the membership.
-func (n *core) startGossip(ctx context.Context, port *portmux.Port) (*membership.Cluster, error) {
+func (n *core) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Cluster, error) {
 	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, Network: n.cfg.Network}
-	cfg := membership.EmbedConfig{
+	cfg := gossip.Config{
 		Cluster: n.cfg.Cluster, Network: n.cfg.Network, Packets: port.Packets(), GossipKey: n.cfg.Gossip.Key, SecondaryKey: n.cfg.Gossip.Secondary,
 		Meta: member.Meta{Protocol: Protocol}, Damping: n.cfg.Limits.Damping, Budget: n.budget,
 		Join: member.JoinConfig{Seeds: n.cfg.Seeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},

@@ -17,7 +17,7 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -284,7 +284,7 @@ func TestPausedNodeRejectsKeyedCalls(t *testing.T) {
 		}
 		key := keysOf(b, "b", 1)[0]
 		refused := func() bool {
-			reply, err := conn.Call(t.Context(), &transport.Request{Method: work.Name(), Meta: wire.Meta{
+			reply, err := conn.Call(t.Context(), &mux.Request{Method: work.Name(), Meta: wire.Meta{
 				Partition: int64(b.ClusterTable().Partition(key)), Key: []byte(key),
 			}})
 			if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 func (n *core) collectApp(s *metrics.Sink) {
@@ -48,7 +48,7 @@ func (n *core) collect(s *metrics.Sink) {
 	n.planner.Collect(s)
 	help := stats.Help()
 	maps.Copy(help, mprpc.Help())
-	maps.Copy(help, transport.CounterHelp())
+	maps.Copy(help, mux.CounterHelp())
 	for name, value := range n.Stats() {
 		s.Family("meshnode_"+name+"_total", help[name])
 		s.Counter(value)

@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // Every counter of a node has a help text, and every help text has a counter.
@@ -26,7 +26,7 @@ func TestCountersHaveHelpText(t *testing.T) {
 				t.Errorf("%s has no help text", name)
 			}
 		}
-		for _, help := range []map[string]string{stats.Help(), mprpc.Help(), transport.CounterHelp()} {
+		for _, help := range []map[string]string{stats.Help(), mprpc.Help(), mux.CounterHelp()} {
 			for name := range help {
 				if _, ok := a.Stats()[name]; !ok {
 					t.Errorf("%s has a help text but no counter", name)

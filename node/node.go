@@ -40,8 +40,8 @@ import (
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/connlimit"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/portmux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -105,6 +105,9 @@ func New(cfg Config) (*Node, error) {
 	n.memory = membudget.New(cfg.Limits.Memory)
 	n.budget = connlimit.NewBudget(connlimit.MaxFiles())
 	if err := n.wire(sim.Seed, sim.Hooks); err != nil {
+		return nil, bad("%w", err)
+	}
+	if err := n.SetLabels(cfg.Labels); err != nil {
 		return nil, bad("%w", err)
 	}
 	*extension.Of(n) = extension.Node{
@@ -202,11 +205,11 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		Interceptors: cfg.Interceptors.Client, Skip: cfg.Interceptors.Skip, CanServe: n.announcer.CanServe,
 		Server: n.server, Codec: codec, Guard: n.guard, Stats: n.stats, Seed: seed, Log: n.log,
 	})
-	n.router.Endpoint, err = transport.NewEndpoint(transport.Config{
+	n.router.Endpoint, err = mux.NewEndpoint(mux.Config{
 		Network: cfg.Network, Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot,
 		KeyIDs: n.keyring.IDs, Handler: n.server, Logger: n.log, TLS: cfg.TLS,
-		Limits: limits.Transport, RandSeed: seed, Budget: n.budget,
-		Liveness: transport.Liveness{After: max(limits.ProbeTimeout, 0), Yield: n.caller.MayYield},
+		Limits: mux.Limits(limits.Transport), RandSeed: seed, Budget: n.budget,
+		Liveness: mux.Liveness{After: max(limits.ProbeTimeout, 0), Yield: n.caller.MayYield},
 		IsMember: n.router.IsMember, AllowExpired: n.router.Vouches, Relays: n.router,
 	})
 	if err == nil {

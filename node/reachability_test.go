@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -44,7 +44,7 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			reply, err := conn.Call(t.Context(), &transport.Request{
+			reply, err := conn.Call(t.Context(), &mux.Request{
 				Method: join.Reach.Name(), Body: body, Meta: wire.Meta{Partition: wire.NoPartition},
 			})
 			if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -247,7 +247,7 @@ func ask(t *testing.T, from *Node, to string, partition int64) (code rpc.Code, o
 	if err != nil {
 		t.Fatal(err)
 	}
-	reply, err := conn.Call(t.Context(), &transport.Request{
+	reply, err := conn.Call(t.Context(), &mux.Request{
 		Method: work.Name(), Body: body, Meta: wire.Meta{Partition: partition, Key: []byte(keyIn(from, partition))},
 	})
 	if err != nil {
@@ -318,7 +318,7 @@ func TestKeyMustMatchPartition(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			reply, err := conn.Call(t.Context(), &transport.Request{Method: work.Name(), Body: body, Meta: m})
+			reply, err := conn.Call(t.Context(), &mux.Request{Method: work.Name(), Body: body, Meta: m})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -27,7 +27,7 @@ func TestHandleService(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		reply, err := conn.Call(t.Context(), &transport.Request{Method: "cart.a b", Meta: wire.Meta{Partition: wire.NoPartition}})
+		reply, err := conn.Call(t.Context(), &mux.Request{Method: "cart.a b", Meta: wire.Meta{Partition: wire.NoPartition}})
 		if err != nil || rpc.Code(reply.Code) != rpc.Unimplemented {
 			t.Errorf("a bad name: %+v, %v", reply, err)
 		}

@@ -34,6 +34,8 @@ func (n *core) SetServiceServing(service string, can bool) error {
 	return n.announcer.SetServiceServing(service, can)
 }
 
+func (n *core) SetLabels(labels map[string]string) error { return n.announcer.SetLabels(labels) }
+
 func (n *core) SetAppStatus(status admin.AppStatus) { n.announcer.SetApp(status) }
 
 func (n *core) Healthy() (ready bool, why string) {

@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
@@ -143,7 +144,7 @@ const (
 // leave gives up the node's keys, drains it, and leaves the cluster. The channel is closed when the
 // handlers that were running at its start have returned, which may be later. The error says which
 // state was not handed off.
-func (n *core) leave(ctx context.Context, cluster *membership.Cluster) (handlers <-chan struct{}, err error) {
+func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-chan struct{}, err error) {
 	n.log.Info().Msg("leaving")
 	if err := cluster.SetState(membership.StateDraining); err != nil {
 		n.log.Warn().Err(err).Msg("failed to announce that this node is draining")

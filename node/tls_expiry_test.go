@@ -20,6 +20,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/simnet"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -149,7 +150,7 @@ func TestClientCertificateExpires(t *testing.T) {
 		}
 		defer admin.Close()
 		// x is no member, but it has the certificate of a node.
-		x, err := transport.NewEndpoint(transport.Config{
+		x, err := mux.NewEndpoint(mux.Config{
 			Network: l.Network("x"), Name: "x", Cluster: coreOf(l.a).cfg.Cluster, Boot: 7, KeyIDs: coreOf(l.a).keyring.IDs,
 			TLS: (*transport.TLS)(l.security(l.named("x"), certLifetime)),
 		})
@@ -167,11 +168,11 @@ func TestClientCertificateExpires(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				reply, err := conn.Call(t.Context(), &transport.Request{Method: callerIdentity.Name(), Body: []byte{0x80}, Meta: wire.Meta{Partition: wire.NoPartition}})
+				reply, err := conn.Call(t.Context(), &mux.Request{Method: callerIdentity.Name(), Body: []byte{0x80}, Meta: wire.Meta{Partition: wire.NoPartition}})
 				if err == nil {
 					reply.Release()
 				}
-				if transport.IsUnsent(err) { // the connection has just closed; the next dial reports why
+				if mux.IsUnsent(err) { // the connection has just closed; the next dial reports why
 					return nil
 				}
 				return err

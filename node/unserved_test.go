@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -88,7 +88,7 @@ func TestNonOwnerRedirectsUnservedMethod(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, way := range []wire.Takeover{wire.ServedByOwner, wire.ForFailover, wire.ForSpill} {
-				reply, err := conn.Call(t.Context(), &transport.Request{Method: some.Name(), Meta: wire.Meta{
+				reply, err := conn.Call(t.Context(), &mux.Request{Method: some.Name(), Meta: wire.Meta{
 					Partition: int64(b.ClusterTable().Partition(key)), Key: []byte(key), Takeover: way,
 				}})
 				if err != nil {

@@ -17,8 +17,6 @@
 // use the numbers of package rpc's codes. In a Meta, Message holds the text of an error and User your
 // own pairs; leave its other fields to package node.
 //
-// Names whose comment says "Unstable" serve package node, and any minor version may change them.
-//
 // To call the members of a cluster, let package membership create the Endpoint.
 //
 // # TLS
@@ -44,12 +42,5 @@
 // ctx.Err() and sends the peer a cancel frame. A protocol violation closes only the connection on
 // which it occurred, and is counted in Endpoint.Stats.
 //
-// # Where things are
-//
-// docs/reference/protocol.md specifies the bytes, and package wire encodes and parses them. A frame
-// is queued in call.go or reply.go, written to the socket in writer.go, and read in read.go.
-// flow.go has the flow control, and handshake.go opens a connection. lease.go keeps abandoned attempts
-// from starting late, and relay.go connects two processes through a third.
-// Package portmux shares one
-// port between this protocol, gossip and MessagePack-RPC.
+// Package mux has the implementation, and docs/reference/protocol.md specifies the bytes.
 package transport

@@ -2,25 +2,12 @@ package transport
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"maps"
-	"net"
 	"net/netip"
-	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/base/workerpool"
-	"github.com/meshnode/meshnode/internal/observability/ratelog"
-	"github.com/meshnode/meshnode/transport/connlimit"
-	"github.com/meshnode/meshnode/transport/internal/connerr"
-	"github.com/meshnode/meshnode/transport/mtls"
-	"github.com/meshnode/meshnode/transport/portmux"
-	"github.com/meshnode/meshnode/transport/wire"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // Config configures an Endpoint. The zero value is a client without TLS.
@@ -40,335 +27,115 @@ type Config struct {
 	Logger zerolog.Logger
 
 	Limits
-
-	// Unstable: the remaining fields serve packages membership and node.
-
-	// Boot distinguishes successive processes with the same name.
-	Boot uint64
-	// KeyIDs identifies the current gossip keys, the primary first. Nil: there are none.
-	KeyIDs func() []uint64
-	// IsMember reports whether an address belongs to a cluster member. Part of each connection
-	// limit is reserved for members. It must not block, and may be nil.
-	IsMember func(netip.Addr) bool
-	// AllowExpired reports whether an inbound connection may carry new calls after the peer's
-	// certificate has expired, because the caller has other proof of the peer's identity. It must
-	// not block. If it is nil or returns false, the peer is sent a goaway.
-	AllowExpired func(Identity) bool
-	Liveness     Liveness
-	// Relays lets the endpoint use relays, and be one. It may be nil.
-	Relays Relays
-	// Budget limits inbound connections across a node's listeners. It may be nil.
-	Budget *connlimit.Budget
-	// RandSeed seeds the jitter of the dial backoff.
-	RandSeed uint64
 }
 
-func (c *Config) setDefaults() error {
-	if c.Network == nil {
-		c.Network = System()
-	}
-	if c.Handler == nil {
-		c.Handler = rejectAll{}
-	}
-	if err := setDefaultLimits(&c.Limits); err != nil {
-		return err
-	}
-	for what, name := range map[string]string{"node name": c.Name, "cluster name": c.Cluster} {
-		if name != "" && !wire.ValidName(name) {
-			return errors.New("transport: the " + what + " must be 1 to 128 printable ASCII characters without spaces")
-		}
-	}
-	if c.TLS != nil {
-		return mtls.RequireName(c.TLS, c.Name)
-	}
-	return nil
+// Limits bound the memory and time that peers can consume. Zero fields use the defaults, which
+// docs/reference/protocol.md lists.
+type Limits struct {
+	MaxBody       int // bytes of one request, reply or message; 1 KiB to 1 GiB
+	MaxCalls      int // in-flight calls per connection and direction
+	MaxConns      int // inbound connections; at the limit, a new one evicts another or is rejected
+	MaxServed     int // in-flight inbound calls over all connections, except inline ones
+	MaxIncomplete int // bytes of multi-frame requests being received or served, on all connections
+	MaxQueued     int // bytes in a connection's write queue; above it replies block, and at 4x calls fail
+	MaxUnread     int // bytes received but unread on a connection's streams, beyond 4 KiB per stream
+	Window        int // largest flow-control window of a stream or body, in bytes; at least 1 KiB
+	ConnWindow    int // flow-control window of a connection, in bytes; at least 1 KiB
+
+	WriteTimeout     time.Duration // for one write; on timeout the connection is closed
+	HandshakeTimeout time.Duration // for the exchange of hellos, and for an outbound TLS handshake
+	DialTimeout      time.Duration // for connecting, including the handshake
+	Keepalive        time.Duration // time without received data before a ping is sent
+	KeepaliveTimeout time.Duration // wait for a pong, or for the peer to close a retired connection
+	IdleTimeout      time.Duration // time without calls before a connection is closed; negative: never
+	StallTimeout     time.Duration // for the peer to grant credit or to continue a request body
 }
 
-// rejectAll is the Handler of endpoints that serve no methods.
-type rejectAll struct{}
-
-func (rejectAll) ServeCall(in *Incoming) {
-	_ = in.Reply(codeUnimplemented, refusalMeta("this process serves no methods"), nil)
-}
-
-// Endpoint owns all inbound and outbound connections of a process. Its state goes from serving to
-// draining to closed.
-type Endpoint struct {
-	cfg Config
-	loggers
-	stats   stats
-	panics  atomic.Uint64 // of the handler; not in stats, because a node counts its own
-	inliner Inliner       // the handler, if it implements Inliner
-
-	handshaking *connlimit.Limiter // inbound connections that have not sent a valid hello yet
-	inbound     *connlimit.Limiter // inbound connections
-	workers     *workerpool.Pool
-	pools
-	remotes remotes
-	// leased holds the connections on which retriable attempts may be running, by their id.
-	leased sync.Map
-
-	start time.Time    // the deadlines of calls are relative to it
-	tick  atomic.Int64 // coarse clock: the number of maintenance rounds so far
-	load
-
-	mu          sync.Mutex
-	conns       map[*Conn]struct{}
-	peers       map[*Peer]struct{}
-	ports       []*portmux.Port // opened by Listen
-	state       endpointState
-	peerSeq     uint64         // number of Peers created; seeds each one's jitter
-	active      sync.WaitGroup // handshakes, dials, connections, and maintain
-	maintaining chan struct{}  // closed to stop maintain; nil: it is not running
-
-	closeOnce sync.Once
-}
-
-// loggers are rate-limited separately, so that one kind of message cannot suppress another.
-type loggers struct {
-	log      zerolog.Logger // for messages that unauthenticated peers can trigger
-	evictLog zerolog.Logger // for evictions; one line every 10 s
-	dropLog  zerolog.Logger // for dropped one-way calls
-}
-
-// load is the current resource usage of inbound calls, over all connections.
-type load struct {
-	served        atomic.Int64 // calls being served, except inline ones
-	clientTunnels atomic.Int64 // connections being relayed for non-members
-	incomplete    atomic.Int64 // declared bytes of multi-part requests being received or served
-}
-
-// pools hold reusable objects. They are per endpoint, so that simulated nodes share no state.
-type pools struct {
-	replies sync.Pool // of *Reply
-	calls   sync.Pool // of *Incoming
-	buffers bufferPool
-}
-
-type endpointState uint8
-
+// Size limits, in bytes.
 const (
-	stateServing endpointState = iota
-	stateDraining
-	stateClosed
+	DefaultMaxBody  = mux.DefaultMaxBody  // 4 MiB
+	MaxOneWay       = mux.MaxOneWay       // of the body of a one-way call
+	MaxStreamDetail = mux.MaxStreamDetail // of the body of a stream's final reply
 )
 
 // NewEndpoint returns an endpoint that can dial at once, and accepts connections after Listen. It
 // fails if a name or a limit is invalid. The caller must call Close.
 func NewEndpoint(cfg Config) (*Endpoint, error) {
-	if err := cfg.setDefaults(); err != nil {
-		return nil, err
+	inner := mux.Config{Name: cfg.Name, Cluster: cfg.Cluster, TLS: cfg.TLS, Network: cfg.Network, Logger: cfg.Logger, Limits: mux.Limits(cfg.Limits)}
+	if cfg.Handler != nil {
+		inner.Handler = mux.HandlerFunc(func(in *mux.Incoming) { cfg.Handler.ServeCall((*Incoming)(in)) })
 	}
-	ep := &Endpoint{
-		cfg:   cfg,
-		conns: make(map[*Conn]struct{}),
-		peers: make(map[*Peer]struct{}),
-
-		remotes: remotes{byName: make(map[string]*remote)},
-		loggers: loggers{
-			log:      ratelog.Limit(cfg.Logger, 20),
-			evictLog: ratelog.Limit(cfg.Logger, 1),
-			dropLog:  ratelog.Limit(cfg.Logger, 5),
-		},
-		handshaking: connlimit.NewUnauthenticated(connlimit.MaxUnauthenticated, cfg.IsMember),
-		inbound:     connlimit.NewEstablished("connections", cfg.MaxConns, cfg.IsMember),
-		start:       time.Now(),
-	}
-	ep.inliner, _ = cfg.Handler.(Inliner)
-	ep.tick.Store(1)
-	ep.workers = new(workerpool.Pool)
-	cfg.Budget.Add(ep.handshaking, ep.inbound)
-	return ep, nil
+	ep, err := mux.NewEndpoint(inner)
+	return (*Endpoint)(ep), err
 }
 
-// Stats returns the endpoint's counters by name, such as "calls_received". Once the Handler has
-// panicked, they include "handlers_panicked".
-func (ep *Endpoint) Stats() map[string]uint64 {
-	all := ep.stats.snapshot()
-	if n := ep.panics.Load(); n > 0 {
-		all["handlers_panicked"] = n
-	}
-	return all
-}
+// Endpoint owns all inbound and outbound connections of a process. Its state goes from serving to
+// draining to closed.
+type Endpoint mux.Endpoint
 
-// Limits returns the limits in effect, including defaults.
-func (ep *Endpoint) Limits() Limits { return ep.cfg.Limits }
-
-// ServeConn performs the server side of the handshake on nc and serves the connection until it
-// closes. It takes ownership of nc.
-//
-// Unstable: it serves package node.
-func (ep *Endpoint) ServeConn(nc net.Conn) {
-	if !ep.acquire() {
-		_ = nc.Close()
-		return
-	}
-	defer ep.active.Done()
-	ep.stats.add(connsAccepted, 1)
-	c, err := ep.accept(nc)
-	if err == nil {
-		if err = ep.add(c); err != nil {
-			connerr.Send(nc, err)
-		}
-	}
-	if err != nil {
-		_ = nc.Close()
-		ep.stats.add(connsRefused, 1)
-		if errors.Is(err, connlimit.ErrEvicted) {
-			ep.logEviction(err)
-			return
-		}
-		ep.log.Warn().Err(err).Stringer("remote", nc.RemoteAddr()).Msg("rejected connection: handshake failed")
-		return
-	}
-	c.run()
+// Listen accepts connections at addr until the endpoint is closed, and returns the bound address.
+// addr is "ip:port" or "host:port", and port 0 selects a free port. Listen binds that port in UDP
+// too, as a node does. With Config.TLS, it accepts only TLS. It returns ErrClosed after Drain or
+// Close.
+func (ep *Endpoint) Listen(ctx context.Context, addr string) (netip.AddrPort, error) {
+	return (*mux.Endpoint)(ep).Listen(ctx, addr)
 }
 
 // Dial opens a connection to addr ("ip:port"). If want is not empty, the peer must have that name.
 // It returns a network, context or handshake error, such as ErrWrongPeer, or ErrClosed.
 func (ep *Endpoint) Dial(ctx context.Context, addr, want string) (*Conn, error) {
-	return ep.dialWith(ctx, func(ctx context.Context) (net.Conn, error) { return ep.cfg.Network.Dial(ctx, addr) }, addr, want)
+	conn, err := (*mux.Endpoint)(ep).Dial(ctx, addr, want)
+	return (*Conn)(conn), err
 }
 
-func (ep *Endpoint) dialWith(ctx context.Context, connect connector, addr, want string) (*Conn, error) {
-	if !ep.acquire() {
-		return nil, ErrClosed
-	}
-	limited, cancel := context.WithTimeout(ctx, ep.cfg.DialTimeout)
-	defer cancel()
-	c, err := ep.dial(limited, connect, addr, want)
-	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		// DialTimeout expired. The error must not look like the caller's own deadline.
-		err = fmt.Errorf("%w: no response within %v: %v", connerr.ErrHandshakeTimeout, ep.cfg.DialTimeout, err)
-	}
-	if err != nil {
-		ep.active.Done()
-		ep.stats.add(dialsFailed, 1)
-		return nil, err
-	}
-	ep.stats.add(connsDialled, 1)
-	if ep.add(c) != nil {
-		_ = c.nc.Close()
-		ep.active.Done()
-		return nil, ErrClosed
-	}
-	go func() {
-		defer ep.active.Done()
-		c.run()
-	}()
-	return c, nil
-}
-
-// acquire registers a goroutine that Close must wait for. It returns false if the endpoint is no
-// longer serving.
-func (ep *Endpoint) acquire() bool {
-	ep.mu.Lock()
-	defer ep.mu.Unlock()
-	if ep.state != stateServing {
-		return false
-	}
-	ep.active.Add(1)
-	return true
-}
-
-func (ep *Endpoint) isServing() bool {
-	ep.mu.Lock()
-	defer ep.mu.Unlock()
-	return ep.state == stateServing
-}
-
-// add registers a connection after its handshake. On success the caller must call c.run. It returns
-// ErrShutdown if the endpoint is draining or closed, and ErrTooManyConns at the connection limit.
-func (ep *Endpoint) add(c *Conn) error {
-	ep.mu.Lock()
-	defer ep.mu.Unlock()
-	if ep.state != stateServing {
-		return connerr.ErrShutdown
-	}
-	if !c.activity.dialled {
-		if err := ep.admitLocked(c); err != nil {
-			return err
-		}
-	}
-	ep.conns[c] = struct{}{}
-	ep.remotes.addConn(c)
-	if ep.maintaining == nil {
-		ep.maintaining = make(chan struct{})
-		ep.active.Add(1)
-		go ep.maintain(ep.maintaining)
-	}
-	c.activity.lastReadTick.Store(ep.tick.Load())
-	c.activity.active.Store(ep.tick.Load())
-	c.activity.syncedAt = ep.tick.Load()
-	c.begin()
-	return nil
-}
-
-func (ep *Endpoint) remove(c *Conn) {
-	ep.stats.add(connsClosed, 1)
-	ep.remotes.removeConn(c)
-	if c.limiterEntry != nil {
-		_ = c.limiterEntry.Leave()
-	}
-	ep.mu.Lock()
-	defer ep.mu.Unlock()
-	delete(ep.conns, c)
+// Peer returns a handle for the process called name at addr ("ip:port"). An empty name matches any
+// process. Close the handle when it is no longer needed.
+func (ep *Endpoint) Peer(name, addr string) *Peer {
+	return (*Peer)((*mux.Endpoint)(ep).Peer(name, addr))
 }
 
 // Conns returns the number of open connections, inbound and outbound.
-func (ep *Endpoint) Conns() int { return len(ep.openConns()) }
+func (ep *Endpoint) Conns() int { return (*mux.Endpoint)(ep).Conns() }
 
-// Serving returns the number of calls being served over all connections, except inline ones.
-//
-// Unstable: it serves package node.
-func (ep *Endpoint) Serving() int { return int(ep.served.Load()) }
+// Limits returns the limits in effect, including defaults.
+func (ep *Endpoint) Limits() Limits { return Limits((*mux.Endpoint)(ep).Limits()) }
+
+// Stats returns the endpoint's counters by name, such as "calls_received". Once the Handler has
+// panicked, they include "handlers_panicked".
+func (ep *Endpoint) Stats() map[string]uint64 { return (*mux.Endpoint)(ep).Stats() }
 
 // Drain rejects new connections, sends a goaway on each open one, and waits until the peers have
 // closed them after their in-flight calls. If ctx is done first, Drain aborts the remaining calls.
 // It does not interrupt handlers, so end your long-lived streams before you call it.
-func (ep *Endpoint) Drain(ctx context.Context) {
-	var wg sync.WaitGroup
-	for _, c := range ep.advance(stateDraining) {
-		wg.Go(func() { c.drain(ctx) })
-	}
-	wg.Wait()
-}
-
-// advance moves the endpoint to a later state and returns the open connections.
-func (ep *Endpoint) advance(to endpointState) []*Conn {
-	ep.mu.Lock()
-	defer ep.mu.Unlock()
-	ep.state = max(ep.state, to)
-	return slices.Collect(maps.Keys(ep.conns))
-}
+func (ep *Endpoint) Drain(ctx context.Context) { (*mux.Endpoint)(ep).Drain(ctx) }
 
 // Close closes all connections immediately and waits for every goroutine, including handlers. It is
 // idempotent. A handler that closes its own endpoint must do so on a new goroutine.
-func (ep *Endpoint) Close() {
-	ep.closeOnce.Do(func() {
-		for _, c := range ep.advance(stateClosed) {
-			c.Close()
-		}
-		ep.handshaking.Close()
-		ep.mu.Lock()
-		peers := ep.peers
-		ports := ep.ports
-		maintaining := ep.maintaining
-		ep.peers = nil
-		ep.mu.Unlock()
-		for p := range peers {
-			p.Close()
-		}
-		for _, port := range ports {
-			if err := port.Close(); err != nil {
-				ep.log.Warn().Err(err).Msg("closing the port")
-			}
-		}
-		if maintaining != nil {
-			close(maintaining)
-		}
-		ep.active.Wait()
-		ep.workers.Close()
-		ep.workers.Wait()
-	})
+func (ep *Endpoint) Close() { (*mux.Endpoint)(ep).Close() }
+
+// Peer maintains one connection to another process. It dials on first use and whenever the
+// connection is unusable. It runs one dial at a time, with jittered backoff.
+type Peer mux.Peer
+
+// Name returns the peer's expected name, which may be empty.
+func (p *Peer) Name() string { return (*mux.Peer)(p).Name() }
+
+// Addr returns the peer's address, "ip:port".
+func (p *Peer) Addr() string { return (*mux.Peer)(p).Addr() }
+
+// Conn returns a connection that accepts new calls, and dials if there is none. A connection that
+// closed right after the dial is still returned; calls on it fail as unsent.
+//
+// All errors are unsent (see IsUnsent): ErrBackoff wrapping the last dial error during the backoff,
+// ErrClosed after Close, ctx.Err(), or the dial error.
+func (p *Peer) Conn(ctx context.Context) (*Conn, error) {
+	conn, err := (*mux.Peer)(p).Conn(ctx)
+	return (*Conn)(conn), err
 }
+
+// Retire is like Close, but sends a goaway and waits until the other side closes the connection
+// after the in-flight calls. If ctx is done first, the remaining calls are aborted.
+func (p *Peer) Retire(ctx context.Context) { (*mux.Peer)(p).Retire(ctx) }
+
+// Close closes the connection and cancels any dial. In-flight calls fail.
+func (p *Peer) Close() { (*mux.Peer)(p).Close() }

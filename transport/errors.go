@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // Errors for which a connection is rejected or closed. errors.Is matches them in the errors of
@@ -46,31 +47,31 @@ var (
 // Errors of calls and streams.
 var (
 	// ErrClosed means that the connection, peer or endpoint is closed.
-	ErrClosed = errors.New("transport: closed")
+	ErrClosed = mux.ErrClosed
 	// ErrStopped means that Drain or Retire gave up waiting for a call or stream to complete.
-	ErrStopped = errors.New("transport: this side stopped first")
+	ErrStopped = mux.ErrStopped
 	// ErrBackoff means that the last dial failed and its backoff has not elapsed.
-	ErrBackoff = errors.New("transport: waiting before the next dial")
+	ErrBackoff = mux.ErrBackoff
 	// ErrWriteQueueFull means that the peer reads more slowly than this side writes.
-	ErrWriteQueueFull = errors.New("transport: write queue full")
+	ErrWriteQueueFull = mux.ErrWriteQueueFull
 	// ErrTooManyCalls means that the connection has reached the MaxCalls of one of the sides.
-	ErrTooManyCalls = errors.New("transport: too many calls in flight")
+	ErrTooManyCalls = mux.ErrTooManyCalls
 	// ErrTooManyServed means that the peer has reached MaxServed.
-	ErrTooManyServed = errors.New("transport: too many calls in flight at the node that was called")
+	ErrTooManyServed = mux.ErrTooManyServed
 	// ErrTooManyBytes means that the peer has reached MaxIncomplete, or this connection's share.
-	ErrTooManyBytes = errors.New("transport: too many bytes of requests in flight at the node that was called")
+	ErrTooManyBytes = mux.ErrTooManyBytes
 	// ErrBodyTooLarge means that a request, reply or message exceeds the limit of one of the sides.
-	ErrBodyTooLarge = errors.New("transport: body too large")
+	ErrBodyTooLarge = mux.ErrBodyTooLarge
 	// ErrStreamEnded means that the stream has completed or was closed.
-	ErrStreamEnded = errors.New("transport: stream closed")
+	ErrStreamEnded = mux.ErrStreamEnded
 	// ErrSendClosed means that Send was called after CloseSend.
-	ErrSendClosed = errors.New("transport: no more can be sent on this stream")
+	ErrSendClosed = mux.ErrSendClosed
 	// ErrStalled means that the other side accepted no data for StallTimeout.
-	ErrStalled = errors.New("transport: stream stalled: the peer is not reading")
+	ErrStalled = mux.ErrStalled
 	// ErrUnresponsive means that the peer did not answer a liveness probe.
-	ErrUnresponsive = errors.New("transport: peer is unresponsive")
+	ErrUnresponsive = mux.ErrUnresponsive
 	// ErrKeepalive means that the peer did not answer a ping within KeepaliveTimeout.
-	ErrKeepalive = errors.New("transport: no answer to a keepalive ping")
+	ErrKeepalive = mux.ErrKeepalive
 	errNoStatus  = errors.New("transport: a stream has a status only on the caller's side, after Recv has returned io.EOF")
 	// errDuplicateID means that a call's ID is not greater than that of the previous call.
 	errDuplicateID = fmt.Errorf("%w: duplicate call id", connerr.ErrProtocol)
@@ -80,30 +81,9 @@ var (
 	errUnexpectedFrame = fmt.Errorf("%w: unexpected frame", connerr.ErrProtocol)
 )
 
-// CallError says why a call got no reply.
-type CallError struct {
-	Unsent bool // the peer cannot have executed the call
-	Err    error
-	// Abandoned is set if the call was Retriable, and is not Unsent.
-	//
-	// Unstable: it serves package node.
-	Abandoned *Abandoned
-}
-
-func (e *CallError) Error() string {
-	if e.Unsent {
-		return e.Err.Error() + " (not sent)"
-	}
-	return e.Err.Error() + " (outcome unknown)"
-}
-
-func (e *CallError) Unwrap() error { return e.Err }
+// CallError says why a call got no reply. It wraps the cause; see also IsUnsent.
+type CallError = mux.CallError
 
 // IsUnsent reports whether err means that the peer cannot have executed the call. Sending the call
 // again, even elsewhere, is then safe for every method.
-func IsUnsent(err error) bool {
-	var ce *CallError
-	return errors.As(err, &ce) && ce.Unsent
-}
-
-func unsent(err error) error { return &CallError{Unsent: true, Err: err} }
+func IsUnsent(err error) bool { return mux.IsUnsent(err) }

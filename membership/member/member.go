@@ -40,6 +40,7 @@ type Info struct {
 	Name   string
 	Addr   netip.AddrPort // UDP and TCP
 	Zone   string
+	Labels Labels
 	Weight float64
 	State  State  // as published by the member
 	Boot   uint64 // a different boot id under the same name means a different process
@@ -49,7 +50,7 @@ type Info struct {
 	// Unstable: the remaining fields serve package node.
 
 	// Health is always HealthAlive in a Snapshot, even for a suspect member.
-	// membership.Cluster.Members reports the exact value.
+	// gossip.Cluster.Members reports the exact value.
 	Health Health
 	// Incarnation counts the refutations and updates of this process. It is 0 in a Snapshot.
 	Incarnation uint32
@@ -77,7 +78,7 @@ type Snapshot struct {
 	Self string
 	// Members are sorted by name, without duplicates.
 	Members []Info
-	// Digest is a hash of the members and all that they publish except AppUnhealthy, Deduplicated, Attributes and
+	// Digest is a hash of the members and all that they publish except Labels, AppUnhealthy, Deduplicated, Attributes and
 	// Placement, including boot ids and addresses.
 	// Equal members have equal digests on every node, whatever the order in
 	// which the node learned of them. Different members have equal digests with a probability of

@@ -41,6 +41,7 @@ type Meta struct {
 	// Attributes belong to the layer above the mesh, which only carries them.
 	Attributes string
 	Placement  Placement
+	Labels     Labels
 }
 
 // Placement is a member's part in balancing and rollouts.

@@ -19,8 +19,8 @@ const metaFormat = 1
 const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
-// partitions and slack. A reserved empty string, Services, AppUnhealthy, the mask of Deduplicated, Attributes and the
-// three of Placement follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
+// partitions and slack. A reserved empty string, Services, AppUnhealthy, the mask of Deduplicated, Attributes, the
+// three of Placement and Labels follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
 // validate it before they check the version. Errors: ErrBadMeta for an invalid field, and
 // ErrMetaTooLarge.
 func (m Meta) Encode() ([]byte, error) {
@@ -31,17 +31,7 @@ func (m Meta) Encode() ([]byte, error) {
 	if err := m.validate(); err != nil {
 		return nil, err
 	}
-	fields := metaFields
-	switch {
-	case m.Placement != Placement{}:
-		fields += 8
-	case m.Deduplicated != "" || m.Attributes != "":
-		fields += 5
-	case m.AppUnhealthy:
-		fields += 3
-	case m.Services != "":
-		fields += 2
-	}
+	fields := m.fieldCount()
 	var buf bytes.Buffer // never fails a write
 	enc := msgpack.NewEncoder(&buf)
 	_ = enc.EncodeArrayLen(fields)
@@ -69,11 +59,36 @@ func (m Meta) Encode() ([]byte, error) {
 		_ = enc.EncodeBool(m.Placement.Rebalance)
 		_ = enc.EncodeUint(m.Placement.Digest)
 	}
+	if fields > metaFields+8 {
+		const stringHeader = 3
+		if room := metaLimit - buf.Len() - stringHeader; len(m.Labels.text) > room {
+			return nil, fmt.Errorf("%w: the labels take %d bytes, and there is room for %d beside the zone and %d services",
+				ErrMetaTooLarge, len(m.Labels.text), max(room, 0), m.Services.Len())
+		}
+		_ = enc.EncodeString(m.Labels.text)
+	}
 	if buf.Len() > metaLimit {
 		return nil, fmt.Errorf("%w: %d bytes, of which the zone is %d and the services are %d; the limit is %d, "+
 			"so shorten these by %d", ErrMetaTooLarge, buf.Len(), len(m.Zone), len(m.Services), metaLimit, buf.Len()-metaLimit)
 	}
 	return buf.Bytes(), nil
+}
+
+// fieldCount returns the number of elements up to the last that is not zero.
+func (m *Meta) fieldCount() int {
+	switch {
+	case m.Labels != Labels{}:
+		return metaFields + 9
+	case m.Placement != Placement{}:
+		return metaFields + 8
+	case m.Deduplicated != "" || m.Attributes != "":
+		return metaFields + 5
+	case m.AppUnhealthy:
+		return metaFields + 3
+	case m.Services != "":
+		return metaFields + 2
+	}
+	return metaFields
 }
 
 // DecodeMeta decodes the output of Meta.Encode, ignoring elements that a newer version has
@@ -119,7 +134,11 @@ func DecodeMeta(b []byte) (Meta, error) {
 	if n > metaFields+5 {
 		m.Placement = Placement{uint32(in.uint("app version", math.MaxUint32)), in.bool("rebalance"), in.uint("placement digest", math.MaxUint64)}
 	}
-	if in.err == nil && n <= metaFields+8 && in.r.Len() > 0 {
+	if n > metaFields+8 {
+		err := m.Labels.UnmarshalBinary([]byte(in.text("labels")))
+		in.err = cmp.Or(in.err, err)
+	}
+	if in.err == nil && n <= metaFields+9 && in.r.Len() > 0 {
 		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
 	}
 	if in.err == nil {

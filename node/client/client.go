@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -69,7 +70,7 @@ type core struct {
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
 
-	contact     atomic.Pointer[transport.Peer]
+	contact     atomic.Pointer[mux.Peer]
 	timeout     time.Duration
 	contactOnly bool
 	candidates  candidates // guarded by connecting
@@ -215,12 +216,12 @@ func (c *core) callContact(ctx context.Context, call *rpc.Call, deadline time.Ti
 	if err != nil {
 		return err
 	}
-	req := transport.Request{Method: call.Spec.Name(), Body: body, Deadline: deadline, Into: call.Into}
+	req := mux.Request{Method: call.Spec.Name(), Body: body, Deadline: deadline, Into: call.Into}
 	if req.Meta, err = requestMeta(ctx, call, deadline); err != nil {
 		return err
 	}
 	if inner, forwards := call.Req.(*forward.Request); rpcstate.OfCall(call).ID.Sent() || forwards && inner.ID != "" {
-		req.Watch = transport.Abortable // it is retried through another contact node
+		req.Watch = mux.Abortable // it is retried through another contact node
 	}
 	conn, reply, err := c.exchange(ctx, call, &req)
 	if c.shouldResend(ctx, conn, err) {
@@ -229,7 +230,7 @@ func (c *core) callContact(ctx context.Context, call *rpc.Call, deadline time.Ti
 	if rpcwire.IsTooLarge(err) {
 		limit := conn.MaxBody()
 		if call.OneWay {
-			limit = min(limit, transport.MaxOneWay)
+			limit = min(limit, mux.MaxOneWay)
 		}
 		return rpcwire.RequestTooLong(call.Spec, len(body), limit, conn.Peer().Name)
 	}
@@ -241,7 +242,7 @@ func (c *core) callContact(ctx context.Context, call *rpc.Call, deadline time.Ti
 	if !reply.Meta.Refused {
 		rpcstate.OfCall(call).MarkReached()
 	}
-	if reply.Code != transport.CodeOK {
+	if reply.Code != mux.CodeOK {
 		return dispatch.MarkNotExecuted(rpcwire.ErrorOf(reply), reply.Meta.Refused)
 	}
 	if call.Reply, err = rpcwire.DecodeReply(call, reply); err != nil {
@@ -252,7 +253,7 @@ func (c *core) callContact(ctx context.Context, call *rpc.Call, deadline time.Ti
 
 // exchange sends a request to the contact node and waits for the reply, which is nil for a one-way
 // call.
-func (c *core) exchange(ctx context.Context, call *rpc.Call, req *transport.Request) (*transport.Conn, *transport.Reply, error) {
+func (c *core) exchange(ctx context.Context, call *rpc.Call, req *mux.Request) (*mux.Conn, *mux.Reply, error) {
 	conn, err := c.connect(ctx, req.Deadline)
 	if err != nil {
 		return nil, nil, err
@@ -271,7 +272,7 @@ func (c *core) deadline(ctx context.Context, call *rpc.Call) time.Time {
 
 // contactError is transportError for a unary call to the contact node. It also says whether another
 // contact node may succeed, and whether this one may have crashed. conn may be nil.
-func (c *core) contactError(ctx context.Context, call *rpc.Call, conn *transport.Conn, err error) error {
+func (c *core) contactError(ctx context.Context, call *rpc.Call, conn *mux.Conn, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -280,7 +281,7 @@ func (c *core) contactError(ctx context.Context, call *rpc.Call, conn *transport
 	}
 	e := rpc.AsError(transportError(ctx, call, err))
 	rpcstate.OfError(e).Interrupted = e.Code == rpc.Unavailable && c.ctx.Err() == nil
-	if conn != nil && !transport.IsUnsent(err) && rpcwire.BrokenByPeer(err) {
+	if conn != nil && !mux.IsUnsent(err) && rpcwire.BrokenByPeer(err) {
 		rpcstate.OfError(e).LostBoot = conn.Peer().Boot
 	}
 	return e
@@ -292,7 +293,7 @@ func transportError(ctx context.Context, call *rpc.Call, err error) error {
 	if err == nil {
 		return nil
 	}
-	if !transport.IsUnsent(err) {
+	if !mux.IsUnsent(err) {
 		rpcstate.OfCall(call).MarkReached()
 	}
 	switch {

@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -154,8 +154,8 @@ func TestClientMetadataAndSend(t *testing.T) {
 func TestClientRejectsInvalidReplies(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		liar := transport.Config{Network: l.Network("liar"), Name: "liar", Cluster: "lab", Handler: invalidReplies{}}
-		ep, err := transport.NewEndpoint(liar)
+		liar := mux.Config{Network: l.Network("liar"), Name: "liar", Cluster: "lab", Handler: invalidReplies{}}
+		ep, err := mux.NewEndpoint(liar)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -182,10 +182,10 @@ func TestClientRejectsInvalidReplies(t *testing.T) {
 // invalidReplies gives answers that are well formed and wrong.
 type invalidReplies struct{}
 
-func (invalidReplies) ServeCall(in *transport.Incoming) {
+func (invalidReplies) ServeCall(in *mux.Incoming) {
 	body := []byte{0xa1, 'x'}
 	if method := string(in.Method); strings.HasPrefix(method, "mesh.") {
 		body = []byte{0x80} // an empty reply
 	}
-	_ = in.Reply(transport.CodeOK, nil, body)
+	_ = in.Reply(mux.CodeOK, nil, body)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // resolve returns an "ip:port" for each IP address of the host in addr.
@@ -87,12 +88,12 @@ func (h *candidates) untried(contact string, members []member.Info) (list []stri
 
 // connectContact returns a connection to the contact node. If that node is unreachable, or leaving
 // is true, it switches to one of the addresses passed to Dial, or to a member.
-func (c *core) connectContact(ctx context.Context, leaving bool) (conn *transport.Conn, err error) {
+func (c *core) connectContact(ctx context.Context, leaving bool) (conn *mux.Conn, err error) {
 	select {
 	case c.connecting <- struct{}{}:
 		defer func() { <-c.connecting }()
 	case <-ctx.Done():
-		return nil, &transport.CallError{Unsent: true, Err: ctx.Err()}
+		return nil, &mux.CallError{Unsent: true, Err: ctx.Err()}
 	}
 	h := &c.candidates
 	contact := c.contact.Load()
@@ -144,11 +145,11 @@ const (
 const contactTimeout = 2 * time.Second
 
 // errContactLeaving means that the contact node is leaving and no other node is reachable.
-var errContactLeaving = &transport.CallError{Unsent: true, Err: errors.New("the contact node is leaving")}
+var errContactLeaving = &mux.CallError{Unsent: true, Err: errors.New("the contact node is leaving")}
 
 // switchContact connects to addr and makes it the contact node. others says that there are more
 // candidates, in which case the dial is limited to contactTimeout.
-func (c *core) switchContact(ctx context.Context, addr string, others bool) (*transport.Conn, error) {
+func (c *core) switchContact(ctx context.Context, addr string, others bool) (*mux.Conn, error) {
 	if others {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, contactTimeout)
@@ -233,7 +234,7 @@ func (c *core) watchLoop() {
 }
 
 // connect returns a connection to the contact node, dialing if none is open.
-func (c *core) connect(ctx context.Context, deadline time.Time) (*transport.Conn, error) {
+func (c *core) connect(ctx context.Context, deadline time.Time) (*mux.Conn, error) {
 	if conn := c.contact.Load().Current(); conn != nil {
 		return conn, nil
 	}
@@ -245,6 +246,6 @@ func (c *core) connect(ctx context.Context, deadline time.Time) (*transport.Conn
 // shouldResend reports whether the request was not sent and conn is no longer the contact node's
 // connection, so that a new connection may succeed. This happens, for example, when a node retires
 // a connection that is idle or whose client certificate has expired.
-func (c *core) shouldResend(ctx context.Context, conn *transport.Conn, err error) bool {
-	return conn != nil && transport.IsUnsent(err) && ctx.Err() == nil && c.contact.Load().Current() != conn
+func (c *core) shouldResend(ctx context.Context, conn *mux.Conn, err error) bool {
+	return conn != nil && mux.IsUnsent(err) && ctx.Err() == nil && c.contact.Load().Current() != conn
 }

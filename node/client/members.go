@@ -16,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // clientName identifies a client in logs and errors. It contains a space, so no member can have the
@@ -63,9 +63,9 @@ func (c *core) init(cfg Config) (err error) {
 		Interceptors: cfg.Interceptors, Next: c.dispatch, Codec: c.codec, Stats: counters, Seed: seed, Log: log,
 		Guard: &guard.Guard{Node: clientName, Log: ratelog.Limit(log, 100), Stats: counters},
 	})
-	c.router.Endpoint, err = transport.NewEndpoint(transport.Config{
-		Network: cfg.Network, Cluster: cfg.Cluster, TLS: cfg.TLS, Limits: cfg.Limits, Logger: cfg.Logger,
-		Liveness: transport.Liveness{After: cfg.ProbeTimeout, Yield: c.caller.MayYield}, Relays: c.router,
+	c.router.Endpoint, err = mux.NewEndpoint(mux.Config{
+		Network: cfg.Network, Cluster: cfg.Cluster, TLS: cfg.TLS, Limits: mux.Limits(cfg.Limits), Logger: cfg.Logger,
+		Liveness: mux.Liveness{After: cfg.ProbeTimeout, Yield: c.caller.MayYield}, Relays: c.router,
 	})
 	if err != nil {
 		return err

@@ -10,11 +10,11 @@ import (
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // openAtContact opens a stream to the contact node, dialing if necessary.
-func (c *core) openAtContact(ctx context.Context, req *transport.Request) (*transport.Conn, *transport.Stream, *transport.Reply, error) {
+func (c *core) openAtContact(ctx context.Context, req *mux.Request) (*mux.Conn, *mux.Stream, *mux.Reply, error) {
 	conn, err := c.connect(ctx, deadline.Earlier(time.Now().Add(req.AcceptTimeout), req.Deadline))
 	if err != nil {
 		return nil, nil, nil, err
@@ -35,7 +35,7 @@ func (c *core) open(ctx context.Context, call *rpc.Call) error {
 		return err
 	}
 	deadline, _, _ := rpcwire.DeadlineOf(ctx, call, 0, c.router.Started)
-	req := transport.Request{Method: call.Spec.Name(), Deadline: deadline, AcceptTimeout: c.timeout, Meta: meta}
+	req := mux.Request{Method: call.Spec.Name(), Deadline: deadline, AcceptTimeout: c.timeout, Meta: meta}
 	conn, s, refused, err := c.openAtContact(ctx, &req)
 	if c.shouldResend(ctx, conn, err) {
 		conn, s, refused, err = c.openAtContact(ctx, &req)

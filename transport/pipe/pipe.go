@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/internal/parts"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // Pipe is an in-process stream. It applies MaxBody, Window and StallTimeout with the same errors as
@@ -35,7 +36,7 @@ type Pipe struct {
 // New returns a pipe with the limits l, which must include defaults, as Endpoint.Limits does.
 // If Abort or Cut completes the pipe, it calls ending with a context error. ending must cancel the
 // handler's context and must not block.
-func New(l transport.Limits, ending func(why error)) *Pipe {
+func New(l mux.Limits, ending func(why error)) *Pipe {
 	p := &Pipe{cancel: ending}
 	p.down.init(&l)
 	p.up.init(&l)
@@ -123,7 +124,7 @@ func (s *Server) Recv() ([]byte, error) { return s.p.down.recv() }
 // Invariant: window is the sum of credit, consumed and the cost of the parts in both buffers, so it
 // bounds memory.
 type pipeHalf struct {
-	limits  transport.Limits
+	limits  mux.Limits
 	window  int64
 	part    int           // the largest part, in bytes
 	canSend chan struct{} // capacity 1: credit or sendErr has changed
@@ -144,7 +145,7 @@ type pipeHalf struct {
 	partial         bool
 }
 
-func (h *pipeHalf) init(l *transport.Limits) {
+func (h *pipeHalf) init(l *mux.Limits) {
 	h.limits = *l
 	h.window = int64(l.Window)
 	h.credit = h.window

@@ -15,11 +15,12 @@ import (
 	"github.com/meshnode/meshnode/sim/simtime"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/callctx"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // pipeLimits returns small limits, so that few bytes reach them.
-func pipeLimits() transport.Limits {
-	return transport.Limits{MaxBody: 10 << 10, Window: 2 << 10, ConnWindow: 2 << 10, StallTimeout: time.Minute}
+func pipeLimits() mux.Limits {
+	return mux.Limits{MaxBody: 10 << 10, Window: 2 << 10, ConnWindow: 2 << 10, StallTimeout: time.Minute}
 }
 
 func newPipe() (*Pipe, *callctx.Context) {

@@ -34,7 +34,7 @@ import (
 // member, uses one push/pull to spread a join or leave, and stops probing absent peers.
 const LargeCluster = 64
 
-// Config configures a Controller. Fields that membership.EmbedConfig also has mean the same here.
+// Config configures a Controller. Fields that gossip.Config also has mean the same here.
 type Config struct {
 	Name      string
 	Cluster   string
@@ -69,7 +69,7 @@ type Hooks struct {
 	ResolveDepartures func(context.Context)
 
 	OnJoined func(contact member.Identity) // called after each join through a peer
-	OnRejoin func()                        // see membership.Events.OnRejoin
+	OnRejoin func()                        // see gossip.Events.OnRejoin
 }
 
 // Controller runs discovery for one node. Its methods are safe for concurrent use.

@@ -39,7 +39,7 @@ func (c *Controller) Forget(name string) {
 	}
 }
 
-// Join starts the search for the cluster and waits for its result. See membership.Cluster.Join.
+// Join starts the search for the cluster and waits for its result. See gossip.Cluster.Join.
 func (c *Controller) Join(ctx context.Context) error {
 	result := c.join.wait()
 	defer c.join.forget(result)

@@ -15,7 +15,7 @@ import (
 const reachPings = 3
 
 // AnswerReach handles a peer's reachability request within ContactTimeout. See
-// membership.Cluster.AnswerReach.
+// gossip.Cluster.AnswerReach.
 func (c *Controller) AnswerReach(ctx context.Context, req member.ReachRequest) (member.ReachReply, error) {
 	req.Addr = endpoint.Unmap(req.Addr)
 	if !endpoint.ValidName(req.Name) || req.Addr.IsValid() && !endpoint.ValidAddr(req.Addr) {

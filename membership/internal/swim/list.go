@@ -52,7 +52,7 @@ func (n *Node) Live() bool {
 	return n.Health == member.HealthAlive || n.Health == member.HealthSuspect
 }
 
-// Config configures a List. Fields that membership.EmbedConfig also has mean the same here.
+// Config configures a List. Fields that gossip.Config also has mean the same here.
 type Config struct {
 	Name      string
 	Cluster   string

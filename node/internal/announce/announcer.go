@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
@@ -29,7 +30,7 @@ type Config struct {
 
 // Node is the part of routing.Router that an Announcer uses.
 type Node interface {
-	Cluster() *membership.Cluster
+	Cluster() *gossip.Cluster
 	Stopping() bool
 	Go(func())
 }
@@ -64,6 +65,7 @@ type announcement struct {
 
 	appUnhealthy bool
 	cordoned     bool
+	labels       member.Labels
 	weight       float64
 	layer        extension.Announcement
 }
@@ -106,7 +108,7 @@ func (an *Announcer) AddService(service string) error {
 		return nil // every member serves it
 	}
 	err := an.publish(func(s *announcement) { s.served = s.served.with(service, true) })
-	if errors.Is(err, member.ErrMetaTooLarge) {
+	if errors.Is(err, member.ErrMetaTooLarge) && an.Labels() == (member.Labels{}) {
 		return fmt.Errorf("node: too many services: gossip can carry at most 55; group related methods into one service, as in %s.Add and %s.Get", service, service)
 	}
 	return err
@@ -132,7 +134,7 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 	edit(&next)
 	services := member.NewServices(next.served.all()...)
 	largest := member.Meta{
-		Boot: math.MaxUint64, Zone: an.cfg.Zone, Protocol: math.MaxUint16, Services: services,
+		Boot: math.MaxUint64, Zone: an.cfg.Zone, Protocol: math.MaxUint16, Services: services, Labels: next.labels,
 		Attributes: string(make([]byte, extension.AttributeBytes)),
 		Params:     member.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
 		Placement:  member.Placement{Version: math.MaxUint32, Digest: math.MaxUint64},
@@ -154,6 +156,7 @@ func (an *Announcer) Fill(m *member.Meta) {
 	m.Services = an.announced.services()
 	m.AppUnhealthy = an.announced.appUnhealthy
 	m.Weight = an.announced.weight
+	m.Labels = an.announced.labels
 	m.Deduplicated = an.announced.layer.Deduplicated
 	m.Attributes = an.announced.layer.Attributes
 	if m.State != membership.StateServing && !member.OwnsNothing(m.State) || an.node.Stopping() {
@@ -211,6 +214,17 @@ func (an *Announcer) SetWeight(weight float64) error {
 	}
 	return an.publish(func(a *announcement) { a.weight = weight })
 }
+
+// SetLabels announces new labels, unless they are invalid or do not fit.
+func (an *Announcer) SetLabels(pairs map[string]string) error {
+	labels, err := member.NewLabels(pairs)
+	if err != nil {
+		return err
+	}
+	return an.publish(func(a *announcement) { a.labels = labels })
+}
+
+func (an *Announcer) Labels() member.Labels { return an.announcement().labels }
 
 // RoundWeight rounds a weight to the thousandths that tables keep, and checks its range.
 func RoundWeight(weight float64) (float64, error) {

@@ -30,11 +30,14 @@ func (s *service) describeMembers(ctx context.Context, req *admin.MembersRequest
 	for _, share := range v.Table.Shares() {
 		shares[share.Name] = share.Fraction
 	}
+	if req.Service != "" && req.Service != routing.MeshName {
+		known = slices.DeleteFunc(known, func(m member.Info) bool { return !m.Services.HasName(req.Service) })
+	}
 	reach := s.reachability(ctx, v, known, req.Check)
 	reply := &admin.MembersReply{Members: make([]admin.MemberInfo, 0, len(known))}
 	for _, m := range known {
 		one := admin.MemberInfo{
-			Name: m.Name, Addr: m.Addr.String(), State: m.Health.String(),
+			Name: m.Name, Addr: m.Addr.String(), State: m.Health.String(), Labels: m.Labels.Map(),
 			Zone: m.Zone, Weight: m.Weight, Incarnation: m.Incarnation, Boot: member.FormatBoot(m.Boot), Reach: reach[m.Name],
 			AgeSeconds: time.Since(member.BootTime(m.Boot)).Seconds(),
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -176,7 +176,7 @@ func isOverload(err error) bool {
 }
 
 // recordOutcome updates the peer's load and health with an attempt that began at Router.Now start.
-func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *transport.Reply, err error) {
+func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *mux.Reply, err error) {
 	now := cc.caller.router.Now()
 	cc.finishedAt = now
 	code := rpc.OK

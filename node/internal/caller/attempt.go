@@ -16,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -63,7 +63,7 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 }
 
 // conclude records and classifies the result of exchange, and releases the reply.
-func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Duration, reply *transport.Reply, err error) (outcome, string, error) {
+func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Duration, reply *mux.Reply, err error) (outcome, string, error) {
 	if err == nil && (reply == nil || reply.Meta.StoreTime == 0) || err != nil && ctx.Err() == nil {
 		cc.recordOutcome(t, start, reply, err)
 	} else if t.counted {
@@ -91,7 +91,7 @@ func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Durat
 
 // exchange sends the call and waits for its reply. The reply is nil without an error for a one-way
 // call and for a stream that was opened.
-func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*transport.Reply, error) {
+func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mux.Reply, error) {
 	conn, err := cc.connect(ctx, t)
 	if err != nil {
 		return nil, err
@@ -100,7 +100,7 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*transport.Repl
 	if cc.lastErr != nil || cc.pauses > 0 { // time has passed since remaining was computed
 		cc.remaining = 0
 	}
-	var req transport.Request // a composite literal would cost a copy
+	var req mux.Request // a composite literal would cost a copy
 	req.Method = cc.call.Spec.Name()
 	req.Body = cc.body
 	req.Into = cc.call.Into
@@ -115,14 +115,14 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*transport.Repl
 	case cc.call.Spec.IsStream():
 		return cc.openStream(ctx, conn, t.name, &req)
 	case cc.call.OneWay:
-		cc.limit = min(cc.limit, transport.MaxOneWay)
+		cc.limit = min(cc.limit, mux.MaxOneWay)
 		return nil, conn.Notify(&req)
 	}
 	return conn.Call(ctx, &req)
 }
 
 // connect returns a connection to the attempt's peer, dialing if none is open.
-func (cc *clientCall) connect(ctx context.Context, t *attempt) (*transport.Conn, error) {
+func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mux.Conn, error) {
 	to := t.peer.ForPartition(t.partition)
 	if spec := cc.call.Spec; cc.sent > 1 && (spec == handoff.Push.Spec() || spec == handoff.Confirm.Spec()) {
 		to = t.peer.Spare() // the first connection may be full of calls that wait for this handoff
@@ -143,15 +143,15 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*transport.Conn,
 	return conn, err
 }
 
-func (cc *clientCall) effort(t *attempt) transport.Effort {
+func (cc *clientCall) effort(t *attempt) mux.Effort {
 	switch {
 	case !t.canFailOver:
-		return transport.Persist
+		return mux.Persist
 	case cc.isFirstPass():
 		// The owner has probably failed. If not, the fallback owner redirects the caller.
-		return transport.DialBriefly
+		return mux.DialBriefly
 	}
-	return transport.TryRelays
+	return mux.TryRelays
 }
 
 // isFirstPass reports whether no other node has redirected or refused the call yet.
@@ -171,7 +171,7 @@ func (cc *clientCall) needsLease() bool {
 // abandon waits until an attempt that has failed with cause can no longer start, and makes the later attempts name it. It
 // does so even if this node will not retry, because a client or the proxy may. It fails if the call ends meanwhile.
 func (cc *clientCall) abandon(ctx context.Context, t *attempt, cause error) error {
-	failed, ok := errors.AsType[*transport.CallError](cause)
+	failed, ok := errors.AsType[*mux.CallError](cause)
 	if !ok || failed.Abandoned == nil {
 		return nil
 	}
@@ -194,12 +194,12 @@ func (cc *clientCall) abandon(ctx context.Context, t *attempt, cause error) erro
 }
 
 // errExpiredUnsent means that the deadline passed before the stream was opened.
-var errExpiredUnsent = &transport.CallError{Unsent: true, Err: context.DeadlineExceeded}
+var errExpiredUnsent = &mux.CallError{Unsent: true, Err: context.DeadlineExceeded}
 
 // handleReply decodes and classifies a peer's reply. The string is the owner named by a redirect.
-func (cc *clientCall) handleReply(peer string, reply *transport.Reply) (outcome, string, error) {
+func (cc *clientCall) handleReply(peer string, reply *mux.Reply) (outcome, string, error) {
 	cc.served = reply.Meta.Takeover
-	if reply.Code == transport.CodeOK {
+	if reply.Code == mux.CodeOK {
 		cc.reached = true
 		v, err := rpcwire.DecodeReply(cc.call, reply)
 		if err != nil {
@@ -230,7 +230,7 @@ func (cc *clientCall) handleReply(peer string, reply *transport.Reply) (outcome,
 
 // handleFailure classifies an attempt that failed in the transport, without a reply.
 func (cc *clientCall) handleFailure(ctx context.Context, peer string, err error) (outcome, string, error) {
-	if !transport.IsUnsent(err) {
+	if !mux.IsUnsent(err) {
 		cc.reached = true
 	}
 	switch {
@@ -242,7 +242,7 @@ func (cc *clientCall) handleFailure(ctx context.Context, peer string, err error)
 		return done, "", rpcwire.RequestTooLong(cc.call.Spec, len(cc.body), cc.limit, peer)
 	}
 	cc.lost = rpcwire.LossOf(err)
-	if transport.IsUnsent(err) {
+	if mux.IsUnsent(err) {
 		return unsent, "", fmt.Errorf("%s could not be reached: %w", peer, err)
 	}
 	if cc.lost == rpcwire.Unresponsive {
@@ -286,19 +286,19 @@ func (cc *clientCall) unknown(err error) error {
 // be retried are aborted and sent to the fallback owner. Without one, or without
 // retries left, they are aborted once the peer
 // answers on another connection, such as a relayed one. The others keep waiting.
-func (cc *clientCall) watch(t *attempt) transport.Watch {
+func (cc *clientCall) watch(t *attempt) mux.Watch {
 	hasID := rpcstate.OfCall(cc.call).ID.Sent()
 	switch {
 	case rpcstate.OfCall(cc.call).Resumable:
-		return transport.Reroutable
+		return mux.Reroutable
 	case !hasID && (!cc.call.Spec.Idempotent() || cc.nested || cc.retries() <= 0):
-		return transport.Watched
+		return mux.Watched
 	case !t.canFailOver, cc.call.Spec.IsStream(), !hasID && cc.route.repeats >= cc.retries():
-		return transport.Reroutable
+		return mux.Reroutable
 	case hasID:
-		return transport.Abortable
+		return mux.Abortable
 	}
-	return transport.Yielding
+	return mux.Yielding
 }
 
 // unsafeBytes returns the bytes of s without copying. They must not be modified.
@@ -325,7 +325,7 @@ func (cc *clientCall) writeMeta(m *wire.Meta, t *attempt) {
 }
 
 // openStream opens the call's stream on conn. A non-nil reply means that the peer refused it.
-func (cc *clientCall) openStream(ctx context.Context, conn *transport.Conn, peer string, req *transport.Request) (*transport.Reply, error) {
+func (cc *clientCall) openStream(ctx context.Context, conn *mux.Conn, peer string, req *mux.Request) (*mux.Reply, error) {
 	if req.AcceptTimeout = time.Until(cc.deadline); req.AcceptTimeout <= 0 {
 		return nil, errExpiredUnsent
 	}

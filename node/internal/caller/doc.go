@@ -8,8 +8,8 @@
 //  1. On a, rpc/method.go builds an rpc.Call. caller.go and clientcall.go run the interceptors, set the deadline, and
 //     encode the request once.
 //  2. keyed.go maps the key to its owner in the current view. For a local key it calls Server.ServeLocal.
-//  3. attempt.go appends the frame to the write buffer of the partition's connection (transport/call.go), and waits.
-//  4. On b, transport/read.go checks the limits, and queues the call for the worker pool.
+//  3. attempt.go appends the frame to the write buffer of the partition's connection (transport/mux/call.go), and waits.
+//  4. On b, transport/mux/read.go checks the limits, and queues the call for the worker pool.
 //  5. server/serve.go checks the caller's role, the access policy, ownership, the partition gate and the concurrency
 //     limit.
 //  6. server/inbound.go decodes the request, runs the interceptors and the handler, and writes the reply, which the
@@ -19,9 +19,9 @@
 // testdata.
 //
 // A fallback owner probes the owner before it takes over (routing/probe.go). If the owner answers, it sends the call back
-// (server/takeover.go), and the caller connects to the owner through a relay (transport/relay.go). No retry is sent while
-// the abandoned attempt could still start (transport/lease.go).
+// (server/takeover.go), and the caller connects to the owner through a relay (transport/mux/relay.go). No retry is sent while
+// the abandoned attempt could still start (transport/mux/lease.go).
 //
 // The timeouts of pings, dials and probes follow each peer's measured round trip
-// (transport/roundtrip.go). Other short timeouts between nodes add it with outbound.PlusLatency.
+// (transport/mux/roundtrip.go). Other short timeouts between nodes add it with outbound.PlusLatency.
 package caller

@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // local makes one attempt on this node and releases key. The outcome is done, missing, or unsent if
@@ -107,7 +107,7 @@ func (cc *clientCall) encodeLocal() error {
 	}
 	limit := cc.caller.codec.Limit
 	if cc.call.OneWay {
-		limit = min(limit, transport.MaxOneWay)
+		limit = min(limit, mux.MaxOneWay)
 	}
 	if len(cc.body) > limit {
 		return rpcwire.RequestTooLong(cc.call.Spec, len(cc.body), limit, cc.caller.cfg.Name)

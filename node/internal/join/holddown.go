@@ -4,13 +4,13 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
 // holdDownLeft returns the remaining time for which flap damping keeps this node from owning keys. It returns 0 if the
 // hold-down has expired or was waived, or if one of the node's services has no other server.
-func (j *Joiner) holdDownLeft(v *routing.View, cluster *membership.Cluster) time.Duration {
+func (j *Joiner) holdDownLeft(v *routing.View, cluster *gossip.Cluster) time.Duration {
 	until := cluster.DampedUntil()
 	if until.IsZero() || until.UnixNano() == j.waived.Load() {
 		return 0
@@ -24,7 +24,7 @@ func (j *Joiner) holdDownLeft(v *routing.View, cluster *membership.Cluster) time
 }
 
 // waitHoldDown waits until this node's hold-down no longer applies, or ctx is done.
-func (j *Joiner) waitHoldDown(ctx context.Context, cluster *membership.Cluster) error {
+func (j *Joiner) waitHoldDown(ctx context.Context, cluster *gossip.Cluster) error {
 	for {
 		v := j.router.View()
 		until := cluster.DampedUntil()

@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
@@ -160,7 +161,7 @@ func (j *Joiner) awaitRoute(ctx context.Context, name string, boot uint64) error
 }
 
 // announce gossips that this node has joined, and which services it serves.
-func (j *Joiner) announce(cluster *membership.Cluster) error {
+func (j *Joiner) announce(cluster *gossip.Cluster) error {
 	j.announcer.MarkJoined()
 	own := member.Meta{State: membership.StateServing}
 	if j.announcer.Fill(&own); own.State == membership.StateServing {

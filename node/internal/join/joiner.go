@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/announce"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -53,7 +54,7 @@ func New(ctx context.Context, rt *routing.Router, a *announce.Announcer, caller 
 // Start starts gossip, after adding the node's identity and callbacks to cfg. storeName is the
 // location of the peer store, for messages. cfg.Events.OnChange, if set, is called until
 // the node begins to stop.
-func (j *Joiner) Start(cfg membership.EmbedConfig, storeName string) (*membership.Cluster, error) {
+func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, error) {
 	observe := cfg.Events.OnChange
 	onChange := func(s *member.Snapshot) {
 		if observe != nil && !j.router.Stopping() { // members that leave together must find each other again
@@ -66,24 +67,25 @@ func (j *Joiner) Start(cfg membership.EmbedConfig, storeName string) (*membershi
 	j.knownPeers = len(cfg.Join.KnownPeers)
 	j.storeName = storeName
 	cfg.Name = j.cfg.Name
-	cfg.Profile = j.cfg.Profile
+	cfg.Profile = gossip.Profile(j.cfg.Profile)
 	cfg.Logger = j.cfg.Log
 	cfg.RandSeed = j.cfg.Seed
 	cfg.Meta.Boot = j.cfg.Boot
 	cfg.Meta.Zone = j.cfg.Zone
+	cfg.Meta.Labels = j.announcer.Labels()
 	cfg.Meta.Weight = j.cfg.Weight
 	cfg.Meta.State = membership.StateJoining
 	cfg.Meta.Params = member.TableParams{Partitions: j.cfg.Table.Partitions, SlackPermille: uint16(j.cfg.Table.SlackPermille)}
-	cfg.Identify = membership.IdentifyThrough(j.router.Endpoint)
+	cfg.Identify = gossip.IdentifyThrough(j.router.Endpoint)
 	cfg.Reach = j.askReach
 	cfg.Services = func() member.Services { return member.NewServices(j.announcer.Offered()...) }
-	cfg.Events = membership.Events{OnChange: onChange, OnSuspect: j.onSuspect, OnRejoin: j.rejoin, OnDamped: j.onDamped, OnPaused: j.router.SetPaused}
+	cfg.Events = gossip.Events{OnChange: onChange, OnSuspect: j.onSuspect, OnRejoin: j.rejoin, OnDamped: j.onDamped, OnPaused: j.router.SetPaused}
 	cfg.Events.OnAck = j.router.Endpoint.ObserveRoundTrip
 	cfg.Events.OnRefute = j.events.OnRefute
 	if j.cfg.TLS != nil {
 		cfg.Network = portmux.GossipNetwork(j.cfg.TLS, cfg.Network)
 	}
-	cluster, err := membership.Embed(cfg)
+	cluster, err := gossip.New(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -115,7 +117,7 @@ func (j *Joiner) WhyWaiting(v *routing.View) string {
 	return ""
 }
 
-func (j *Joiner) whyNotJoined(c *membership.Cluster) string {
+func (j *Joiner) whyNotJoined(c *gossip.Cluster) string {
 	if c.Listening() {
 		return "it is listening for existing members before it bootstraps a cluster"
 	}

@@ -5,11 +5,11 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // Reach asks a node to test whether the caller is reachable at its advertised address. A joining
@@ -85,7 +85,7 @@ func holdDownOf(millis uint64) time.Duration {
 
 // askReach calls Reach on the node at addr. Membership calls it before joining through that node.
 func (j *Joiner) askReach(ctx context.Context, addr netip.AddrPort, ask member.ReachRequest) (member.ReachReply, error) {
-	conn, err := membership.Dial(ctx, j.router.Endpoint, addr, ask.To)
+	conn, err := gossip.Dial(ctx, j.router.Endpoint, addr, ask.To)
 	if err != nil {
 		return member.ReachReply{}, err
 	}
@@ -101,13 +101,13 @@ func (j *Joiner) askReach(ctx context.Context, addr netip.AddrPort, ask member.R
 }
 
 // callReach calls Reach on a connection, which may lead to a node that is not a member yet.
-func (j *Joiner) callReach(ctx context.Context, conn *transport.Conn, req *ReachRequest) (member.ReachReply, error) {
+func (j *Joiner) callReach(ctx context.Context, conn *mux.Conn, req *ReachRequest) (member.ReachReply, error) {
 	body, err := Reach.Spec().Request().Encode(nil, req, 0)
 	if err != nil {
 		return member.ReachReply{}, err
 	}
 	due, _ := ctx.Deadline()
-	reply, err := conn.Call(ctx, &transport.Request{
+	reply, err := conn.Call(ctx, &mux.Request{
 		Method: Reach.Name(), Deadline: due, Body: body,
 		Meta: rpcwire.NodeMeta(),
 	})
@@ -115,7 +115,7 @@ func (j *Joiner) callReach(ctx context.Context, conn *transport.Conn, req *Reach
 		return member.ReachReply{}, err
 	}
 	defer reply.Release()
-	if reply.Code != transport.CodeOK {
+	if reply.Code != mux.CodeOK {
 		err := rpcwire.ErrorOf(reply)
 		switch rpc.CodeOf(err) {
 		case rpc.Unimplemented, rpc.PermissionDenied, rpc.Unauthenticated:

@@ -6,7 +6,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // A client validates the membership events that it receives from a member.
@@ -16,7 +16,7 @@ func TestApplyRejectsInvalidEvents(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.Endpoint, err = transport.NewEndpoint(transport.Config{}); err != nil {
+	if r.Endpoint, err = mux.NewEndpoint(mux.Config{}); err != nil {
 		t.Fatal(err)
 	}
 	defer r.Endpoint.Close()

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 const (
@@ -22,7 +22,7 @@ const (
 
 // Await waits until every serving member has been verified or rejected, for at most
 // joinVerifyTimeout. It fails if ctx is done or the membership cannot be synchronized.
-func (vf *Verifier) Await(ctx context.Context, cluster *membership.Cluster) error {
+func (vf *Verifier) Await(ctx context.Context, cluster *gossip.Cluster) error {
 	if vf.cfg.TLS == nil {
 		return nil
 	}
@@ -47,12 +47,12 @@ func (vf *Verifier) Await(ctx context.Context, cluster *membership.Cluster) erro
 // a peer again if its certificate is about to expire or is no longer valid. It runs only with TLS.
 func (vf *Verifier) Watch() {
 	creds := vf.cfg.TLS.Own()
-	attempted := make(map[*transport.Peer]time.Time)
+	attempted := make(map[*mux.Peer]time.Time)
 	for {
 		next := deadline.Earlier(time.Now().Add(certCheckInterval), vf.checkOwnCert())
 		newTrust := vf.cfg.TLS.Own() != creds
 		creds = vf.cfg.TLS.Own()
-		latest := make(map[*transport.Peer]time.Time, len(attempted))
+		latest := make(map[*mux.Peer]time.Time, len(attempted))
 		for _, p := range vf.router.View().Peers {
 			if at, ok := attempted[p.Peer]; ok {
 				latest[p.Peer] = at
@@ -84,7 +84,7 @@ func (vf *Verifier) checkPeerCert(p *Peer, newTrust bool) (due time.Time, needed
 	if p.identity != identityVerified || len(p.chain) == 0 {
 		return due, false
 	}
-	end := transport.ChainExpiry(p.chain)
+	end := mux.ChainExpiry(p.chain)
 	now := time.Now()
 	margin := min(maxRenewMargin, end.Sub(p.chain[0].NotBefore)/10)
 	switch {

@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // DirectRole returns the role of a non-member that is connected to this node: certificateRole or
@@ -28,7 +28,7 @@ const MemberWait = 2 * time.Second
 // IdentityOf returns the caller identity of a connected peer according to v. A matching name is not
 // enough to count as a member: a non-member can hold a certificate from the same CA or, without
 // TLS, claim any name.
-func (v *View) IdentityOf(p transport.Identity) rpc.Identity {
+func (v *View) IdentityOf(p mux.Identity) rpc.Identity {
 	who := rpc.Identity{Name: p.Subject, Verified: p.Verified, Role: DirectRole(p.Verified, p.Role)}
 	if known := v.peerByIdentity(p); known != nil {
 		who.Member = known.identity == identityVerified
@@ -43,7 +43,7 @@ func (v *View) IdentityOf(p transport.Identity) rpc.Identity {
 }
 
 // peerByIdentity returns the member with the name and boot id of p, or nil.
-func (v *View) peerByIdentity(p transport.Identity) *Peer {
+func (v *View) peerByIdentity(p mux.Identity) *Peer {
 	if known := v.Peers[p.Name]; known != nil && known.boot == p.Boot {
 		return known
 	}
@@ -53,7 +53,7 @@ func (v *View) peerByIdentity(p transport.Identity) *Peer {
 // Vouches reports whether p is a member that is verified, or was until its certificate expired.
 // Such a peer may send messages, and its connections may outlive their certificate: either a
 // newer one has verified it, or it must still hand off its partitions.
-func (r *Router) Vouches(p transport.Identity) bool {
+func (r *Router) Vouches(p mux.Identity) bool {
 	known := r.view.Load().peerByIdentity(p)
 	return known != nil && (known.identity == identityVerified || known.identity == identityExpired)
 }

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // A member whose certificate has expired is not verified, though its connections stay. Those of
@@ -24,7 +24,7 @@ func TestIdentityFollowsCertificateExpiry(t *testing.T) {
 	} {
 		r := new(Router)
 		r.view.Store(&View{Peers: map[string]*Peer{"x": {boot: 7, identity: c.identity}}})
-		id := transport.Identity{Name: "x", Subject: "x", Boot: c.boot, Verified: true}
+		id := mux.Identity{Name: "x", Subject: "x", Boot: c.boot, Verified: true}
 		want := rpc.Identity{Name: "x", Member: c.member, Verified: c.verified, Role: rpc.RoleCall}
 		if c.member {
 			want.Role = rpc.RoleAdmin
@@ -32,7 +32,7 @@ func TestIdentityFollowsCertificateExpiry(t *testing.T) {
 		if got, vouched := r.View().IdentityOf(id), r.Vouches(id); got != want || vouched != c.vouched {
 			t.Errorf("%v, boot id %d: %+v, vouched for: %v", c.identity, c.boot, got, vouched)
 		}
-		if r.Vouches(transport.Identity{Subject: "x", Boot: 7, Verified: true}) {
+		if r.Vouches(mux.Identity{Subject: "x", Boot: 7, Verified: true}) {
 			t.Error("a client is vouched for by its name")
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -196,7 +196,7 @@ func (is *Isolation) check(p *Peer) linkCheck {
 	}
 	defer reply.Release()
 	switch canCall, ok := wire.Bool(reply.Body); {
-	case !ok || reply.Code != transport.CodeOK:
+	case !ok || reply.Code != mux.CodeOK:
 		return linkUnconfirmed
 	case canCall:
 		return linkBothWays

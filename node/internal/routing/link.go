@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // link holds the probe results, bypass state and call statistics of one peer process. All views
@@ -21,8 +21,8 @@ type link struct {
 
 	relayLog, takeoverLog logLimit
 
-	conns []*transport.Peer // Config.Connections handles; the first is Peer.Peer
-	spare *transport.Peer   // dialed only for handoffs that failed on the first connection
+	conns []*mux.Peer // Config.Connections handles; the first is Peer.Peer
+	spare *mux.Peer   // dialed only for handoffs that failed on the first connection
 
 	attempts stats.ByCode  // call attempts by status code
 	health   *outlier.Peer // outlier statistics of calls to the process
@@ -58,7 +58,7 @@ func (ls *Links) onEject(of *outlier.Peer, wait time.Duration) {
 
 // NoteConn reports p's address to membership as a join candidate if conn leads to a process with a
 // different boot id. A restarted member may have failed to find the cluster. conn may be nil.
-func (ls *Links) NoteConn(p *Peer, conn *transport.Conn) {
+func (ls *Links) NoteConn(p *Peer, conn *mux.Conn) {
 	if conn == nil || conn.Peer().Boot == p.boot || ls.cfg.External {
 		return
 	}
@@ -109,12 +109,12 @@ func (p *Peer) Ejected(now time.Duration) bool { return p.link.health.Ejected(no
 
 // ForPartition returns the connection handle for a partition. The mapping is fixed, so calls to a
 // key stay in order. Calls without a key pass a negative partition, and use the first connection.
-func (p *Peer) ForPartition(partition int64) *transport.Peer {
+func (p *Peer) ForPartition(partition int64) *mux.Peer {
 	return p.link.conns[max(partition, 0)%int64(len(p.link.conns))]
 }
 
 // Spare returns the handle of an additional connection to p, which is dialed on first use.
-func (p *Peer) Spare() *transport.Peer { return p.link.spare }
+func (p *Peer) Spare() *mux.Peer { return p.link.spare }
 
 // RecordAttempt counts an attempt to p that completed at now. failed counts against p's health.
 func (ls *Links) RecordAttempt(p *Peer, code rpc.Code, failed bool, now, took time.Duration) {

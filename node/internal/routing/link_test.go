@@ -9,12 +9,13 @@ import (
 
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // An error reply from a live process never counts as a lost connection.
 func TestReplyIsNeverConnectionLoss(t *testing.T) {
 	t.Parallel()
-	unsent := func(err error) error { return &transport.CallError{Unsent: true, Err: err} }
+	unsent := func(err error) error { return &mux.CallError{Unsent: true, Err: err} }
 	for _, c := range []struct {
 		err   error
 		loss  rpcwire.Loss
@@ -24,8 +25,8 @@ func TestReplyIsNeverConnectionLoss(t *testing.T) {
 		{unsent(errors.New("probe timed out")), rpcwire.NoConnection, false},
 		{unsent(fmt.Errorf("%w to b: %w", transport.ErrBackoff, errors.New("connection refused"))), rpcwire.NoConnection, false},
 		{unsent(transport.ErrHandshakeTimeout), rpcwire.NoConnection, false},
-		{&transport.CallError{Err: fmt.Errorf("%w: %w", transport.ErrClosed, io.EOF)}, rpcwire.BrokeInFlight, false},
-		{&transport.CallError{Err: fmt.Errorf("%w: %w", transport.ErrClosed, transport.ErrKeepalive)}, rpcwire.BrokeInFlight, false},
+		{&mux.CallError{Err: fmt.Errorf("%w: %w", transport.ErrClosed, io.EOF)}, rpcwire.BrokeInFlight, false},
+		{&mux.CallError{Err: fmt.Errorf("%w: %w", transport.ErrClosed, transport.ErrKeepalive)}, rpcwire.BrokeInFlight, false},
 		{unsent(transport.ErrClosed), rpcwire.NotLost, false}, // by this node itself
 		{unsent(fmt.Errorf("%w to b: %w", transport.ErrBackoff, fmt.Errorf("%w (reported by the peer)", transport.ErrTooManyConns))), rpcwire.NotLost, true},
 		{unsent(fmt.Errorf("%w (reported by the peer)", transport.ErrShutdown)), rpcwire.NotLost, true},

@@ -15,12 +15,12 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/inflight"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // Peer is a view's handle for another member.
 type Peer struct {
-	*transport.Peer
+	*mux.Peer
 	boot      uint64
 	state     membership.State
 	identity  identityState
@@ -108,7 +108,7 @@ func (ls *Links) peerOf(m *member.Info, old *Peer) *Peer {
 	return p
 }
 
-func connectedTo(p *transport.Peer, boot uint64) bool {
+func connectedTo(p *mux.Peer, boot uint64) bool {
 	c := p.Current()
 	return c != nil && c.Peer().Boot == boot
 }
@@ -116,7 +116,7 @@ func connectedTo(p *transport.Peer, boot uint64) bool {
 // closePeer closes the connections to a member that was removed or has restarted, except those in
 // keep, so that calls to a dead process fail fast. If the member was draining, in-flight calls
 // first get retireTimeout to complete.
-func (ls *Links) closePeer(p *Peer, keep ...*transport.Peer) {
+func (ls *Links) closePeer(p *Peer, keep ...*mux.Peer) {
 	if p == nil {
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 const (
@@ -181,7 +182,7 @@ func (pr *probe) dial() bool {
 }
 
 // leadsToPeer returns false if the peer has restarted.
-func (pr *probe) leadsToPeer(conn *transport.Conn) bool {
+func (pr *probe) leadsToPeer(conn *mux.Conn) bool {
 	pr.links.NoteConn(pr.peer, conn)
 	return conn.Peer().Boot == pr.peer.boot
 }
@@ -209,11 +210,11 @@ func (pr *probe) withTimeout(latency, grace time.Duration) (context.Context, con
 // rejectedByLivePeer reports whether err comes from a peer that is alive but overloaded or shutting
 // down.
 func rejectedByLivePeer(err error) bool {
-	var call *transport.CallError // any other error is a local timeout or cancellation
+	var call *mux.CallError // any other error is a local timeout or cancellation
 	return errors.As(err, &call) && rpcwire.LossOf(err) == rpcwire.NotLost && !errors.Is(err, transport.ErrClosed)
 }
 
-func sendPing(ctx context.Context, conn *transport.Conn) error {
+func sendPing(ctx context.Context, conn *mux.Conn) error {
 	reply, err := callWithoutRequest(ctx, conn, adminrpc.Ping.Name())
 	if err == nil {
 		reply.Release()
@@ -221,10 +222,10 @@ func sendPing(ctx context.Context, conn *transport.Conn) error {
 	return err
 }
 
-func callWithoutRequest(ctx context.Context, conn *transport.Conn, method string) (*transport.Reply, error) {
+func callWithoutRequest(ctx context.Context, conn *mux.Conn, method string) (*mux.Reply, error) {
 	const emptyMap = 0x80
 	due, _ := ctx.Deadline()
-	return conn.Call(ctx, &transport.Request{Method: method, Deadline: due, Body: []byte{emptyMap}, Meta: rpcwire.NodeMeta()})
+	return conn.Call(ctx, &mux.Request{Method: method, Deadline: due, Body: []byte{emptyMap}, Meta: rpcwire.NodeMeta()})
 }
 
 // HasExited reports whether a process counts as exited: it is no longer a member (even if wrongly
@@ -248,7 +249,7 @@ func (p *Peer) RedialProvesExit(ctx context.Context, partition int64, boot uint6
 	return !errors.Is(err, transport.ErrClosed) && provesExit(ctx, conn, err, boot)
 }
 
-func provesExit(ctx context.Context, conn *transport.Conn, err error, boot uint64) bool {
+func provesExit(ctx context.Context, conn *mux.Conn, err error, boot uint64) bool {
 	switch {
 	case err == nil:
 		return conn.Peer().Boot != boot // gossip may not have seen the restart yet

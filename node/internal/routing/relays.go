@@ -12,12 +12,12 @@ import (
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
-// Candidates implements transport.Relays. It includes one of the target's successors, because a member that nobody can
+// Candidates implements mux.Relays. It includes one of the target's successors, because a member that nobody can
 // dial keeps connections to those; see Isolation.
-func (r *Router) Candidates(target string, limit int) (relays []*transport.Peer) {
+func (r *Router) Candidates(target string, limit int) (relays []*mux.Peer) {
 	v := r.View()
 	random := rand.New(rand.NewPCG(r.cfg.Seed, r.picks.Add(1)))
 	pick := func(peers []*Peer, count int) {
@@ -35,8 +35,8 @@ func (r *Router) Candidates(target string, limit int) (relays []*transport.Peer)
 	return relays
 }
 
-// Member implements transport.Relays.
-func (r *Router) Member(name string) *transport.Peer {
+// Member implements mux.Relays.
+func (r *Router) Member(name string) *mux.Peer {
 	if p := r.View().Peers[name]; p != nil && !r.cfg.External {
 		return p.Peer
 	}
@@ -56,7 +56,7 @@ func (v *View) successors(name string, limit int) (peers []*Peer) {
 }
 
 // Connect returns a direct or relayed connection for handle, which is one of p's.
-func (ls *Links) Connect(ctx context.Context, p *Peer, handle *transport.Peer, effort transport.Effort) (*transport.Conn, error) {
+func (ls *Links) Connect(ctx context.Context, p *Peer, handle *mux.Peer, effort mux.Effort) (*mux.Conn, error) {
 	conn, err := handle.Reach(ctx, effort)
 	ls.NoteConn(p, conn)
 	if err == nil && conn.Relay() != "" && p.link.relayLog.allow(ls.router.Now()) {
@@ -73,10 +73,10 @@ const (
 
 // AwaitDirect gives a slow link to p time to provide a connection for handle. Call it before a bulk transfer, which would
 // congest the links of a relay too, and so starve the indirect probes of gossip.
-func (ls *Links) AwaitDirect(ctx context.Context, p *Peer, handle *transport.Peer) {
+func (ls *Links) AwaitDirect(ctx context.Context, p *Peer, handle *mux.Peer) {
 	began := ls.router.Now()
 	for ls.router.Now() >= time.Duration(p.link.slowUntil.Load()) && ctx.Err() == nil {
-		if _, err := handle.Reach(ctx, transport.DialBriefly); handle.Current() != nil || err != nil && handle.Failing() != nil {
+		if _, err := handle.Reach(ctx, mux.DialBriefly); handle.Current() != nil || err != nil && handle.Failing() != nil {
 			return
 		}
 		if ls.router.Now()-began >= directPatience {

@@ -18,12 +18,14 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/journal"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // Config configures a Router. Fields without a comment are those of node.Config, with the defaults
@@ -64,7 +66,7 @@ type Config struct {
 type Router struct {
 	// Endpoint opens the connections to peers. Set it before any other use of the Router. It is not
 	// in Config, because the endpoint calls back into the Router.
-	Endpoint *transport.Endpoint
+	Endpoint *mux.Endpoint
 	Started  time.Time // the origin of Now
 
 	Links     *Links
@@ -73,7 +75,7 @@ type Router struct {
 	Journal   *journal.Journal
 
 	cfg     Config
-	cluster atomic.Pointer[membership.Cluster]
+	cluster atomic.Pointer[gossip.Cluster]
 	placer  placer
 
 	tasks             sync.WaitGroup
@@ -123,10 +125,10 @@ func (r *Router) Go(f func()) { r.tasks.Go(f) }
 func (r *Router) History() []adminrpc.TableChange { return r.Journal.History() }
 
 // SetCluster must be called before c starts.
-func (r *Router) SetCluster(c *membership.Cluster) { r.cluster.Store(c) }
+func (r *Router) SetCluster(c *gossip.Cluster) { r.cluster.Store(c) }
 
 // Cluster returns the gossip cluster, or nil before SetCluster.
-func (r *Router) Cluster() *membership.Cluster { return r.cluster.Load() }
+func (r *Router) Cluster() *gossip.Cluster { return r.cluster.Load() }
 
 // Self returns this node's own load. It is reset when the weight changes.
 func (r *Router) Self() *balance.Node { return r.placer.self.Load() }

@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 const (
@@ -65,7 +66,7 @@ func (vf *Verifier) Describe(v *View, m *member.Info) (identity, doubt string, d
 }
 
 type verifyResult struct {
-	peer     *transport.Peer
+	peer     *mux.Peer
 	identity identityState
 	chain    []*x509.Certificate // the chain that was verified or has expired
 	err      error               // why the peer is not verified
@@ -83,7 +84,7 @@ func (vf *Verifier) start(p *Peer) {
 }
 
 // verify retries with backoff until the member is verified or removed, or the node stops.
-func (vf *Verifier) verify(p *transport.Peer, boot uint64) {
+func (vf *Verifier) verify(p *mux.Peer, boot uint64) {
 	random := rand.New(rand.NewPCG(vf.cfg.Seed, boot))
 	slots := vf.firstSlots
 	for failures := 0; ; {
@@ -116,7 +117,7 @@ func (vf *Verifier) verify(p *transport.Peer, boot uint64) {
 
 // verifyOnce connects to p and returns its certificate chain. The TLS handshake checks the name,
 // and verifyOnce checks that the boot id is the one that gossip announced.
-func (vf *Verifier) verifyOnce(slots chan struct{}, p *transport.Peer, boot uint64) ([]*x509.Certificate, error) {
+func (vf *Verifier) verifyOnce(slots chan struct{}, p *mux.Peer, boot uint64) ([]*x509.Certificate, error) {
 	select {
 	case slots <- struct{}{}:
 		defer func() { <-slots }()
@@ -125,7 +126,7 @@ func (vf *Verifier) verifyOnce(slots chan struct{}, p *transport.Peer, boot uint
 	}
 	conn, err := p.Conn(vf.ctx) // Handshakes are slow when many nodes start at once, and relays would add to them.
 	if err != nil && !isRejection(err) {
-		if relayed, relayErr := p.Reach(vf.ctx, transport.TryRelays); relayErr == nil {
+		if relayed, relayErr := p.Reach(vf.ctx, mux.TryRelays); relayErr == nil {
 			conn, err = relayed, nil
 		}
 	}
@@ -137,7 +138,7 @@ func (vf *Verifier) verifyOnce(slots chan struct{}, p *transport.Peer, boot uint
 
 // peerChain returns the certificate chain of conn's peer. It fails if the peer's boot id is not
 // boot.
-func peerChain(conn *transport.Conn, boot uint64) ([]*x509.Certificate, error) {
+func peerChain(conn *mux.Conn, boot uint64) ([]*x509.Certificate, error) {
 	if got := conn.Peer().Boot; got != boot {
 		return nil, fmt.Errorf("%w: peer has boot id %x, want %x", transport.ErrWrongPeer, got, boot)
 	}

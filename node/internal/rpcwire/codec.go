@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -47,7 +47,7 @@ func UnsupportedEncoding(encoding uint8) error {
 
 // DecodeReply decodes a reply into the method's reply type. A raw reply is not copied if it
 // came in parts or was read directly into call.Into.
-func DecodeReply(call *rpc.Call, reply *transport.Reply) (any, error) {
+func DecodeReply(call *rpc.Call, reply *mux.Reply) (any, error) {
 	spec := call.Spec
 	if encoding := reply.Meta.Encoding; encoding != 0 {
 		return nil, UnsupportedEncoding(encoding)

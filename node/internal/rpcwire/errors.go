@@ -10,18 +10,19 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // IsTooLarge reports whether a request exceeds the size that the peer accepts. An error that the
 // peer itself reports about a frame does not count.
 func IsTooLarge(err error) bool {
-	var ce *transport.CallError
+	var ce *mux.CallError
 	return errors.As(err, &ce) && ce.Err == transport.ErrBodyTooLarge
 }
 
-// Cause strips the transport.CallError wrapper, which records whether a call was sent, from err.
+// Cause strips the mux.CallError wrapper, which records whether a call was sent, from err.
 func Cause(err error) error {
-	if ce, ok := errors.AsType[*transport.CallError](err); ok {
+	if ce, ok := errors.AsType[*mux.CallError](err); ok {
 		return ce.Err
 	}
 	return err
@@ -33,7 +34,7 @@ func IsDeadline(err error) bool {
 	return Cause(err) == context.DeadlineExceeded
 }
 
-func ErrorOf(reply *transport.Reply) *rpc.Error {
+func ErrorOf(reply *mux.Reply) *rpc.Error {
 	e := failure.Failure{
 		Code:       rpc.Code(reply.Code),
 		Message:    string(reply.Meta.Message),
@@ -92,7 +93,7 @@ const (
 // LossOf classifies a transport error. It returns NotLost if the peer is reachable but rejected the
 // call, or the cause is local, such as a limit, a shutdown or a cancellation.
 func LossOf(err error) Loss {
-	var call *transport.CallError
+	var call *mux.CallError
 	switch {
 	case !errors.As(err, &call), call.Err == transport.ErrClosed:
 		return NotLost // ErrClosed: this node closed the connection, because the member was removed

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/pipe"
 )
 
@@ -22,7 +23,7 @@ type clientStream struct {
 	status func() error // returns the handler's final error; valid after io.EOF
 }
 
-// rawStream is a *transport.Stream or the caller's side of a pipe.Pipe.
+// rawStream is a *mux.Stream or the caller's side of a pipe.Pipe.
 type rawStream interface {
 	Send(msg []byte) error
 	Recv() ([]byte, error)
@@ -56,13 +57,13 @@ func (s *clientStream) Recv() ([]byte, error) {
 }
 
 // RemoteStream returns the caller's side of a stream that a peer serves.
-func RemoteStream(s *transport.Stream, spec *rpc.Spec) rpc.RawStream {
+func RemoteStream(s *mux.Stream, spec *rpc.Spec) rpc.RawStream {
 	return &clientStream{spec: spec, rawStream: s, status: func() error {
 		status, err := s.Status()
 		switch {
 		case err != nil:
 			return brokenStream(spec, RecvError(err))
-		case status.Code != transport.CodeOK:
+		case status.Code != mux.CodeOK:
 			return ErrorOf(status)
 		}
 		return nil

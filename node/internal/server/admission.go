@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -123,7 +123,7 @@ func outcomeOf(ctx context.Context, e *rpc.Error) admission.Outcome {
 	return admission.Done
 }
 
-func (s *Server) replyOverloaded(in *transport.Incoming, e *rpc.Error) {
+func (s *Server) replyOverloaded(in *mux.Incoming, e *rpc.Error) {
 	refusal := s.refusal(s.router.View(), "%s", e.Message)
 	refusal.Pushback = dispatch.Pushback(e)
 	_ = in.Reply(uint64(e.Code), refusal, nil)

@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -49,7 +49,7 @@ func denialMessage(method string, required rpc.Role, caller rpc.Identity) string
 
 // authorizeRemote authorizes a call that arrived on a connection. If it returns false, it has
 // already sent the error reply.
-func (s *Server) authorizeRemote(in *transport.Incoming, spec *rpc.Spec) bool {
+func (s *Server) authorizeRemote(in *mux.Incoming, spec *rpc.Spec) bool {
 	required := spec.Role()
 	roleSuffices := required < rpc.RoleAdmin && !s.Policy.Enabled() || required == rpc.RoleRead
 	if in.Meta.Caller != 0 {
@@ -74,7 +74,7 @@ func (s *Server) authorizeRemote(in *transport.Incoming, spec *rpc.Spec) bool {
 // admin or falls under the access policy. With TLS, a node certificate is not enough: the node must be
 // a member. It may have just joined, so the call waits for gossip, and the rejection is retryable.
 // Reach is exempt, because nodes call it before joining.
-func (s *Server) authorizeNode(in *transport.Incoming, spec *rpc.Spec) bool {
+func (s *Server) authorizeNode(in *mux.Incoming, spec *rpc.Spec) bool {
 	if !s.cfg.TLS || s.peerStateOf(in).identity.Member || spec == join.Reach.Spec() {
 		return true
 	}

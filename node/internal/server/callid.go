@@ -6,7 +6,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // checkMetadata returns the refusal of a call that lacks the right id, or that an entity's handler must not make, or nil.
@@ -21,7 +21,7 @@ func (h *handler) checkMetadata(oneWay bool, metadata func(key string) (string, 
 
 // acceptsMetadata reports whether a call passes checkMetadata. If it returns false, it has already sent the
 // refusal.
-func (s *Server) acceptsMetadata(in *transport.Incoming, h *handler) bool {
+func (s *Server) acceptsMetadata(in *mux.Incoming, h *handler) bool {
 	e := h.checkMetadata(in.OneWay(), func(key string) (string, bool) { return rpcwire.Lookup(in.Meta.User, key) })
 	if e != nil {
 		refusal := s.refusal(s.router.View(), "%s", e.Message)

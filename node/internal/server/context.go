@@ -13,8 +13,8 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/callctx"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -35,7 +35,7 @@ type callContext struct {
 
 // contextFor returns the handler's context for a call. The inline calls of one connection reuse a
 // single context.
-func (s *Server) contextFor(in *transport.Incoming, h *handler, key *Key) *callContext {
+func (s *Server) contextFor(in *mux.Incoming, h *handler, key *Key) *callContext {
 	ctx, reused := in.Scratch.(*callContext)
 	if !reused {
 		ctx = new(callContext)
@@ -92,12 +92,12 @@ type peerState struct {
 	logged      bool // a rejected forwarded call has already been logged
 }
 
-func (s *Server) peerIdentity(in *transport.Incoming) rpc.Identity {
+func (s *Server) peerIdentity(in *mux.Incoming) rpc.Identity {
 	return s.peerStateOf(in).identity
 }
 
 // peerStateOf returns the cached state of a call's peer, and refreshes it if the view has changed.
-func (s *Server) peerStateOf(in *transport.Incoming) *peerState {
+func (s *Server) peerStateOf(in *mux.Incoming) *peerState {
 	v := s.router.View()
 	value := in.ConnValue()
 	old, cached := value.Load().(*peerState)
@@ -113,7 +113,7 @@ func (s *Server) peerStateOf(in *transport.Incoming) *peerState {
 	return state
 }
 
-func (s *Server) updatePeerState(in *transport.Incoming, edit func(*peerState)) {
+func (s *Server) updatePeerState(in *mux.Incoming, edit func(*peerState)) {
 	next := *s.peerStateOf(in)
 	edit(&next)
 	in.ConnValue().Store(&next)
@@ -123,7 +123,7 @@ func (s *Server) updatePeerState(in *transport.Incoming, edit func(*peerState)) 
 // routing.MemberWait. Inline calls do not wait. A new member may call before gossip has announced
 // it here, and an identity check would then reject it with a permanent error. Use it only before
 // such a check. A connection times out here at most once, as its peer may never become a member.
-func (s *Server) awaitMember(in *transport.Incoming) {
+func (s *Server) awaitMember(in *mux.Incoming) {
 	state := s.peerStateOf(in)
 	if state.identity.Member || state.waited || in.Inline() || in.PeerName() == "" || in.PeerName() == s.cfg.Name {
 		return
@@ -137,7 +137,7 @@ func (s *Server) awaitMember(in *transport.Incoming) {
 }
 
 // callerOf returns the sender of an admitted call, or the original caller if it was forwarded.
-func (s *Server) callerOf(in *transport.Incoming) rpc.Identity {
+func (s *Server) callerOf(in *mux.Incoming) rpc.Identity {
 	m := in.Meta
 	if m.Caller == 0 {
 		return s.peerIdentity(in)
@@ -153,7 +153,7 @@ func (s *Server) callerOf(in *transport.Incoming) rpc.Identity {
 // trustsForwarder reports whether the sender may forward a call on behalf of another caller. Only
 // members may. If it returns false, it has already sent the error reply. An unknown node may have
 // just joined, so it gets the retryable NotOwner.
-func (s *Server) trustsForwarder(in *transport.Incoming) bool {
+func (s *Server) trustsForwarder(in *mux.Incoming) bool {
 	v := s.router.View()
 	m := in.Meta
 	malformed := m.Caller&wire.CallerForwarded == 0 || m.Caller&wire.CallerMember != 0 && len(m.CallerName) == 0
@@ -183,7 +183,7 @@ func (s *Server) trustsForwarder(in *transport.Incoming) bool {
 // authorizeMessage reports whether a call may proceed, and rejects messages from non-members,
 // which could otherwise reuse the ID of another caller's call. The handler cannot check this
 // itself, because a member that passes a call on hides the sender.
-func (s *Server) authorizeMessage(in *transport.Incoming) bool {
+func (s *Server) authorizeMessage(in *mux.Incoming) bool {
 	delivers := slices.ContainsFunc(in.Meta.User, func(p wire.Pair) bool { return string(p.Key) == messages.ReceiptKey })
 	if !delivers || s.router.Vouches(in.Peer()) {
 		return true

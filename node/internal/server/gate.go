@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -57,7 +57,7 @@ func (s *Server) RefuseKeyless(spec *rpc.Spec) *rpc.Error {
 }
 
 // admitKeyless is RefuseKeyless for a call from a peer. It rejects the call if it returns false.
-func (s *Server) admitKeyless(in *transport.Incoming, h *handler) bool {
+func (s *Server) admitKeyless(in *mux.Incoming, h *handler) bool {
 	refused := s.RefuseKeyless(h.Spec)
 	if refused != nil {
 		_ = in.Reply(uint64(refused.Code), s.refusal(s.router.View(), "%s", refused.Message), nil)
@@ -83,7 +83,7 @@ func AwaitPartition(ctx context.Context, v *routing.View, opened <-chan struct{}
 
 // awaitPartitionRemote is AwaitPartition for a call from a peer. It rejects the call and returns
 // false if the handler is inline, the call is canceled, or its deadline is near.
-func (s *Server) awaitPartitionRemote(in *transport.Incoming, v *routing.View, opened <-chan struct{}) bool {
+func (s *Server) awaitPartitionRemote(in *mux.Incoming, v *routing.View, opened <-chan struct{}) bool {
 	if in.Inline() {
 		s.stats.Add(stats.NotOwnerSent)
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "node %s has just gained partition %d and is not ready to serve it", s.cfg.Name, in.Meta.Partition), nil)

@@ -18,7 +18,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -119,8 +119,8 @@ func (s *Server) isWildcard(method string) bool {
 }
 
 func (s *Server) ServeMsgpackRPC(nc net.Conn) {
-	client := mprpc.Client{Until: transport.CertificateExpiry(nc)}
-	id := transport.CertificateIdentity(nc)
+	client := mprpc.Client{Until: mux.CertificateExpiry(nc)}
+	id := mux.CertificateIdentity(nc)
 	client.Identity = rpc.Identity{Name: id.Subject, Verified: id.Verified, Role: routing.DirectRole(id.Verified, id.Role)}
 	s.Gateway.ServeConn(nc, client)
 }
@@ -131,7 +131,7 @@ func (s *Server) ServeMsgpackRPC(nc net.Conn) {
 // runtime.Goexit. The call therefore always gets its reply and releases its resources.
 type inboundCall struct {
 	server *Server
-	in     *transport.Incoming
+	in     *mux.Incoming
 	h      *handler
 	key    Key
 	ticket ticket

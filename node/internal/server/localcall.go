@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 )
 
 // localCall is a call whose caller and handler are on the same node. As with a remote call, the
@@ -155,7 +155,7 @@ func copyError(e *rpc.Error, limit int) *rpc.Error {
 // replyTooLong returns the error for a reply that exceeds the caller's size limit. Both arguments
 // are in bytes.
 func replyTooLong(length, limit int) *rpc.Error {
-	return rpc.Errorf(rpc.ResourceExhausted, "%s", transport.ReplyTooLong(length, limit)).After(rpc.NeverRetry)
+	return rpc.Errorf(rpc.ResourceExhausted, "%s", mux.ReplyTooLong(length, limit)).After(rpc.NeverRetry)
 }
 
 // copyMetadata returns a copy of m, or nil if m is empty, as a remote handler would receive it.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/sequencer"
 )
 
@@ -46,8 +46,8 @@ func (s *Server) failedOneWay(ctx *callContext, decoded bool, e *rpc.Error) {
 	}
 }
 
-// Ordered implements transport.Orderer. It reports whether the call's handler has per-key mailboxes.
-func (s *Server) Ordered(in *transport.Incoming) bool {
+// Ordered implements mux.Orderer. It reports whether the call's handler has per-key mailboxes.
+func (s *Server) Ordered(in *mux.Incoming) bool {
 	h := s.handlerOf(in)
 	return h != nil && h.Mailbox
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// Inline implements transport.Inliner. It reports whether the method is rpc.Inline and the call is not a
+// Inline implements mux.Inliner. It reports whether the method is rpc.Inline and the call is not a
 // failover or spillover. It caches the handler lookup for ServeCall.
-func (s *Server) Inline(in *transport.Incoming) bool {
+func (s *Server) Inline(in *mux.Incoming) bool {
 	h := s.handlerOf(in)
 	// A fallback owner must probe the owner before it serves the call, which blocks.
 	return h != nil && h.Spec.Inline() && in.Meta.Takeover == wire.ServedByOwner
@@ -25,7 +25,7 @@ func (s *Server) Inline(in *transport.Incoming) bool {
 
 // handlerOf returns the handler of a call's method, or nil. It first tries the handler cached in
 // in.Found, because consecutive calls usually have the same method.
-func (s *Server) handlerOf(in *transport.Incoming) *handler {
+func (s *Server) handlerOf(in *mux.Incoming) *handler {
 	if h, ok := in.Found.(*handler); ok && h.Spec.Name() == string(in.Method) {
 		return h
 	}
@@ -36,8 +36,8 @@ func (s *Server) handlerOf(in *transport.Incoming) *handler {
 	return h
 }
 
-// ServeCall serves a call from a peer. It implements transport.Handler.
-func (s *Server) ServeCall(in *transport.Incoming) {
+// ServeCall serves a call from a peer. It implements mux.Handler.
+func (s *Server) ServeCall(in *mux.Incoming) {
 	h := s.handlerOf(in)
 	if h == nil {
 		s.refuseUnserved(in)
@@ -91,7 +91,7 @@ func describeKind(spec *rpc.Spec) string {
 
 // decodeRequest decodes a call's request. A raw request is not copied: it aliases
 // the call's buffer, which the handler owns until it returns.
-func (s *Server) decodeRequest(spec *rpc.Spec, in *transport.Incoming) (any, error) {
+func (s *Server) decodeRequest(spec *rpc.Spec, in *mux.Incoming) (any, error) {
 	if in.Meta.Encoding != 0 {
 		return nil, rpcwire.UnsupportedEncoding(in.Meta.Encoding)
 	}
@@ -116,22 +116,22 @@ func (s *Server) encodeFailure(h *handler, err error) *rpc.Error {
 
 // replyBody sends an encoded reply. As a fast path, it omits the metadata if the call is inline, or is
 // keyed and served by its owner, unless the handler has consumed a message.
-func (s *Server) replyBody(in *transport.Incoming, key *Key, body []byte, consumed bool) {
+func (s *Server) replyBody(in *mux.Incoming, key *Key, body []byte, consumed bool) {
 	if !consumed && (key.Keyed && key.Takeover == wire.ServedByOwner || in.Inline()) {
-		_ = in.Reply(transport.CodeOK, nil, body)
+		_ = in.Reply(mux.CodeOK, nil, body)
 		return
 	}
 	meta := in.ReplyMeta()
 	meta.Takeover = key.Takeover
 	meta.Load = uint32(s.router.Endpoint.Serving())
 	meta.Consumed = consumed
-	_ = in.Reply(transport.CodeOK, meta, body)
+	_ = in.Reply(mux.CodeOK, meta, body)
 }
 
 // admit reports whether this node should serve a call. It checks the caller's identity and role and
 // the ownership of the key, and fills in key. If it returns false, the call has already been
 // rejected or passed on.
-func (s *Server) admit(in *transport.Incoming, h *handler, key *Key) bool {
+func (s *Server) admit(in *mux.Incoming, h *handler, key *Key) bool {
 	// Reach is called before joining, so its sender is not a member yet.
 	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors) > 0) && h.Spec != join.Reach.Spec() {
 		s.awaitMember(in)
@@ -170,7 +170,7 @@ func (s *Server) admit(in *transport.Incoming, h *handler, key *Key) bool {
 
 // admitOwned admits a keyed call if this node owns its partition, and otherwise rejects it. If the
 // partition is not open, the call blocks until it opens; an inline call is rejected instead.
-func (s *Server) admitOwned(in *transport.Incoming, h *handler, key *Key) bool {
+func (s *Server) admitOwned(in *mux.Incoming, h *handler, key *Key) bool {
 	key.Keyed = true
 	key.Partition = uint32(in.Meta.Partition)
 	var waitStart time.Duration // relative to the node's start; 0 if the call has not waited
@@ -205,7 +205,7 @@ func (s *Server) admitOwned(in *transport.Incoming, h *handler, key *Key) bool {
 
 // refusePaused rejects a keyed call because the process has just resumed from a pause, so its
 // routing table may be stale.
-func (s *Server) refusePaused(in *transport.Incoming) {
+func (s *Server) refusePaused(in *mux.Incoming) {
 	s.stats.Add(stats.NotOwnerSent)
 	_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.router.View(), "node %s is not ready: %s", s.cfg.Name, routing.WhyPaused), nil)
 }
@@ -275,7 +275,7 @@ func (u *unserved) shouldLog(method string) bool {
 
 // refuseUnserved rejects a call that has no handler with Unimplemented. If the call is keyed and
 // this node is not the owner, it replies NotOwner instead, because the owner may have a handler.
-func (s *Server) refuseUnserved(in *transport.Incoming) {
+func (s *Server) refuseUnserved(in *mux.Incoming) {
 	v := s.router.View()
 	method := string(in.Method)
 	key := Key{Keyed: in.Meta.Partition != wire.NoPartition, Partition: uint32(in.Meta.Partition)}

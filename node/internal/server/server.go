@@ -49,7 +49,7 @@ type Config struct {
 	Announce func(service string) error // see announce.Announcer.AddService
 }
 
-// Server serves the calls of one node. It implements transport.Handler, transport.Inliner and transport.Orderer.
+// Server serves the calls of one node. It implements mux.Handler, mux.Inliner and mux.Orderer.
 type Server struct {
 	Gateway *mprpc.Gateway // serves MessagePack-RPC clients
 	Policy  *policy.Enforcer

@@ -10,13 +10,13 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // handleInSlot runs the handler of a unary call, after waiting for a slot if it needs one. bytes is the size of the
 // request. The argument in is nil for a local call.
-func (s *Server) handleInSlot(ctx *callContext, in *transport.Incoming, h *handler, req any, bytes int) (any, error) {
+func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, req any, bytes int) (any, error) {
 	state := rpcstate.OfInfo(&ctx.Info)
 	queue, class := h.queue, &h.load.calls
 	switch state.Origin {
@@ -63,7 +63,7 @@ func (s *Server) handleInSlot(ctx *callContext, in *transport.Incoming, h *handl
 	return s.handleUnlessAbandoned(ctx, in, h, req)
 }
 
-func (s *Server) handleUnlessAbandoned(ctx *callContext, in *transport.Incoming, h *handler, req any) (any, error) {
+func (s *Server) handleUnlessAbandoned(ctx *callContext, in *mux.Incoming, h *handler, req any) (any, error) {
 	if in != nil {
 		if err := in.AwaitStart(ctx); err != nil {
 			return nil, dispatch.Refuse(ctx, rpc.Errorf(rpc.Unavailable, "%v", err))

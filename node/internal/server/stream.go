@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/pipe"
 )
 
@@ -51,7 +52,7 @@ func (s *serverStream) CloseSend() error { return nil }
 func (s *serverStream) Close() {}
 
 // serveStream serves a stream that a peer opened.
-func (s *Server) serveStream(in *transport.Incoming, h *handler, key Key) {
+func (s *Server) serveStream(in *mux.Incoming, h *handler, key Key) {
 	ctx := s.contextFor(in, h, &key)
 	if err := in.AwaitStart(ctx); err != nil {
 		key.Release()
@@ -74,7 +75,7 @@ func (s *Server) serveStream(in *transport.Incoming, h *handler, key Key) {
 		key.permit.Release()
 		e = cmp.Or(aborted.Load(), e)
 		if e = streamStatus(ctx, e); e == nil {
-			_ = in.Reply(transport.CodeOK, nil, nil)
+			_ = in.Reply(mux.CodeOK, nil, nil)
 		} else {
 			_ = in.Reply(uint64(e.Code), errorMeta(key, e), e.Detail)
 		}
@@ -118,7 +119,7 @@ func (s *Server) onAbort(h *handler, key *Key, info *rpc.Info, resumable bool, a
 
 // onExpiry registers abort to be called when the certificate of a stream's peer expires. A member is exempt, because it
 // proves its renewed certificate on other connections. The error lets a client that has one open the stream again.
-func (s *Server) onExpiry(in *transport.Incoming, abort func(*rpc.Error)) (stop func() bool) {
+func (s *Server) onExpiry(in *mux.Incoming, abort func(*rpc.Error)) (stop func() bool) {
 	expires := in.PeerExpiry()
 	if expires.IsZero() {
 		return func() bool { return false }
@@ -189,7 +190,7 @@ func (s *Server) openLocal(ctx context.Context, req *LocalRequest, h *handler) L
 		key.permit.Release()
 		var status error
 		if e = streamStatus(handlerCtx, e); e != nil {
-			status = copyError(e, min(s.codec.Limit, transport.MaxStreamDetail))
+			status = copyError(e, min(s.codec.Limit, mux.MaxStreamDetail))
 		}
 		p.End(status)
 		handlerCtx.call.End(context.Canceled)

@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -81,7 +81,7 @@ func (s *Server) allowsSpill(spec *rpc.Spec) bool {
 
 // redirectToReachable refuses a failover, because this node reaches the preceding owner p. The caller then connects to p
 // through a relay. A one-way call gets no reply, so it is passed on instead, at most once.
-func (s *Server) redirectToReachable(in *transport.Incoming, p *routing.Peer) {
+func (s *Server) redirectToReachable(in *mux.Incoming, p *routing.Peer) {
 	if in.OneWay() && in.Meta.Hops == 0 && s.passOn(in, p) == nil {
 		return
 	}
@@ -90,12 +90,12 @@ func (s *Server) redirectToReachable(in *transport.Incoming, p *routing.Peer) {
 	_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 }
 
-func (s *Server) passOn(in *transport.Incoming, p *routing.Peer) error {
-	conn, err := p.Reach(in.Context(), transport.TryRelays)
+func (s *Server) passOn(in *mux.Incoming, p *routing.Peer) error {
+	conn, err := p.Reach(in.Context(), mux.TryRelays)
 	if err != nil {
 		return err
 	}
-	req := transport.Request{Method: string(in.Method), Meta: *in.Meta, Body: in.Body, Deadline: in.Deadline}
+	req := mux.Request{Method: string(in.Method), Meta: *in.Meta, Body: in.Body, Deadline: in.Deadline}
 	req.Meta.Hops++
 	req.Meta.StartBy = 0 // Only this node may extend the lease of its connection.
 	rpcwire.SetCaller(&req.Meta, new(s.callerOf(in)))

@@ -2,8 +2,10 @@ package inspectcmd
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -69,6 +71,7 @@ func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
 	secured := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Identity != "" })
 	hasVersion := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Version != "" })
 	hasAppVersion := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.AppVersion != "" })
+	hasLabels := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return len(m.Labels) > 0 })
 	columns := []struct {
 		head  string
 		shown bool
@@ -88,6 +91,7 @@ func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
 		{"BOOT", wide, func(m *admin.MemberInfo) string { return m.Boot }},
 		{"IDENTITY", wide && secured, func(m *admin.MemberInfo) string { return render.Dash(m.Identity) }},
 		{"REACH", wide || unreached, func(m *admin.MemberInfo) string { return render.Dash(m.Reach) }},
+		{"LABELS", hasLabels, labelsText},
 	}
 	var heads []string
 	for _, c := range columns {
@@ -133,3 +137,11 @@ const (
 	stateDead    = "dead"
 	stateLeft    = "left"
 )
+
+func labelsText(m *admin.MemberInfo) string {
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(m.Labels)) {
+		pairs = append(pairs, name+"="+m.Labels[name])
+	}
+	return render.Dash(render.OneLine(strings.Join(pairs, ",")))
+}

@@ -42,6 +42,7 @@ type runFlags struct {
 	clusterSet bool // --cluster was set
 	store      storeFlags
 	tls        cli.TLSFlags
+	labels     []string // name=value
 	http       httpFlags
 	app        AppFlags
 	log        cli.LogFlags
@@ -56,6 +57,7 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	cli.Flag(cmd, &f.advertise, "advertise", "", "",
 		"`host:port` that peers connect to; defaults to the bound address or, for 0.0.0.0, the local address used to reach the seeds", parseAdvertise)
 	flags.StringVarP(&c.Zone, "zone", "z", "", "`name` of the node's failure domain, such as a rack; fallback owners are placed in other zones")
+	flags.Var(&cli.List{Items: &f.labels, Check: checkLabel}, "label", "`name=value` that other members see, such as grpc=:9095; repeatable")
 	cli.Flag(cmd, &c.Weight, "weight", "w", "1", "relative share of the keys, a `number` from 0.1 to 100", parseWeight)
 	flags.BoolVar(&c.Observer, "observer", false, "join the cluster and route calls, but own no keys")
 	flags.StringVar(&f.config.path, "config", "", "read these flags from a YAML `file`, which is reloaded on change; see 'meshnode config'")
@@ -138,6 +140,7 @@ func nodeConfig(ctx context.Context, a *cli.App, f *runFlags) (node.Config, erro
 		a.SetLogLevel(f.log.Level)
 		cfg.Logger = cfg.Logger.Level(zerolog.TraceLevel)
 	}
+	cfg.Labels = labelsOf(f.labels...)
 	if cfg.Limits.Damping = f.damping; f.damping == 0 {
 		cfg.Limits.Damping = -1
 	}
@@ -268,4 +271,22 @@ func parseWeight(text string) (float64, error) {
 func addMemoryLimit(cmd *cobra.Command, limits *node.Limits) {
 	cli.Flag(cmd, &limits.Memory, "memory-limit", "", "",
 		"keep the node, without its app, within this `size`, such as 2GiB; defaults to GOMEMLIMIT, then half of the container's or machine's memory", ParseMemoryLimit)
+}
+
+func checkLabel(text string) error {
+	if !strings.Contains(text, "=") {
+		return errors.New("want name=value")
+	}
+	_, err := member.NewLabels(labelsOf(text))
+	return err
+}
+
+// labelsOf splits each name=value. The last value of a name wins.
+func labelsOf(texts ...string) map[string]string {
+	labels := map[string]string{}
+	for _, text := range texts {
+		name, value, _ := strings.Cut(text, "=")
+		labels[name] = value
+	}
+	return labels
 }

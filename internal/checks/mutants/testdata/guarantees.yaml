@@ -447,7 +447,7 @@
   test: TestNotExecutedWhenFull
   reports: ResourceExhausted
   edits:
-    - file: transport/serve.go
+    - file: transport/mux/serve.go
       old: meta := refusalMeta(err.Error())
       new: meta := errorMeta(err.Error())
 
@@ -467,7 +467,7 @@
   test: TestDroppedSendsAreCounted
   reports: of 100 calls
   edits:
-    - file: transport/incoming.go
+    - file: transport/mux/incoming.go
       old: in.conn.ep.DropOneWay(string(in.Method), string(meta.Message))
       new: ''
 

@@ -46,7 +46,7 @@
   runs: 3
   reports: alive at
   edits:
-    - file: membership/delegate.go
+    - file: membership/gossip/delegate.go
       old: if err == nil && d.c.tombstoned(
       new: |-
         if err == nil && d.c.roster.IsDuplicate(n.Name, meta) {
@@ -94,7 +94,7 @@
   runs: 3
   reports: grave at
   edits:
-    - file: membership/departures.go
+    - file: membership/gossip/departures.go
       old: c.tombstones.Add(time.Now(), m.Since, m.Boot)
       new: _, _ = m, time.Now()
 
@@ -163,7 +163,7 @@
   runs: 5
   reports: alive at
   edits:
-    - file: membership/updates.go
+    - file: membership/gossip/updates.go
       old: pushPullNode(m member.Info) bool {
       new: pushPullNode(m member.Info) bool { return false
 

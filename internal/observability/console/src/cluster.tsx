@@ -165,7 +165,7 @@ function Members({ members, colour }: { members: Member[]; colour: Map<string, s
   const wanted = filter.toLowerCase();
   const rows = members
     .filter((m) =>
-      [m.name, m.addr, m.zone, standingOf(m).text].some((text) =>
+      [m.name, m.addr, m.zone, labelsOf(m), standingOf(m).text].some((text) =>
         text.toLowerCase().includes(wanted),
       ),
     )
@@ -263,6 +263,7 @@ function Row({
               </b>
             </button>
             <small class="cut">{m.addr}</small>
+{m.labels && <small class="cut" title={labelsOf(m)}>{labelsOf(m)}</small>}
           </span>
         </div>
       </th>
@@ -319,3 +320,7 @@ export const Name = ({ of }: { of: string }) =>
 export const Bar = ({ part }: { part: number }) => (
   <i class="bar" style={{ backgroundSize: `${(100 * (part || 0)).toFixed(0)}% 100%` }} />
 );
+
+function labelsOf(m: Member) {
+ return Object.entries(m.labels ?? {}).map((pair) => pair.join("=")).join(", ");
+}

@@ -7,6 +7,7 @@ export interface Member {
   state: string;
   serving: string;
   zone: string;
+  labels?: Record<string, string>;
   weight: number;
   share: number;
   boot: string;

@@ -1,8 +1,0 @@
-//go:build long
-
-package membership
-
-import "testing"
-
-// There are more members than largeFanout.
-func TestPacketsBlockedMany(t *testing.T) { testPacketsBlocked(t, LAN, 24) }

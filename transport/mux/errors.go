@@ -1,0 +1,56 @@
+package mux
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+)
+
+// Errors of calls and streams. Package transport documents them.
+var (
+	ErrClosed          = errors.New("transport: closed")
+	ErrStopped         = errors.New("transport: this side stopped first")
+	ErrBackoff         = errors.New("transport: waiting before the next dial")
+	ErrWriteQueueFull  = errors.New("transport: write queue full")
+	ErrTooManyCalls    = errors.New("transport: too many calls in flight")
+	ErrTooManyServed   = errors.New("transport: too many calls in flight at the node that was called")
+	ErrTooManyBytes    = errors.New("transport: too many bytes of requests in flight at the node that was called")
+	ErrBodyTooLarge    = errors.New("transport: body too large")
+	ErrStreamEnded     = errors.New("transport: stream closed")
+	ErrSendClosed      = errors.New("transport: no more can be sent on this stream")
+	ErrStalled         = errors.New("transport: stream stalled: the peer is not reading")
+	ErrUnresponsive    = errors.New("transport: peer is unresponsive")
+	ErrKeepalive       = errors.New("transport: no answer to a keepalive ping")
+	errNoStatus        = errors.New("transport: a stream has a status only on the caller's side, after Recv has returned io.EOF")
+	errDuplicateID     = fmt.Errorf("%w: duplicate call id", connerr.ErrProtocol)
+	errWrongSide       = fmt.Errorf("%w: call id of the wrong side", connerr.ErrProtocol)
+	errBodyLength      = fmt.Errorf("%w: body of another length than declared", connerr.ErrProtocol)
+	errUnexpectedFrame = fmt.Errorf("%w: unexpected frame", connerr.ErrProtocol)
+)
+
+// CallError says why a call got no reply.
+type CallError struct {
+	Unsent bool // the peer cannot have executed the call
+	Err    error
+	// Abandoned is set if the call was Retriable, and is not Unsent.
+	Abandoned *Abandoned
+}
+
+func (e *CallError) Error() string {
+	if e.Unsent {
+		return e.Err.Error() + " (not sent)"
+	}
+	return e.Err.Error() + " (outcome unknown)"
+}
+
+func (e *CallError) Unwrap() error { return e.Err }
+
+// IsUnsent reports whether err means that the peer cannot have executed the call. Sending the call
+// again, even elsewhere, is then safe for every method.
+func IsUnsent(err error) bool {
+	var ce *CallError
+	return errors.As(err, &ce) && ce.Unsent
+}
+
+func unsent(err error) error { return &CallError{Unsent: true, Err: err} }

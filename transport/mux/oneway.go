@@ -1,0 +1,122 @@
+package mux
+
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/transport/callctx"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/sequencer"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// Orderer is a Handler with methods whose calls must not overtake earlier one-way calls; see
+// Sequencer. Inline calls are not ordered.
+type Orderer interface {
+	Handler
+	// Ordered reports whether in must wait for the earlier one-way calls of its connection with the
+	// same service and key. It runs on the reader.
+	Ordered(in *Incoming) bool
+}
+
+// Place returns the call's position among the calls to its key, or nil if it is not ordered. It is
+// released when ServeCall returns, if the Handler has not released it before.
+func (in *Incoming) Place() *sequencer.Place { return in.place }
+
+// sequence assigns an admitted call its Place, if its method is ordered.
+func (c *Conn) sequence(in *Incoming) {
+	if o, ok := c.ep.cfg.Handler.(Orderer); ok && o.Ordered(in) {
+		in.place = c.inCalls.order.Join(wire.ServiceOf(string(in.Method)), string(in.Meta.Key), in.oneWay)
+	}
+}
+
+// awaitPredecessors blocks until the attempts that in replaces have ended, and the earlier one-way calls to its key are
+// released. If the call is canceled or times out first, it rejects the call and returns false.
+func (c *Conn) awaitPredecessors(in *Incoming) bool {
+	ctx := new(callctx.Context)
+	in.Bind(ctx)
+	awaited := "its earlier attempt"
+	err := c.ep.AwaitReplaced(ctx, in.Meta.Replaces)
+	if err == nil && in.place != nil && !in.place.Ready() {
+		awaited = "earlier one-way calls to its key"
+		err = in.place.Wait(ctx)
+	}
+	if err != nil {
+		_ = in.Reply(codeOf(err), refusalMeta("the call waited for "+awaited+": "+err.Error()), nil)
+		return false
+	}
+	c.inCalls.mu.Lock()
+	in.ctx = nil // the Handler binds its own
+	c.inCalls.mu.Unlock()
+	ctx.End(context.Canceled)
+	return true
+}
+
+// DropOneWay counts and logs a one-way call that will not be executed. Its sender gets no reply, so
+// this is the only trace of it. The method may be empty if it is unknown.
+func (ep *Endpoint) DropOneWay(method, reason string) {
+	if method == wire.RaftMethod {
+		return
+	}
+	ep.stats.add(oneWayDropped, 1)
+	ep.dropLog.Warn().Str("method", method[:min(len(method), 128)]).Str("reason", reason).Msg("dropped a one-way call")
+}
+
+// queuedNotify is a one-way call in the write buffer.
+type queuedNotify struct {
+	method string
+	end    uint64 // position of the frame's end in the outgoing stream
+}
+
+// unwrittenLocked drops the written one-way calls from w.notifies, and returns the rest.
+func (w *writer) unwrittenLocked() []queuedNotify {
+	for len(w.notifies) > 0 && w.notifies[0].end <= w.written {
+		w.notifies = w.notifies[1:]
+	}
+	if len(w.notifies) == 0 {
+		w.notifies = nil
+	}
+	return w.notifies
+}
+
+// dropUnwritten reports the one-way calls that a closed connection has not sent. No write may be in
+// progress.
+func (c *Conn) dropUnwritten() {
+	c.out.mu.Lock()
+	lost := c.out.unwrittenLocked()
+	c.out.notifies = nil
+	c.out.mu.Unlock()
+	for _, n := range lost {
+		c.ep.DropOneWay(n.method, "the connection closed before the call was written")
+	}
+}
+
+func (c *Conn) Notify(req *Request) error {
+	if err := c.checkSize(req); err != nil {
+		return err
+	}
+	if len(req.Body) > wire.MaxInline {
+		c.ep.stats.add(bodiesTooLarge, 1)
+		return unsent(ErrBodyTooLarge)
+	}
+	left, err := c.timeLeft(req)
+	if err != nil {
+		return err
+	}
+	c.out.mu.Lock()
+	err = c.writableLocked()
+	if err == nil && c.goaway.Load() {
+		err = connerr.ErrShutdown
+	}
+	if err != nil {
+		c.out.mu.Unlock()
+		return unsent(err)
+	}
+	c.activity.active.Store(c.ep.tick.Load())
+	from := len(c.out.buf)
+	buf, at := wire.Begin(c.out.buf)
+	buf = wire.AppendRequest(buf, wire.KindNotify, 0, req.Method, &req.Meta, left, 0)
+	c.out.buf = wire.End(append(buf, req.Body...), at)
+	c.out.notifies = append(c.out.notifies, queuedNotify{req.Method, c.out.queued + uint64(len(c.out.buf)-from)})
+	_ = c.checkWrite(c.out.commitLocked(from, byFlusher))
+	return nil
+}

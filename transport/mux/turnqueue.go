@@ -1,0 +1,90 @@
+package mux
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// batchLimit is the queue size, in bytes, above which senders of large bodies wait for their turn,
+// because batches that outgrow the CPU caches are slow. At twice that, no call runs inline.
+const batchLimit = 256 << 10
+
+// turnQueue is a FIFO of goroutines that wait to queue a large body. Each wakes the next if the
+// write queue still has room. The writer's mu guards it.
+//
+// Invariant: at most one goroutine has been woken and has not resumed yet. More would overfill the queue.
+type turnQueue struct {
+	waiting []chan struct{} // each of capacity 1
+	head    int             // index of the first remaining waiter
+	woken   bool
+}
+
+func (t *turnQueue) any() bool { return t.head < len(t.waiting) }
+
+func (t *turnQueue) add() chan struct{} {
+	ch := make(chan struct{}, 1)
+	t.waiting = append(t.waiting, ch)
+	return ch
+}
+
+func (t *turnQueue) wakeNext() {
+	for t.any() && !t.woken {
+		next := t.waiting[t.head]
+		t.waiting[t.head] = nil
+		if t.head++; !t.any() {
+			t.waiting = t.waiting[:0]
+			t.head = 0
+		}
+		if next != nil {
+			next <- struct{}{}
+			t.woken = true
+		}
+	}
+}
+
+// remove removes a waiter that gave up. If it has already been woken, its turn passes to the next.
+func (t *turnQueue) remove(ch chan struct{}) {
+	if i := slices.Index(t.waiting[t.head:], ch); i >= 0 {
+		t.waiting[t.head+i] = nil
+		return
+	}
+	t.woken = false
+	t.wakeNext()
+}
+
+// awaitTurnLocked blocks until body may be queued or the connection closes. It returns an error if
+// the deadline passes or ctx is done first. It releases the writer's lock while it waits.
+func (c *Conn) awaitTurnLocked(ctx context.Context, deadline time.Time, body []byte) error {
+	if len(body) < directBody || c.out.err != nil || len(c.out.buf) < batchLimit && !c.out.turns.any() {
+		return nil
+	}
+	turn := c.out.turns.add()
+	c.out.mu.Unlock()
+	err := c.awaitTurn(ctx, deadline, turn)
+	c.out.mu.Lock()
+	if err != nil {
+		c.out.turns.remove(turn)
+	} else {
+		c.out.turns.woken = false
+	}
+	return err
+}
+
+func (c *Conn) awaitTurn(ctx context.Context, deadline time.Time, turn <-chan struct{}) error {
+	var late <-chan time.Time
+	if !deadline.IsZero() {
+		timer := time.NewTimer(time.Until(deadline))
+		defer timer.Stop()
+		late = timer.C
+	}
+	select {
+	case <-turn:
+	case <-c.closed: // the caller finds the error when it tries to queue
+	case <-late:
+		return context.DeadlineExceeded
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	return nil
+}
