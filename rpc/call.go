@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
@@ -87,18 +86,18 @@ const (
 	ToAny    DestKind = iota // any node
 	ToKey                    // the owner of a key
 	ToPeer                   // one node by name
-	ToAll                    // all members
+	ToAll                    // all members that serve the service
 	ToOwners                 // the first N owners of a key
 )
 
 // Dest is the destination of a call.
 type Dest struct {
 	Kind     DestKind
-	Key      string   // ToKey, Owners
+	Key      string   // ToKey, ToOwners, and each call to one of those owners
 	Peer     string   // ToPeer
 	N        int      // Owners
 	Balancer Balancer // ToAny
-	// Service selects the partition table for Owners. Empty means the cluster-wide table.
+	// Service selects the members for ToAll, and the table for ToOwners. Empty means all members.
 	Service string
 }
 
@@ -123,43 +122,4 @@ func (c *Call) release() {
 	*c = Call{}
 	*rpcstate.OfCall(c) = state
 	calls.Put(c)
-}
-
-// scatter starts scatterBurst calls at once. Each further call waits for an earlier one to
-// complete, but at most scatterWait, so that unresponsive peers cannot block the rest.
-const (
-	scatterBurst = 64
-	scatterWait  = 2 * time.Millisecond
-)
-
-// scatter sends a copy of call to each peer through c, and waits for all. It calls done with the
-// peer's index and the copy, once per peer and concurrently, even if c panics or calls
-// runtime.Goexit.
-func scatter(ctx context.Context, c Caller, call *Call, peers []string, done func(i int, one *Call, err error)) {
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, len(peers))
-	for i, peer := range peers {
-		if i >= scatterBurst {
-			select {
-			case <-slots:
-			case <-time.After(scatterWait):
-			}
-		}
-		wg.Go(func() {
-			defer func() { slots <- struct{}{} }()
-			one := Call{
-				Spec: call.Spec, Req: call.Req, Timeout: call.Timeout,
-				Dest:     Dest{Kind: ToPeer, Peer: peer},
-				Priority: call.Priority, HasPriority: call.HasPriority, For: call.For,
-			}
-			rpcstate.OfCall(&one).ID = rpcstate.OfCall(call).ID
-			for k, v := range call.Metadata {
-				one.SetMetadata(k, v)
-			}
-			panics.GuardTo(func() (any, error) { return nil, c.Invoke(ctx, &one) },
-				func(err error) error { return convert(err) },
-				func(_ any, err error) { done(i, &one, err) })
-		})
-	}
-	wg.Wait()
 }

@@ -44,7 +44,8 @@ type Method[Req, Reply any] struct{ spec *Spec }
 // NewMethod panics if the name is invalid, an option does not apply, or Req or Reply cannot be encoded.
 // Declare methods as package variables, so that such mistakes show at startup. A type cannot be encoded if it contains
 // funcs, channels, complex numbers, unsafe pointers, two fields with the same name, or maps with
-// pointer keys; the panic names the field. See docs/reference/types.md.
+// pointer keys; the panic names the field. Nor can a type that would lose its data, such as a struct with only unexported
+// fields. Protobuf messages need package rpc/protobuf. See docs/reference/types.md.
 func NewMethod[Req, Reply any](name string, opts ...MethodOption) Method[Req, Reply] {
 	return Method[Req, Reply]{typedSpec(name, typeOf[Req](), typeOf[Reply](), false, opts)}
 }
@@ -204,62 +205,4 @@ func (s *Spec) notify(ctx context.Context, c Caller, req any, opts []CallOption)
 		return AsError(err)
 	}
 	return nil
-}
-
-// Result is one node's answer in a Gather.
-type Result[Reply any] struct {
-	Peer  string
-	Reply *Reply // nil if the call failed
-	Err   error  // an *Error
-}
-
-// Gather sends req to several nodes at once and waits for all answers. It goes to all members,
-// whether or not they serve the method, or to Owners. The results are in the order of the nodes' names or,
-// for Owners, in the order of the owners with the primary first. A failed call has its error in
-// Result.Err. Gather itself returns an error only if it could make no call at all.
-//
-// Gather starts 64 calls at once, and each further one when another completes or after 2 ms.
-func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts ...CallOption) ([]Result[Reply], error) {
-	answers, err := m.spec.gather(ctx, c, req, opts)
-	if err != nil {
-		return nil, err
-	}
-	results := make([]Result[Reply], len(answers))
-	for i := range answers {
-		reply, _ := answers[i].reply.(*Reply)
-		results[i] = Result[Reply]{answers[i].peer, reply, answers[i].err}
-	}
-	return results, nil
-}
-
-// untypedResult is a Result without its type parameter.
-type untypedResult struct {
-	peer  string
-	reply any
-	err   error
-}
-
-func (s *Spec) gather(ctx context.Context, c Caller, req any, opts []CallOption) ([]untypedResult, error) {
-	call := Call{Spec: s, Req: s.request.orZero(req), Dest: Dest{Kind: ToAll}}
-	if err := call.apply(opGather, opts); err != nil {
-		return nil, err
-	} else if c == nil {
-		return nil, call.errNoCaller(ctx)
-	}
-	call.Dest.Service = s.service
-	peers, err := c.Targets(ctx, call.Dest)
-	if err != nil { // only the lookup failed; no call was sent
-		return nil, AsError(err).withNotExecuted(true)
-	}
-	results := make([]untypedResult, len(peers))
-	scatter(ctx, c, &call, peers, func(i int, one *Call, err error) {
-		results[i].peer = peers[i]
-		if err == nil {
-			results[i].reply, err = s.replyOf(one)
-		}
-		if err != nil {
-			results[i].err = AsError(err)
-		}
-	})
-	return results, nil
 }

@@ -15,6 +15,7 @@ const (
 	optKey
 	optPeer
 	optOwners
+	optQuorum
 	optMetadata
 	optTimeout
 	optAnswered
@@ -61,6 +62,7 @@ var options = [...]struct {
 	optKey:         {"Key", opCall | opNotify | opSend | opOpen},
 	optPeer:        {"Peer", opCall | opNotify | opOpen},
 	optOwners:      {"Owners", opGather},
+	optQuorum:      {"Quorum", opGather},
 	optMetadata:    {"WithMetadata", opAll},
 	optTimeout:     {"Timeout", opAll},
 	optAnswered:    {"AnsweredBy", opCall | opOpen | opFollow},
@@ -101,7 +103,9 @@ func Any(b Balancer) CallOption {
 	return CallOption{kind: optAny, dest: Dest{Kind: ToAny, Balancer: b}}
 }
 
-// Owners sends the call to the key's owner and its first n-1 fallback owners. Use it with Gather.
+// Owners sends the call to the key's owner and its first n-1 fallback owners. Use it with Gather. They are in different
+// zones where possible. There are fewer if fewer members serve the method, so set the minimum with Quorum. The handlers
+// get the key as Info.Key, but are not Keyed: none of them is the only owner.
 func Owners(key string, n int) CallOption {
 	return CallOption{kind: optOwners, dest: Dest{Kind: ToOwners, Key: key, N: n}}
 }

@@ -29,7 +29,7 @@ func (c *core) forward(ctx context.Context, call *rpc.Call, deadline time.Time) 
 func (c *core) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 	switch dest.Kind {
 	case rpc.ToAll:
-		return c.liveMembers(ctx)
+		return c.liveMembers(ctx, dest.Service)
 	case rpc.ToOwners:
 		reply, err := adminrpc.Owner.Call(ctx, c, &adminrpc.OwnerRequest{Keys: []string{dest.Key}, N: dest.N, Service: dest.Service})
 		if errors.Is(err, rpc.NotFound) { // no member currently serves the service
@@ -46,8 +46,8 @@ func (c *core) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 	return nil, rpc.Errorf(rpc.InvalidArgument, "not a multi-node destination")
 }
 
-func (c *core) liveMembers(ctx context.Context) ([]string, error) {
-	reply, err := admin.Members.Call(ctx, c, &admin.MembersRequest{})
+func (c *core) liveMembers(ctx context.Context, service string) ([]string, error) {
+	reply, err := admin.Members.Call(ctx, c, &admin.MembersRequest{Service: service})
 	if err != nil {
 		return nil, err
 	}
@@ -56,6 +56,9 @@ func (c *core) liveMembers(ctx context.Context) ([]string, error) {
 		if m.State == "alive" || m.State == "suspect" {
 			names = append(names, m.Name)
 		}
+	}
+	if len(names) == 0 {
+		return nil, rpc.Errorf(rpc.Unavailable, "no live member serves %.128q", service)
 	}
 	return names, nil
 }

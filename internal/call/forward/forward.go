@@ -21,7 +21,7 @@ import (
 var Method = rpc.NewMethod[Request, Reply]("mesh.Forward", rpc.Requires(rpc.RoleRead))
 
 // Request is a call that a node makes on behalf of the sender. At most
-// one of Key, Peer and All names the destination. Without any, the call goes to any node.
+// one of Keyed, Peer and All names the destination. Without any, the call goes to any node.
 type Request struct {
 	Method     string            `json:"method"`
 	Body       []byte            `json:"body"` // the encoded request
@@ -127,7 +127,7 @@ func (r *Request) dest() (rpc.Dest, error) {
 	case r.Keyed:
 		return rpc.Dest{Kind: rpc.ToKey, Key: r.Key, Balancer: r.Policy}, nil
 	case r.Peer != "":
-		return rpc.Dest{Kind: rpc.ToPeer, Peer: r.Peer}, nil
+		return rpc.Dest{Kind: rpc.ToPeer, Peer: r.Peer, Key: r.Key}, nil
 	case r.All:
 		return rpc.Dest{Kind: rpc.ToAll}, nil
 	}
@@ -275,7 +275,7 @@ func forwardMany(ctx context.Context, n rpc.Caller, call *rpc.Call) *Reply {
 	for i, peer := range peers {
 		one := *call
 		one.Metadata = maps.Clone(call.Metadata)
-		one.Dest = rpc.Dest{Kind: rpc.ToPeer, Peer: peer}
+		one.Dest = rpc.Dest{Kind: rpc.ToPeer, Peer: peer, Key: call.Dest.Key}
 		wg.Go(func() {
 			// This answer stands if an interceptor exits the goroutine.
 			reply.Answers[i] = Answer{Node: peer, Failure: failure.Failure{Code: rpc.Internal, Message: "the call was aborted"}}

@@ -2,6 +2,7 @@ package rpcstate
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -35,6 +36,8 @@ type CallState struct {
 	RelayedPeer *string
 	// Replaces is the wire.Meta.Replaces of the next attempt.
 	Replaces []byte
+	// DetachableBytes is set for a call of a quorum, and estimates its memory. See ErrDetached.
+	DetachableBytes int
 	// Attempts, if not nil, observes each attempt. Package telemetry sets it.
 	Attempts calltrace.Observer
 
@@ -42,6 +45,9 @@ type CallState struct {
 	generation uint64 // identifies this use of the pooled call; 0 if copies are not tracked
 	shared     *sharedState
 }
+
+// ErrDetached is the cause with which Gather cancels the calls that it no longer waits for. A node or a client lets them go on.
+var ErrDetached = errors.New("the quorum is decided")
 
 // sharedState is shared by a CallState and its copies.
 //

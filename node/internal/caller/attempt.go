@@ -316,9 +316,7 @@ func (cc *clientCall) writeMeta(m *wire.Meta, t *attempt) {
 	m.Origin = cc.origin
 	m.Replaces = rpcstate.OfCall(cc.call).Replaces
 	m.User = rpcwire.AppendID(rpcwire.PairsOf(cc.call.Metadata), cc.idText())
-	if t.partition != wire.NoPartition {
-		m.Key = unsafeBytes(cc.call.Dest.Key)
-	}
+	m.Key = unsafeBytes(cc.call.Dest.Key)
 	if who := cc.call.For; who != nil {
 		rpcwire.SetCaller(m, who)
 	}

@@ -2,6 +2,7 @@ package caller
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -61,6 +62,7 @@ type Caller struct {
 	invoker    rpc.Invoker // the client interceptor chain
 	ids        dedup.Methods
 	failing    failingServices
+	stragglers stragglers
 	started    atomic.Bool
 	calls      *inflight.Counter
 	budget     *budget.Budget // limits retries and hedges
@@ -105,6 +107,9 @@ func (c *Caller) IDs() *dedup.Methods { return &c.ids }
 
 // Invoke makes a call or opens a stream, through the client interceptors unless it skips them.
 func (c *Caller) Invoke(ctx context.Context, call *rpc.Call) error {
+	if rpcstate.OfCall(call).DetachableBytes > 0 {
+		return c.invokeDetachable(ctx, call)
+	}
 	if len(c.cfg.Interceptors) > 0 && rpcstate.OfCall(call).RelayedPeer == nil && (c.cfg.Skip == nil || !c.skips(ctx, call)) {
 		return interceptorsError(c.invokeIntercepted(ctx, call))
 	}
@@ -213,7 +218,14 @@ func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 	v := c.router.View()
 	switch dest.Kind {
 	case rpc.ToAll:
-		return v.VerifiedNames(), nil
+		names := slices.DeleteFunc(v.VerifiedNames(), func(name string) bool {
+			m, _ := v.Members.Find(name)
+			return dest.Service != "" && dest.Service != routing.MeshName && !m.Services.HasName(dest.Service)
+		})
+		if len(names) == 0 {
+			return nil, rpc.Errorf(rpc.Unavailable, "no live member serves %.128q", dest.Service)
+		}
+		return names, nil
 	case rpc.ToOwners:
 		if dest.N < 1 {
 			return nil, rpc.Errorf(rpc.InvalidArgument, "%d owners asked for; want 1 or more", dest.N)

@@ -59,9 +59,9 @@ func (s *Server) contextFor(in *mux.Incoming, h *handler, key *Key) *callContext
 	if in.Meta.Origin != wire.Ordinary && s.router.Vouches(in.Peer()) {
 		rpcstate.OfInfo(&ctx.Info).Origin = in.Meta.Origin
 	}
-	if key.Keyed && in.Inline() { // the read buffer is valid as long as the context
+	if in.Inline() { // the read buffer is valid as long as the context
 		rpcstate.OfInfo(&ctx.Info).BorrowKey(in.Meta.Key)
-	} else if key.Keyed {
+	} else {
 		rpcstate.OfInfo(&ctx.Info).SetKey(string(in.Meta.Key))
 	}
 	return ctx

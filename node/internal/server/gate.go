@@ -56,9 +56,15 @@ func (s *Server) RefuseKeyless(spec *rpc.Spec) *rpc.Error {
 		"call it with a key (rpc.Key), or declare it in another service if it is meant for any or all nodes", spec.Name(), spec.Service())
 }
 
+// servesReplicas reports whether h gets the key of a call to rpc.Owners. A handler that checks its key relies on owning it.
+func (h *handler) servesReplicas() bool { return !h.ChecksKey && !h.Spec.IsStream() }
+
 // admitKeyless is RefuseKeyless for a call from a peer. It rejects the call if it returns false.
 func (s *Server) admitKeyless(in *mux.Incoming, h *handler) bool {
 	refused := s.RefuseKeyless(h.Spec)
+	if n := len(in.Meta.Key); n > wire.MaxKey {
+		refused = rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; want at most %d", n, wire.MaxKey)
+	}
 	if refused != nil {
 		_ = in.Reply(uint64(refused.Code), s.refusal(s.router.View(), "%s", refused.Message), nil)
 	}

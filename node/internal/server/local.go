@@ -64,12 +64,11 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	case h.Spec.IsStream() != call.Spec.IsStream():
 		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s is %s", h.Spec.Name(), describeKind(h.Spec))}
 	}
+	if call.Dest.Key != "" && !req.Key.Keyed && !h.servesReplicas() {
+		call.Dest.Key = ""
+	}
 	if call.For != nil && rpcstate.OfCall(call).RelayedPeer == nil { // the node's own calls have the admin role, and the owner has authorized a relayed one
-		key := ""
-		if req.Key.Keyed {
-			key = call.Dest.Key
-		}
-		if denied := s.authorize(h.Spec.Name(), key, h.Spec.Role(), s.localCaller(call)); denied != nil {
+		if denied := s.authorize(h.Spec.Name(), call.Dest.Key, h.Spec.Role(), s.localCaller(call)); denied != nil {
 			return LocalResult{Outcome: Refused, Err: denied}
 		}
 	}
@@ -169,9 +168,7 @@ func (s *Server) initContext(c *callContext, req *LocalRequest, deadline time.Ti
 		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled, Waited: key.Waited,
 	}
 	rpcstate.OfInfo(&c.Info).Origin = req.Origin
-	if key.Keyed {
-		rpcstate.OfInfo(&c.Info).SetKey(call.Dest.Key)
-	}
+	rpcstate.OfInfo(&c.Info).SetKey(call.Dest.Key)
 	if peer := rpcstate.OfCall(call).RelayedPeer; peer != nil {
 		c.Info.Peer, rpcstate.OfInfo(&c.Info).Relayed = *peer, true
 	}

@@ -132,6 +132,9 @@ func (s *Server) replyBody(in *mux.Incoming, key *Key, body []byte, consumed boo
 // the ownership of the key, and fills in key. If it returns false, the call has already been
 // rejected or passed on.
 func (s *Server) admit(in *mux.Incoming, h *handler, key *Key) bool {
+	if in.Meta.Partition == wire.NoPartition && !h.servesReplicas() {
+		in.Meta.Key = nil
+	}
 	// Reach is called before joining, so its sender is not a member yet.
 	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors) > 0) && h.Spec != join.Reach.Spec() {
 		s.awaitMember(in)

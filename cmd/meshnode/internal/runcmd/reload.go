@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -145,6 +146,11 @@ func (r *reloader) watchConfig(a *cli.App, n *node.Node, c *configFile) *watched
 		if err != nil {
 			return err
 		}
+		if !slices.Equal(next.labels, previous.labels) && !c.isOverridden("label") {
+			if err := n.SetLabels(labelsOf(next.labels...)); err != nil {
+				return err
+			}
+		}
 		if next.node.Weight != previous.node.Weight && !c.isOverridden("weight") {
 			if _, err := admin.SetWeight.Call(context.Background(), n, &next.node.Weight, rpc.Peer(n.Name())); err != nil {
 				return err
@@ -167,7 +173,7 @@ func (r *reloader) reportUnapplied(c *configFile, initial, next *runFlags) {
 		case reflect.DeepEqual(next.setting(name), initial.setting(name)):
 		case c.isOverridden(name):
 			overridden = append(overridden, name)
-		case name != "weight" && name != "log-level":
+		case name != "weight" && name != "label" && name != "log-level":
 			pending = append(pending, name)
 		}
 	}

@@ -1,0 +1,199 @@
+package rpc
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// Result is one node's answer in a Gather.
+type Result[Reply any] struct {
+	Peer  string
+	Reply *Reply // nil if the call failed
+	Err   error  // an *Error
+}
+
+// Gather sends req to all members that serve the method, or to Owners. The results are in the order of the nodes' names
+// or, for Owners, with the primary first. A failed call has its error in Result.Err.
+//
+// Without Quorum, Gather waits for all answers, and returns an error only if it could make no call at all.
+//
+// It starts 64 calls at once, and each further one when another completes or after 2 ms. The caller may modify req once
+// Gather has returned.
+func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts ...CallOption) ([]Result[Reply], error) {
+	answers, err := m.spec.gather(ctx, c, req, opts)
+	var results []Result[Reply]
+	for _, a := range answers {
+		reply, _ := a.reply.(*Reply)
+		results = append(results, Result[Reply]{a.peer, reply, a.err})
+	}
+	return results, err
+}
+
+// Quorum makes Gather return once n calls have succeeded, with the results of all that have completed by then. Once too
+// few can succeed, Gather returns those results and an error. It has the code of the failed calls if they agree, and is
+// Unavailable otherwise. With fewer than n nodes to call, Gather calls none.
+//
+// The remaining calls go on even if you then cancel the context: until their deadline, but for at most 5 s without
+// a Timeout option. If they hold 32 MiB together, the oldest are canceled.
+//
+// Those calls may arrive after later ones, so replicas must version their writes. Two quorums are certain to share a node
+// only while the members stay the same: nothing copies data to a new owner.
+func Quorum(n int) CallOption { return CallOption{kind: optQuorum, n: n} }
+
+// gathered is a Result without its type parameter.
+type gathered struct {
+	rank  int // of peer among the targets
+	peer  string
+	reply any
+	err   error
+}
+
+func (s *Spec) gather(ctx context.Context, c Caller, req any, opts []CallOption) (results []gathered, err error) {
+	call := &Call{Spec: s, Req: s.request.orZero(req), Dest: Dest{Kind: ToAll}}
+	if err := call.apply(opGather, opts); err != nil {
+		return nil, err
+	} else if c == nil {
+		return nil, call.errNoCaller(ctx)
+	}
+	quorum, err := call.quorumOf(opts)
+	if err != nil {
+		return nil, err
+	}
+	call.Dest.Service = s.service
+	peers, err := c.Targets(ctx, call.Dest)
+	if err != nil { // only the lookup failed; no call was sent
+		return nil, AsError(err).withNotExecuted(true)
+	}
+	if quorum > 0 {
+		results, err = gatherQuorum(ctx, c, call, peers, quorum)
+	} else {
+		answers := scatter(ctx, c, call, peers)
+		for range peers {
+			results = append(results, <-answers)
+		}
+	}
+	slices.SortFunc(results, func(a, b gathered) int { return a.rank - b.rank })
+	if call.Dest.Kind == ToAll && s.service != meshService {
+		results = withoutUnserved(results)
+	}
+	return results, err
+}
+
+// meshService has the built-in methods. Their callers want to hear of every member.
+const meshService = "mesh"
+
+// withoutUnserved removes the members that have the service but lack the method, as during a deploy, unless all do.
+func withoutUnserved(results []gathered) []gathered {
+	isUnserved := func(r gathered) bool { return CodeOf(r.err) == Unimplemented && NotExecuted(r.err) }
+	if served := slices.DeleteFunc(slices.Clone(results), isUnserved); len(served) > 0 {
+		return served
+	}
+	return results
+}
+
+// quorumOf returns 0 without the option Quorum.
+func (c *Call) quorumOf(opts []CallOption) (quorum int, err error) {
+	for _, o := range opts {
+		if o.kind != optQuorum {
+			continue
+		}
+		if quorum = o.n; quorum < 1 || c.Dest.Kind == ToOwners && quorum > c.Dest.N {
+			return 0, reject(InvalidArgument, "%s: a quorum of %d; want at least 1, and at most the number of owners", c.Spec.name, quorum)
+		}
+	}
+	return quorum, nil
+}
+
+// callBytes estimates the memory of a waiting call without its request. Most of it is the stack.
+const callBytes = 16 << 10
+
+func gatherQuorum(ctx context.Context, c Caller, call *Call, peers []string, quorum int) (results []gathered, err error) {
+	spec := call.Spec
+	if len(peers) < quorum {
+		return nil, reject(Unavailable, "%s needs a quorum of %d, but only these nodes serve it: %s", spec.name, quorum, strings.Join(peers, ", "))
+	}
+	// The remaining calls need a request that the caller cannot modify.
+	body, err := spec.request.Encode(nil, call.Req, wire.MaxBody)
+	if err != nil {
+		return nil, err
+	}
+	if call.Req, err = spec.request.Decode(body); err != nil {
+		return nil, reject(InvalidArgument, "request of %s: %v", spec.name, err)
+	}
+	rpcstate.OfCall(call).DetachableBytes = callBytes + 2*len(body) // decoded and encoded
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(rpcstate.ErrDetached)
+
+	answers := scatter(ctx, c, call, peers)
+	var failed []gathered
+	for len(results)-len(failed) < quorum {
+		r := <-answers
+		results = append(results, r)
+		if r.err != nil {
+			failed = append(failed, r)
+		}
+		if len(peers)-len(failed) < quorum {
+			return results, Errorf(commonCode(failed), "%s missed its quorum of %d, because %d of %d calls failed; %s: %v",
+				spec.name, quorum, len(failed), len(peers), r.peer, r.err)
+		}
+	}
+	return results, nil
+}
+
+func commonCode(failed []gathered) Code {
+	code := CodeOf(failed[0].err)
+	if slices.ContainsFunc(failed, func(r gathered) bool { return CodeOf(r.err) != code }) {
+		return Unavailable
+	}
+	return code
+}
+
+// scatter starts scatterBurst calls at once. Each further call waits for an earlier one to
+// complete, but at most scatterWait, so that unresponsive peers cannot block the rest.
+const (
+	scatterBurst = 64
+	scatterWait  = 2 * time.Millisecond
+)
+
+// scatter starts a copy of call for each peer. The channel has room for all results, and gets one for each peer, even if
+// c panics or calls runtime.Goexit.
+func scatter(ctx context.Context, c Caller, call *Call, peers []string) <-chan gathered {
+	results := make(chan gathered, len(peers))
+	slots := make(chan struct{}, len(peers))
+	for i, peer := range peers {
+		if i >= scatterBurst {
+			select {
+			case <-slots:
+			case <-time.After(scatterWait):
+			}
+		}
+		one := &Call{
+			Spec: call.Spec, Req: call.Req, Timeout: call.Timeout, Metadata: maps.Clone(call.Metadata),
+			Dest:     Dest{Kind: ToPeer, Peer: peer, Key: call.Dest.Key},
+			Priority: call.Priority, HasPriority: call.HasPriority, For: call.For,
+		}
+		rpcstate.OfCall(one).ID = rpcstate.OfCall(call).ID
+		rpcstate.OfCall(one).DetachableBytes = rpcstate.OfCall(call).DetachableBytes
+		invoke := func() (any, error) {
+			if err := c.Invoke(ctx, one); err != nil {
+				return nil, err
+			}
+			return call.Spec.replyOf(one)
+		}
+		go panics.GuardTo(invoke, func(err error) error { return convert(err) }, func(reply any, err error) {
+			if err != nil {
+				err = AsError(err)
+			}
+			slots <- struct{}{}
+			results <- gathered{rank: i, peer: peer, reply: reply, err: err}
+		})
+	}
+	return results
+}
