@@ -18,9 +18,14 @@ const DefaultStall = time.Minute
 type Stalled struct {
 	For time.Duration // real time
 	At  time.Duration // virtual time since the start
+
+	mutex *contention // nil unless a goroutine of a bubble waits for a mutex
 }
 
 func (s *Stalled) Error() string {
+	if s.mutex != nil {
+		return fmt.Sprintf("virtual time has stood still at %v, because %v", s.At, s.mutex)
+	}
 	return fmt.Sprintf("virtual time has stood still at %v for %v: some goroutine waits for what a bubble does not know, "+
 		"such as a real socket, or a mutex held over a wait", s.At, s.For.Round(time.Second))
 }
@@ -42,7 +47,7 @@ type Watchdog struct {
 // stalled gets a *Stalled and the stacks of all goroutines. If it is nil, the watchdog panics.
 func Watch(limit time.Duration, stalled func(err error, stacks []byte)) *Watchdog {
 	if stalled == nil {
-		stalled = func(err error, stacks []byte) { panic(err.Error() + "\n" + string(stacks)) }
+		stalled = func(err error, stacks []byte) { panic(fmt.Sprintf("%v\n\n%s\n%[1]v", err, stacks)) }
 	}
 	if limit <= 0 {
 		limit = DefaultStall
@@ -79,8 +84,9 @@ func (w *Watchdog) monitor() {
 			continue
 		}
 		if took := time.Since(since); took >= w.limit {
-			stacks := make([]byte, 4<<20)
-			w.stalled(&Stalled{For: took, At: w.At()}, stacks[:runtime.Stack(stacks, true)])
+			stacks := make([]byte, 64<<20)
+			stacks = stacks[:runtime.Stack(stacks, true)]
+			w.stalled(&Stalled{For: took, At: w.At(), mutex: findContention(string(stacks))}, stacks)
 			return
 		}
 	}
