@@ -6,12 +6,13 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/protobridge"
 )
 
 // AsError returns err as an *Error, or nil if err is nil. An *Error is returned as it is. For other
 // errors the code comes from the error's tree:
 //
-//   - the first *Error, together with its Detail and RetryAfter
+//   - the first *Error, together with its Detail and RetryAfter; with package rpc/protobuf, a status of gRPC counts too
 //   - else the first Code
 //   - else Canceled or DeadlineExceeded, for the errors of package context
 //   - else Internal.
@@ -56,6 +57,9 @@ func convert(err error) *Error {
 		return &Error{Code: Internal, Message: panics.UnboundedText(err)}
 	}
 	text := err.Error()
+	if s.statusText != "" {
+		text = strings.Replace(text, s.statusText, s.err.Error(), 1)
+	}
 	switch {
 	case s.found && s.err == nil:
 		return s.err.normalized() // normalized handles the nil *Error
@@ -106,12 +110,13 @@ func (e *Error) withWrapperText(text string) *Error {
 // errorMatches collects the results of errors.As and errors.Is for one error tree, in a single
 // bounded pass.
 type errorMatches struct {
-	found    bool // an *Error
-	err      *Error
-	coded    bool // a Code
-	code     Code
-	canceled bool
-	expired  bool
+	found      bool // an *Error
+	err        *Error
+	statusText string // of the error of gRPC that err stands for, if any
+	coded      bool   // a Code
+	code       Code
+	canceled   bool
+	expired    bool
 }
 
 // match inspects one error of the tree. The first match of each kind wins.
@@ -127,6 +132,11 @@ func (s *errorMatches) match(err error) {
 			s.coded, s.code = true, x
 		}
 		return
+	}
+	if protobridge.Linked != nil && !s.found {
+		if s.err, s.found = protobridge.Linked.Convert(err).(*Error); s.found {
+			s.statusText = err.Error()
+		}
 	}
 	if x, ok := err.(interface{ As(any) bool }); ok {
 		if !s.found {

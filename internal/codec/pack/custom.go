@@ -7,6 +7,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/meshnode/meshnode/internal/codec/protobridge"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -20,6 +21,7 @@ const (
 	byBinary                   // by methods of package encoding
 	byText
 	byEither // for decoding: strings as text, everything else as binary
+	byProtobuf
 	verbatim // for Raw
 )
 
@@ -56,15 +58,18 @@ func (c *compiler) customCodecOf(t reflect.Type) *customCodec {
 		}
 	}
 	o.addStdMethods(t)
-	if o.encode == byKind && o.decode == byKind {
-		return nil
+	switch {
+	case o.encode != byKind || o.decode != byKind:
+		return &o
+	case protobridge.Linked != nil && protobridge.IsMessage(t):
+		return &customCodec{encode: byProtobuf, decode: byProtobuf}
 	}
-	return &o
+	return nil
 }
 
 // encodesItself reports whether an embedded struct is encoded as one value, not as a set of fields.
 func (c *compiler) encodesItself(t reflect.Type) bool {
-	return t == reflect.TypeFor[time.Time]() || c.customCodecOf(t) != nil
+	return t == reflect.TypeFor[time.Time]() || c.customCodecOf(t) != nil || protobridge.IsMessage(t)
 }
 
 // addStdMethods adds the methods of package encoding for each direction that has no other method.
@@ -152,6 +157,12 @@ func (w *writer) encodeCustom(n *node, p unsafe.Pointer) error {
 			w.dst = out
 		}
 		return err
+	case how == byProtobuf:
+		out, err := protobridge.Linked.Append(w.dst, reflect.NewAt(n.typ, p).Interface())
+		if err == nil {
+			w.dst = out
+		}
+		return err
 	case how != byKind:
 		return w.methods(how, reflect.NewAt(n.typ, p).Interface())
 	case n.custom.under != nil:
@@ -180,6 +191,12 @@ func (r *reader) decodeCustom(n *node, p unsafe.Pointer) error {
 			return err
 		}
 		return r.types.cfg.Library.Decode(b, reflect.NewAt(n.typ, p).Elem())
+	case how == byProtobuf:
+		b, err := r.rawValue()
+		if err != nil {
+			return err
+		}
+		return protobridge.Linked.Decode(b, reflect.NewAt(n.typ, p).Interface())
 	case how != byKind:
 		return r.methods(how, reflect.NewAt(n.typ, p).Interface())
 	case n.custom.under != nil:

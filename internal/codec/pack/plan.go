@@ -117,6 +117,9 @@ func (c *compiler) rollback(from int) {
 // placeholder node of t.
 func (c *compiler) choose(t reflect.Type, n *node) (*node, error) {
 	custom := c.customCodecOf(t)
+	if err := c.checkLoss(t, custom); err != nil {
+		return nil, err
+	}
 	from := len(c.done)
 	if custom == nil {
 		return c.plan(t)

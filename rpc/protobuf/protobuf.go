@@ -1,0 +1,84 @@
+// Package protobuf makes generated protobuf messages and the errors of gRPC work in calls. Import it where you declare
+// your methods:
+//
+//	import _ "github.com/meshnode/meshnode/rpc/protobuf"
+//
+//	var check = rpc.NewMethod[pb.CheckRequest, pb.CheckResponse]("health.Check")
+//
+// A message may also be a field of another type. It is sent in protobuf's own format, so it keeps its oneofs and unknown
+// fields. JSON shows it as base64. Callers without protobuf may send the object that protojson reads.
+//
+// If a handler returns or wraps a status of gRPC, the caller gets an rpc.Error with its code and message. [Status] converts
+// that back, with its details. Unknown, OutOfRange and DataLoss keep their numbers, but have no names in package rpc.
+package protobuf
+
+import (
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
+	spb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/codec/protobridge"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+func init() { protobridge.Linked = adapter{} }
+
+// Status returns the status of gRPC for the error of a call, which may be nil. Return its Err from a gRPC server that is in
+// front of the mesh. rpc.NotOwner becomes Unavailable.
+func Status(err error) *status.Status {
+	e := rpc.AsError(err)
+	switch {
+	case e == nil:
+		return status.New(codes.OK, "")
+	case e.Code == rpc.NotOwner:
+		return status.New(codes.Unavailable, e.Message)
+	case e.Code > rpc.Unauthenticated:
+		return status.New(codes.Unknown, e.Message)
+	}
+	result := &spb.Status{Code: int32(e.Code), Message: e.Message}
+	if detail := new(spb.Status); proto.Unmarshal(e.Detail, detail) == nil && detail.Code == result.Code {
+		result.Details = detail.Details
+	}
+	return status.FromProto(result)
+}
+
+// adapter implements protobridge.Adapter.
+type adapter struct{}
+
+func (adapter) Append(dst []byte, message any) ([]byte, error) {
+	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(message.(proto.Message))
+	return wire.AppendBin(dst, b), err
+}
+
+func (adapter) Decode(b []byte, message any) error {
+	if msgpcode.IsBin(b[0]) {
+		lengthBytes := 1 << (b[0] - msgpcode.Bin8)
+		return proto.Unmarshal(b[1+lengthBytes:], message.(proto.Message))
+	}
+	text, err := jsonpack.ToJSON(b)
+	if err != nil {
+		return err
+	}
+	return protojson.Unmarshal(text, message.(proto.Message))
+}
+
+func (adapter) Convert(err error) error {
+	withStatus, ok := err.(interface{ GRPCStatus() *status.Status })
+	if !ok || withStatus.GRPCStatus() == nil {
+		return nil
+	}
+	s := withStatus.GRPCStatus().Proto()
+	e := &rpc.Error{Code: rpc.Code(s.Code), Message: s.Message}
+	if e.Code > rpc.Unauthenticated { // not a code of gRPC
+		e.Code = rpc.Internal
+	}
+	if len(s.Details) > 0 {
+		e.Detail, _ = proto.Marshal(&spb.Status{Code: s.Code, Details: s.Details}) // The details are encoded already.
+	}
+	return e
+}
