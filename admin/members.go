@@ -11,7 +11,7 @@ type (
 		// Check makes the asked node probe the live members first, 256 at most, so that
 		// MemberInfo.Reach is up to date.
 		Check bool `json:"check,omitempty"`
-		// Service, if set, selects the members that have handlers for it.
+		// Service, if set, selects the members that have announced it, unless none has.
 		Service string `json:"service,omitempty"`
 	}
 	// MembersReply lists members, sorted by name.

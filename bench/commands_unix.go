@@ -7,6 +7,7 @@ import "github.com/spf13/cobra"
 // unixCommands returns the commands that start stores or apps.
 func unixCommands() []*cobra.Command {
 	return []*cobra.Command{
+		quorumCommand(),
 		clientsCommand(),
 		builtinCommand(),
 		postgresCommand(),

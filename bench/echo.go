@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"runtime"
 	"time"
 
@@ -15,9 +16,8 @@ const maxEchoCallers = 4096
 
 func callsCommand() *cobra.Command {
 	b := &echoBench{
-		name:      "calls",
-		bodyBytes: 64,
-		peers:     []peerType{grpcService.inChild(), meshTypedService.inChild()},
+		name:  "calls",
+		peers: []service{grpcService, meshTypedService},
 	}
 	return b.command("Typed, keyed calls between two processes, versus grpc-go")
 }
@@ -28,14 +28,16 @@ func callsCommand() *cobra.Command {
 //
 // Invariant: ratios refer to the first of peers, even if it is not selected.
 type echoBench struct {
-	name      string
-	bodyBytes int
-	peers     []peerType
+	name  string
+	peers []service
 
 	// Flags.
-	selected *selection
-	callers  []int
-	output   string
+	selected  *selection
+	bodyBytes int
+	tuned     bool
+	tls       bool
+	callers   []int
+	output    string
 }
 
 func (b *echoBench) command(summary string) *cobra.Command {
@@ -47,9 +49,12 @@ func (b *echoBench) command(summary string) *cobra.Command {
 		quickWindow: 200 * time.Millisecond,
 		run:         b.run,
 	}.command()
-	b.selected = selectAll(namesOf(b.peers, func(p peerType) string { return p.name })...)
+	b.selected = selectAll(namesOf(b.peers, func(p service) string { return p.name })...)
 	b.selected.addFlag(cmd, "peers", "the libraries to measure")
 	cmd.Flags().IntSliceVar(&b.callers, "callers", []int{1, 64, 512}, "numbers of concurrent callers")
+	cmd.Flags().IntVar(&b.bodyBytes, "size", 64, "bytes of each request and reply, such as 65536")
+	cmd.Flags().BoolVar(&b.tuned, "tuned", false, "GOGC=400 for all, and stream workers and static windows for grpc-go")
+	cmd.Flags().BoolVar(&b.tls, "tls", false, "use mutual TLS")
 	cmd.Flags().StringVarP(&b.output, "output", "o", "text", "text or json")
 	return cmd
 }
@@ -60,12 +65,25 @@ func (b *echoBench) checkFlags() error {
 			return err
 		}
 	}
-	return checkOutput(b.output)
+	return errors.Join(checkRange("--size", b.bodyBytes, 2, 1<<20), checkOutput(b.output))
 }
 
 func (b *echoBench) run(ctx context.Context, o options, stdout, stderr io.Writer) error {
 	if err := b.checkFlags(); err != nil {
 		return err
+	}
+	with := setup{Tuned: b.tuned}
+	defer with.tuneGC()()
+	if b.tls {
+		dir, err := os.MkdirTemp("", "meshnode-bench-")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(dir)
+		with.CertDir = dir
+		if err := with.issueCertificates(); err != nil {
+			return err
+		}
 	}
 	p := plan{
 		baseline: b.peers[0].name,
@@ -76,7 +94,7 @@ func (b *echoBench) run(ctx context.Context, o options, stdout, stderr io.Writer
 	}
 	for _, peer := range b.peers {
 		if b.selected.has(peer.name) {
-			p.peers = append(p.peers, peer)
+			p.peers = append(p.peers, peer.inChild(with))
 		}
 	}
 	stop, err := startProfile(o.profile, b.name)

@@ -2,19 +2,59 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// grpcService is grpc-go with protobuf and its defaults, without TLS.
-var grpcService = service{"grpc-go", serveGRPC, func(_ context.Context, addr string) (Peer, error) {
-	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	return grpcPeer{conn}, err
-}}
+// grpcService is grpc-go with protobuf. Tuned, it reuses goroutines for its streams, and has static windows, which saves
+// the pings that estimate the bandwidth.
+var grpcService = service{"grpc-go", serveGRPC, dialGRPC}
 
-func serveGRPC(ctx context.Context) (addr string, stop func(), err error) {
+const (
+	grpcWindowBytes = 16 << 20
+	grpcWorkers     = 64
+)
+
+func grpcCredentials(with setup, name string) (credentials.TransportCredentials, error) {
+	if with.CertDir == "" {
+		return insecure.NewCredentials(), nil
+	}
+	own, err := with.credentials(name)()
+	if err != nil {
+		return nil, err
+	}
+	return credentials.NewTLS(&tls.Config{
+		Certificates: []tls.Certificate{own.Certificate}, RootCAs: own.CAs, ClientCAs: own.CAs,
+		ClientAuth: tls.RequireAndVerifyClientCert, ServerName: "server", MinVersion: tls.VersionTLS13,
+	}), nil
+}
+
+func dialGRPC(_ context.Context, with setup, addr string) (Peer, error) {
+	creds, err := grpcCredentials(with, "client")
+	if err != nil {
+		return nil, err
+	}
+	opts := []grpc.DialOption{grpc.WithTransportCredentials(creds)}
+	if with.Tuned {
+		opts = append(opts, grpc.WithStaticStreamWindowSize(grpcWindowBytes), grpc.WithStaticConnWindowSize(grpcWindowBytes))
+	}
+	conn, err := grpc.NewClient(addr, opts...)
+	return grpcPeer{conn}, err
+}
+
+func serveGRPC(ctx context.Context, with setup) (addr string, stop func(), err error) {
+	creds, err := grpcCredentials(with, "server")
+	if err != nil {
+		return "", nil, err
+	}
+	opts := []grpc.ServerOption{grpc.Creds(creds)}
+	if with.Tuned {
+		opts = append(opts, grpc.NumStreamWorkers(grpcWorkers), grpc.StaticStreamWindowSize(grpcWindowBytes), grpc.StaticConnWindowSize(grpcWindowBytes))
+	}
 	ln, err := listen(ctx)
 	if err != nil {
 		return "", nil, err
@@ -23,7 +63,7 @@ func serveGRPC(ctx context.Context) (addr string, stop func(), err error) {
 		in := new(wrapperspb.BytesValue)
 		return in, decode(in)
 	}
-	server := grpc.NewServer()
+	server := grpc.NewServer(opts...)
 	server.RegisterService(&grpc.ServiceDesc{ServiceName: "bench.Echo", Methods: []grpc.MethodDesc{{MethodName: "Unary", Handler: echo}}}, nil)
 	go func() { _ = server.Serve(ln) }()
 	return ln.Addr().String(), server.Stop, nil

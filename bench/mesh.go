@@ -1,39 +1,47 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 )
 
 var (
 	// meshTyped is an ordinary method: it has no options, so its handler may block.
 	meshTyped = rpc.NewMethod[Message, Message]("bench.Typed")
 
-	meshTypedService = service{"meshnode", serveMesh, func(ctx context.Context, addr string) (Peer, error) {
-		n, err := startNode(ctx, "client", addr)
+	meshTypedService = service{"meshnode", serveMesh, func(ctx context.Context, with setup, addr string) (Peer, error) {
+		n, err := startNode(ctx, with, "client", addr)
 		return meshTypedPeer{n}, err
 	}}
 )
 
-func serveMesh(ctx context.Context) (addr string, stop func(), err error) {
-	n, err := startNode(ctx, "server")
+func serveMesh(ctx context.Context, with setup) (addr string, stop func(), err error) {
+	n, err := startNode(ctx, with, cmp.Or(with.Name, "server"), with.Seeds...)
 	if err != nil {
 		return "", nil, err
 	}
 	return n.Addr().String(), n.Close, nil
 }
 
-// startNode starts a node with default settings. Only the first node has handlers, so it owns
-// every key.
-func startNode(ctx context.Context, name string, seeds ...string) (*node.Node, error) {
-	n, err := node.New(node.Config{Name: name, Cluster: "bench", Seeds: seeds, Join: node.Join{MinMembers: len(seeds) + 1}})
+// startNode starts a node with default settings. The client has no handlers, so it owns no key.
+func startNode(ctx context.Context, with setup, name string, seeds ...string) (n *node.Node, err error) {
+	cfg := node.Config{Name: name, Cluster: "bench", Seeds: seeds, Join: node.Join{MinMembers: len(seeds) + 1}}
+	if with.CertDir != "" {
+		cfg.Gossip.Key = []byte("only on loopback")
+		if cfg.TLS, err = transport.NewTLS(transport.TLSConfig{Load: with.credentials(name)}); err != nil {
+			return nil, err
+		}
+	}
+	n, err = node.New(cfg)
 	if err != nil {
 		return nil, err
 	}
-	if len(seeds) == 0 {
+	if name != "client" {
 		meshTyped.Handle(n, func(_ context.Context, req *Message) (*Message, error) { return req, nil })
 	}
 	return n, n.Start(ctx)

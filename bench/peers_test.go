@@ -19,7 +19,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func peerTypes() []peerType { return []peerType{grpcService.inChild(), meshTypedService.inChild()} }
+func peerTypes() []peerType {
+	return []peerType{grpcService.inChild(setup{}), meshTypedService.inChild(setup{})}
+}
 
 // TestPeersEcho makes 8 callers of each peer check every byte, with all sizes over one connection.
 func TestPeersEcho(t *testing.T) {

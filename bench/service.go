@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,15 +15,16 @@ import (
 
 // Environment variables of a child process.
 const (
-	serveEnv   = "BENCH_SERVE"   // the service to run
+	serveEnv   = "BENCH_SERVE" // the service to run
+	setupEnv   = "BENCH_SETUP"
 	profileEnv = "BENCH_PROFILE" // the directory for its CPU profile
 )
 
 // service is an echo server and its client, which can run in separate processes.
 type service struct {
 	name  string
-	serve func(ctx context.Context) (addr string, stop func(), err error)
-	dial  func(ctx context.Context, addr string) (Peer, error)
+	serve func(context.Context, setup) (addr string, stop func(), err error)
+	dial  func(ctx context.Context, with setup, addr string) (Peer, error)
 }
 
 // connected is a client that stops its server when it closes.
@@ -37,52 +39,56 @@ func (c connected) Close() {
 	c.stopServer()
 }
 
-// inProcess returns a peer whose server runs in this process.
-func (s service) inProcess() peerType {
+// inChild returns a peer whose server runs in a child process.
+func (s service) inChild(with setup) peerType {
 	return peerType{s.name, func(ctx context.Context) (Peer, error) {
-		addr, stop, err := s.serve(ctx)
+		server, err := s.spawn(ctx, with)
 		if err != nil {
 			return nil, err
 		}
-		client, err := s.dial(ctx, addr)
+		client, err := s.dial(ctx, with, server.addr)
 		if err != nil {
-			stop()
+			server.stop()
 			return nil, err
 		}
-		return connected{client, stop}, nil
+		return connected{client, server.stop}, nil
 	}}
 }
 
-// inChild returns a peer whose server runs in a child process.
-func (s service) inChild() peerType {
-	s.serve = s.spawn
-	return s.inProcess()
+// childServer is a running server.
+type childServer struct {
+	addr    string
+	process *os.Process
+	stop    func()
 }
 
-func (s service) spawn(ctx context.Context) (addr string, stop func(), err error) {
+func (s service) spawn(ctx context.Context, with setup) (*childServer, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return "", nil, err
+		return nil, err
 	}
 	cmd := exec.CommandContext(ctx, self)
-	cmd.Env, cmd.Stderr = append(os.Environ(), serveEnv+"="+s.name), os.Stderr
+	encoded, _ := json.Marshal(with)
+	cmd.Env = append(os.Environ(), serveEnv+"="+s.name, setupEnv+"="+string(encoded))
+	cmd.Stderr = os.Stderr
 	stdin, inErr := cmd.StdinPipe()
 	stdout, outErr := cmd.StdoutPipe()
 	if err := errors.Join(inErr, outErr); err != nil {
-		return "", nil, err
+		return nil, err
 	}
 	if err := cmd.Start(); err != nil {
-		return "", nil, err
+		return nil, err
 	}
-	stop = func() {
+	var addr string
+	stop := func() {
 		_ = stdin.Close()
 		_ = cmd.Wait()
 	}
 	if _, err := fmt.Fscanln(bufio.NewReader(stdout), &addr); err != nil {
 		stop()
-		return "", nil, fmt.Errorf("the server did not start: %w", err)
+		return nil, fmt.Errorf("the server did not start: %w", err)
 	}
-	return addr, stop, nil
+	return &childServer{addr, cmd.Process, stop}, nil
 }
 
 // serveChild runs a service, prints its address, and returns at EOF on stdin. So the child never
@@ -92,7 +98,12 @@ func serveChild(ctx context.Context, name string, stdin io.Reader, stdout io.Wri
 	if err != nil {
 		return err
 	}
-	addr, stop, err := picked[0].serve(ctx)
+	var with setup
+	if err := json.Unmarshal([]byte(os.Getenv(setupEnv)), &with); err != nil {
+		return err
+	}
+	with.tuneGC()
+	addr, stop, err := picked[0].serve(ctx, with)
 	if err != nil {
 		return err
 	}

@@ -192,7 +192,7 @@ func (n *Node) Stats() map[string]uint64 { return n.core.Stats() }
 // an empty table. Changes come in order and one at a time, and those that happen while fn runs are
 // combined. A panic in fn is logged and counted.
 //
-// fn only notifies: calls do not wait for it. To move state with its keys, use OnHandoff.
+// fn only notifies: calls do not wait for it. To move state with its keys, use OnHandoff. To run work for each key, use package shard.
 //
 // A node that leaves gracefully loses all its partitions, and Stop waits for fn within its drain
 // timeout. So fn must not call Stop.

@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/announce"
 	"github.com/meshnode/meshnode/node/internal/antientropy"
@@ -117,7 +118,7 @@ func New(cfg Config) (*Node, error) {
 		HandleService: n.server.HandleAll, ResetService: n.server.ResetService, InterceptStep: cfg.Interceptors.Step,
 		SetConcurrency: n.server.SetConcurrency,
 		Policy:         n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, ReportTransactions: n.stats.ReportTransactions,
-		ReportBacklog: n.stats.ReportBacklog,
+		ReportBacklog: n.stats.ReportBacklog, ReportShards: n.stats.ReportShards, Guard: n.guard.Run, MaxPause: gossip.Profile(cfg.Profile).MaxPause(),
 	}
 	builtin.Register(n.ctx, builtin.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,

@@ -25,6 +25,7 @@ const sections = [
       "run-workflows workflow-branches workflow-signals limit-workflows " +
       "change-workflows retry-workflows " +
       "call-from-backend watch-queries subscribe serve-browsers stream migrate-state write-go-service tune-calls " +
+      "shard-work from-memberlist-grpc " +
       "state-handoff",
   ],
   [

@@ -139,7 +139,7 @@ func TestInboundJoinInterruptsBackoff(t *testing.T) {
 func TestKnownPeersMergeGroups(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
-		start := func(name string, known ...KnownPeer) *testNode {
+		start := func(name string, known ...member.KnownPeer) *testNode {
 			cfg := h.config(name)
 			cfg.Profile, cfg.Join.KnownPeers = LAN, known
 			return h.startConfig(cfg)

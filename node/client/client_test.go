@@ -173,7 +173,7 @@ func TestClientRejectsInvalidReplies(t *testing.T) {
 		}
 		_, err = work.Gather(t.Context(), c, nil, rpc.Owners("k", 1))
 		wantCode(t, err, rpc.Unavailable)
-		if all, err := work.Gather(t.Context(), c, nil); err != nil || len(all) != 0 {
+		if all, err := work.Gather(t.Context(), c, nil); rpc.CodeOf(err) != rpc.Unavailable || len(all) != 0 {
 			t.Errorf("to all: %v, %v", all, err)
 		}
 	})

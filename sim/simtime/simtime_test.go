@@ -1,7 +1,10 @@
 package simtime_test
 
 import (
+	"fmt"
+	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -58,5 +61,32 @@ func TestStall(t *testing.T) {
 	s := <-seen
 	if s.At < 900*time.Millisecond || s.At > time.Second || !strings.Contains(string(stacks), "TestStall") {
 		t.Errorf("at %v: %v", s.At, s)
+	}
+}
+
+func TestStallNamesBothLinesOfAMutex(t *testing.T) {
+	var mu sync.Mutex
+	seen := make(chan error, 1)
+	w := simtime.Watch(time.Second, func(err error, _ []byte) {
+		seen <- err
+		mu.Unlock()
+	})
+	defer w.Stop()
+	_, file, line, _ := runtime.Caller(0)
+	use := func() {
+		mu.Lock()
+		time.Sleep(time.Second)
+	}
+	if err := simtime.Run(func() {
+		var both sync.WaitGroup
+		both.Go(use)
+		both.Go(use)
+		both.Wait()
+	}); err != nil {
+		t.Fatal(err)
+	}
+	want := fmt.Sprintf("waits for the mutex: %s:%d\n\tprobably holds it:   %[1]s:%[3]d\nUnlock before the call", file, line+2, line+3)
+	if err := <-seen; !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %s", err, want)
 	}
 }

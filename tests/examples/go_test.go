@@ -13,6 +13,8 @@ import (
 func TestExamplesInGo(t *testing.T) {
 	for command, want := range map[string]string{
 		"run ./examples/search computer system":                  "same documents and scores",
+		"run ./examples/scraper":                                 "2 nodes scrape all 60 targets",
+		"run ./examples/ingester":                                "all 100 series have version 2",
 		"run ./examples/stream-windows":                          "30000 events sent: 28434 counted, 1566 too late",
 		"run ./examples/compute":                                 "all 3000 ranks equal",
 		"run ./examples/rate-limiter":                            "durable buckets allowed 20,",

@@ -48,7 +48,7 @@ func docTable(t *testing.T, title string) (rows [][]string) {
 // reasonNames reads the names of the errors in reasons from the source code.
 func reasonNames(t *testing.T) map[int]string {
 	t.Helper()
-	file, err := parser.ParseFile(token.NewFileSet(), "internal/connerr/goaway.go", nil, 0)
+	file, err := parser.ParseFile(token.NewFileSet(), "../internal/connerr/goaway.go", nil, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -63,7 +63,7 @@ func start(size int, serve setup, run func(context.Context, *Cluster) error) {
 }
 
 func runNode(ctx context.Context, storage builtin.Config, seeds []string, serve setup) error {
-	n, err := node.New(node.Config{Name: filepath.Base(storage.Dir), Seeds: seeds, Profile: membership.Local})
+	n, err := node.New(node.Config{Name: filepath.Base(storage.Dir), Zone: os.Getenv("DEMO_ZONE"), Seeds: seeds, Profile: membership.Local})
 	if err != nil {
 		return err
 	}
@@ -104,11 +104,11 @@ func runCluster(ctx context.Context, size int, run func(context.Context, *Cluste
 	return run(ctx, c)
 }
 
-// Add starts another node, and returns when it has joined.
+// Add starts another node in the next of three zones, and returns when it has joined.
 func (c *Cluster) Add() error {
 	name := fmt.Sprint("n", len(c.nodes))
 	cmd := exec.Command(os.Args[0], c.addrs...)
-	cmd.Env = append(os.Environ(), "DEMO_NODE_DIR="+filepath.Join(c.dir, name))
+	cmd.Env = append(os.Environ(), "DEMO_NODE_DIR="+filepath.Join(c.dir, name), fmt.Sprint("DEMO_ZONE=zone-", len(c.nodes)%3))
 	cmd.Stderr = os.Stderr
 	if _, err := cmd.StdinPipe(); err != nil {
 		return err

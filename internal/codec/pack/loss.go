@@ -1,13 +1,17 @@
 package pack
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 	"runtime"
+	"slices"
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/codec/protobridge"
 )
+
+var errOnlyUnexported = errors.New("only unexported fields")
 
 // checkLoss returns an error if the values of t would arrive without their data, or could not be decoded at all. custom
 // is nil if t is encoded by its kind.
@@ -24,9 +28,9 @@ func (c *compiler) checkLoss(t reflect.Type, custom *customCodec) error {
 		return fmt.Errorf(`%v is a protobuf message; import _ "github.com/meshnode/meshnode/rpc/protobuf" where you declare this`, t)
 	default:
 		encoded, err := c.collect(t)
-		if hidden := c.firstDataField(t); err == nil && len(encoded) == 0 && hidden != "" {
-			return fmt.Errorf(`%v has only unexported fields, such as %s, so its data would be lost; export them, tag them msgpack:"-", `+
-				"give the type MarshalBinary and UnmarshalBinary, or first call rpc.RegisterType for it", t, hidden)
+		if hidden := c.firstDataField(t, nil); err == nil && len(encoded) == 0 && hidden != "" {
+			return fmt.Errorf(`%v has %w, such as %s, so its data would be lost; export them, tag them msgpack:"-", `+
+				"give the type MarshalBinary and UnmarshalBinary, or first call rpc.RegisterType for it", t, errOnlyUnexported, hidden)
 		}
 	}
 	return nil
@@ -42,13 +46,20 @@ func (ts *Types) isImplemented(iface reflect.Type) bool {
 	return false
 }
 
-// firstDataField returns the name of a field with data in t or in the structs that it embeds, or "".
-func (c *compiler) firstDataField(t reflect.Type) string {
+// firstDataField returns the name of a field with data in t or in the structs that it embeds, or "". outer embed t.
+func (c *compiler) firstDataField(t reflect.Type, outer []reflect.Type) string {
+	if slices.Contains(outer, t) {
+		return ""
+	}
 	for _, f := range c.dataFields(t) {
-		if !f.Anonymous || f.Type.Kind() != reflect.Struct {
+		inner := f.Type
+		if inner.Kind() == reflect.Pointer {
+			inner = inner.Elem()
+		}
+		if !f.Anonymous || inner.Kind() != reflect.Struct {
 			return f.Name
 		}
-		if name := c.firstDataField(f.Type); name != "" {
+		if name := c.firstDataField(inner, append(outer, t)); name != "" {
 			return name
 		}
 	}

@@ -106,6 +106,9 @@ func TestSupportedTypes(t *testing.T) {
 		Duration time.Duration
 	}
 	ts := newTypes()
+	if err := ts.Register(reflect.TypeFor[netip.Prefix]()); err != nil { // implements both interfaces
+		t.Fatal(err)
+	}
 	if err := ts.Check(reflect.TypeFor[fine]()); err != nil {
 		t.Error(err)
 	}

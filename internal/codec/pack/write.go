@@ -2,6 +2,7 @@ package pack
 
 import (
 	"bytes"
+	"errors"
 	"reflect"
 	"slices"
 	"unsafe"
@@ -281,12 +282,14 @@ func (w *writer) any(v any) error {
 // address. An error whose struct has no encoded fields is encoded as its message.
 func (w *writer) reflected(v any) error {
 	n, err := w.types.node(reflect.TypeOf(v))
+	if e, ok := v.(error); ok && (errors.Is(err, errOnlyUnexported) || err == nil && n.noFields()) {
+		if isNil(v) {
+			return w.any(nil)
+		}
+		return w.any(e.Error())
+	}
 	if err != nil {
 		return err
-	}
-	if e, ok := v.(error); ok && n.noFields() && !isNil(v) {
-		w.dst = wire.AppendStr(w.dst, e.Error()) // otherwise it would be encoded as an empty map
-		return w.checkSize()
 	}
 	to := reflect.New(n.typ)
 	to.Elem().Set(reflect.ValueOf(v))

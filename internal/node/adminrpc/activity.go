@@ -35,6 +35,7 @@ type (
 		Events        []Event          `json:"events"`             // the oldest first
 		App           *admin.AppStatus `json:"app,omitempty"`      // nil: the node has no app
 		Warnings      []MeshWarning    `json:"warnings,omitempty"`
+		Shards        []ShardActivity  `json:"shards,omitempty"`
 		// Proxy counts the responses of the node's HTTP proxy. Failed has the errors that it generated itself.
 		Proxy CallCounts `json:"proxy"`
 		// Proxied counts the requests that any proxy passed to this node's app, as "SERVICE.Proxy". That is the

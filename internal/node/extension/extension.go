@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/connlimit"
@@ -82,6 +83,12 @@ type Node struct {
 	ReportTransactions func(runs, conflicts *metrics.Counter, wait *metrics.Histogram)
 	// ReportBacklog makes read the source of adminrpc.ActivityReply.Backlog.
 	ReportBacklog func(read func() *adminrpc.Backlog)
+	// ReportShards makes add the source of adminrpc.ActivityReply.Shards, and of their warnings.
+	ReportShards func(add func(*adminrpc.ActivityReply))
+	// Guard runs the application's code. It logs and counts a panic or runtime.Goexit, and returns it as an error.
+	Guard func(what string, f func() error) error
+	// MaxPause is the shortest time after which the members declare a silent node dead.
+	MaxPause time.Duration
 
 	attached sync.Map // (*T)(nil) → func() T
 }
@@ -100,6 +107,8 @@ func Attach[T any](e Extensible, create func() T) T {
 type Routing interface {
 	// TableOf returns a service's table, or an empty one. service is an wire.ServiceID.
 	TableOf(service uint64) *router.Table
+	// ViewOf returns what the node knows about a service at one moment.
+	ViewOf(service uint64) ServiceView
 	// Placement returns the plans and rollouts, and a digest of them and of the tables of all services.
 	Placement() (records placement.Set, digest uint64)
 	// AwaitRoutable waits while a keyed call to the service would wait for the node to become ready.
@@ -111,4 +120,12 @@ type Routing interface {
 	DampedUntil() time.Time
 	// Now returns the time since the node was created.
 	Now() time.Duration
+}
+
+// ServiceView is the part of a node's view that concerns one service.
+type ServiceView struct {
+	Table   *router.Table
+	Members []member.Info   // have joined, are verified and announce the service, even if they own nothing; sorted by name
+	Ready   bool            // this node may serve its keys
+	Changed <-chan struct{} // closed when there is a newer view
 }

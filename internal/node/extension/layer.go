@@ -28,6 +28,8 @@ type Announcement struct {
 
 // Announcer gossips a node's announcement.
 type Announcer interface {
+	// AddService announces a service. It fails if gossip has no room for it.
+	AddService(service string) error
 	// SetLayer sets the node's one layer.
 	SetLayer(Layer)
 	// Announce asks the layer for its announcement again, and gossips any change. It fails once the node has left.

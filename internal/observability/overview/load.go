@@ -137,3 +137,18 @@ func (s loadSums) list() []Load {
 	})
 	return loads
 }
+
+func (m *Mesh) addShards(shards []adminrpc.ShardActivity) {
+	for _, s := range shards {
+		i, found := slices.BinarySearchFunc(m.Shards, s, func(a, b adminrpc.ShardActivity) int { return cmp.Compare(a.Name, b.Name) })
+		if !found {
+			m.Shards = slices.Insert(m.Shards, i, adminrpc.ShardActivity{Name: s.Name})
+		}
+		sum := &m.Shards[i]
+		sum.Running += s.Running
+		sum.Waiting += s.Waiting
+		sum.Failing += s.Failing
+		sum.Finished += s.Finished
+		sum.Stuck += s.Stuck
+	}
+}

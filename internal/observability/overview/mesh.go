@@ -36,6 +36,8 @@ type (
 		Loads []Load `json:"loads"`
 		// BacklogKnown reports whether Loads includes the backlog. It is false without a store, and while the store is down.
 		BacklogKnown bool `json:"backlog_known"`
+		// Shards has the keys of each shard group on all members, sorted by name.
+		Shards []adminrpc.ShardActivity `json:"shards,omitempty"`
 		// Services lists the services that members serve, sorted by name.
 		Services []Service         `json:"services"`
 		HotKeys  []adminrpc.HotKey `json:"hot_keys"`         // by service, then by calls

@@ -187,6 +187,7 @@ func (p *Poller) aggregate(m *Mesh, results []result) map[serviceVersion]tally {
 		member.Running = now.Serving
 		member.Why = now.Why
 		m.Warnings = append(m.Warnings, now.Warnings...)
+		m.addShards(now.Shards)
 		member.Versions = now.Versions
 		m.HotKeys = append(m.HotKeys, now.HotKeys...)
 		if member.App = now.App; now.App != nil { // more recent than gossip

@@ -147,3 +147,20 @@ func TestOnChangeMayBlockOrPanic(t *testing.T) {
 		}
 	})
 }
+
+func TestLabelsWithoutNode(t *testing.T) {
+	simulate(t, func(t *testing.T, network *simnet.Net) {
+		cfg, _ := onHost(network, 1, "a")
+		cfg.Labels = map[string]string{"grpc": ":9095"}
+		a := mustJoin(t, cfg)
+		cfg, _ = onHost(network, 2, "b")
+		b := mustJoin(t, cfg)
+		if got := b.Snapshot().Members[0].Labels.Get("grpc"); got != ":9095" {
+			t.Errorf("the label is %q", got)
+		}
+		if err := a.SetLabels(nil); err != nil {
+			t.Fatal(err)
+		}
+		testkit.Eventually(t, time.Second, "the label is gone", func() bool { return b.Snapshot().Members[0].Labels == membership.Labels{} })
+	})
+}

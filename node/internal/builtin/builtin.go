@@ -183,6 +183,7 @@ func (s *service) activity(ctx context.Context, req *adminrpc.ActivityRequest) (
 	reply.Services = s.Announcer.Services()
 	reply.Loads = s.Server.LoadActivity()
 	reply.Warnings = s.Warnings()
+	s.Stats.AddShards(reply)
 	reply.HasStore = s.Stats.HasStore()
 	if req.Backlog { // last, so that its wait does not skew the rates
 		reply.Backlog = s.Stats.Backlog()

@@ -30,8 +30,9 @@ func (s *service) describeMembers(ctx context.Context, req *admin.MembersRequest
 	for _, share := range v.Table.Shares() {
 		shares[share.Name] = share.Fraction
 	}
-	if req.Service != "" && req.Service != routing.MeshName {
-		known = slices.DeleteFunc(known, func(m member.Info) bool { return !m.Services.HasName(req.Service) })
+	lacksService := func(m member.Info) bool { return !m.Services.HasName(req.Service) }
+	if servers := slices.DeleteFunc(slices.Clone(known), lacksService); req.Service != "" && len(servers) > 0 {
+		known = servers
 	}
 	reach := s.reachability(ctx, v, known, req.Check)
 	reply := &admin.MembersReply{Members: make([]admin.MemberInfo, 0, len(known))}

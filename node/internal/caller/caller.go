@@ -220,10 +220,11 @@ func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 	case rpc.ToAll:
 		names := slices.DeleteFunc(v.VerifiedNames(), func(name string) bool {
 			m, _ := v.Members.Find(name)
-			return dest.Service != "" && dest.Service != routing.MeshName && !m.Services.HasName(dest.Service)
+			return !m.Services.HasName(dest.Service)
 		})
 		if len(names) == 0 {
-			return nil, rpc.Errorf(rpc.Unavailable, "no live member serves %.128q", dest.Service)
+			// Built-in methods are not announced. For any other, the members answer Unimplemented or Unavailable.
+			names = v.VerifiedNames()
 		}
 		return names, nil
 	case rpc.ToOwners:

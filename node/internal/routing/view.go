@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
@@ -235,4 +236,16 @@ func (r *Router) countLocked(c adminrpc.TableChange) {
 // sameTable reports whether two tables are equal. Nil equals only nil.
 func sameTable(a, b *router.Table) bool {
 	return a == b || a != nil && b != nil && a.Fingerprint() == b.Fingerprint()
+}
+
+// ViewOf implements extension.Routing.
+func (r *Router) ViewOf(service uint64) extension.ServiceView {
+	v := r.View()
+	of := extension.ServiceView{Table: v.Announced(service), Ready: v.Ready, Changed: v.Changed}
+	for _, m := range v.Members.Members {
+		if serves, _ := m.Services.Has(service); serves && m.State != membership.StateJoining && v.IsVerified(m.Name) {
+			of.Members = append(of.Members, m)
+		}
+	}
+	return of
 }

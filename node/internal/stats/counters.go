@@ -103,7 +103,8 @@ type Stats struct {
 	proxied      atomic.Pointer[Method] // nil without a proxy
 	Methods      Methods
 	transactions atomic.Pointer[transactionMetrics]
-	backlog      atomic.Pointer[func() *adminrpc.Backlog] // nil without a store
+	backlog      atomic.Pointer[func() *adminrpc.Backlog]      // nil without a store
+	shards       atomic.Pointer[func(*adminrpc.ActivityReply)] // nil without package shard
 	counts       [counterCount]atomic.Uint64
 }
 

@@ -132,3 +132,13 @@ func TimesOf(h *metrics.Histogram) (times []adminrpc.TimeCount) {
 	}
 	return times
 }
+
+// ReportShards makes AddShards call add.
+func (s *Stats) ReportShards(add func(*adminrpc.ActivityReply)) { s.shards.Store(&add) }
+
+// AddShards adds the node's shard groups and their warnings to a reply.
+func (s *Stats) AddShards(reply *adminrpc.ActivityReply) {
+	if add := s.shards.Load(); add != nil {
+		(*add)(reply)
+	}
+}

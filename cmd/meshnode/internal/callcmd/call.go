@@ -142,7 +142,7 @@ func (f *callFlags) add(cmd *cobra.Command, a *cli.App) {
 	flags := cmd.Flags()
 	flags.StringVarP(&f.key, "key", "k", "", "call the owner of this `key`")
 	flags.StringVarP(&f.peer, "peer", "p", "", "call the node with this `name`")
-	flags.BoolVar(&f.all, "all", false, "call all nodes")
+	flags.BoolVar(&f.all, "all", false, "call all nodes that have the method's service")
 	cli.Flag(cmd, &f.any, "any", "", "",
 		"call any node that serves the method, chosen by this `policy`: "+strings.Join(policyNames(), ", "), parsePolicy)
 	flags.Lookup("any").NoOptDefVal = string(rpc.RoundRobin)

@@ -55,6 +55,8 @@ func (f *facts) checkMesh(c *check) {
 				c.add(failed, w.Text, "open "+m.Addr+" to all nodes; if the host has a new address, restart the node")
 			case adminrpc.StuckHandoff:
 				c.add(failed, w.Text, "see the logs of both nodes, and docs/how-to/state-handoff.md")
+			case adminrpc.IdleShard:
+				c.add(failed, w.Text, "see the log of "+w.Node+", and docs/how-to/shard-work.md")
 			case adminrpc.FailingCalls:
 				c.add(failed, w.Text, "start a node that serves "+w.Service+", or repair the other findings")
 			default:

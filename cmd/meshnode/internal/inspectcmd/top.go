@@ -34,6 +34,8 @@ from running. BACKGROUND counts the running messages and timers. BACKLOG counts 
 ones that no node has claimed, up to 10,000, and AGE is that of the oldest. The store is
 asked for these two every 5 s.
 
+A table of shard groups counts their keys on all members (docs/how-to/shard-work.md).
+
 --keys shows the ten busiest keys of each service instead, by calls or by time. They are
 estimated from a sample of the last 5 to 10 s. TIME/S is the time that a key's calls spend
 in handlers per second, including the wait in an entity's mailbox.
@@ -136,6 +138,9 @@ func topLines(m *overview.Mesh, rows int) []render.Line {
 	if len(m.Loads) > 0 {
 		tail = slices.Concat([]render.Line{{}}, loadTable(m, max(topLoads, rows/8)), tail)
 		events -= topLoads
+	}
+	if len(m.Shards) > 0 {
+		tail = slices.Concat([]render.Line{{}}, shardTable(m), tail)
 	}
 	if len(m.HotKeys) > 0 {
 		hottest := sortedKeys(m, byCalls)[:min(len(m.HotKeys), topKeys)]

@@ -51,3 +51,20 @@ func loadColor(l *overview.Load) string {
 	}
 	return ""
 }
+
+func shardTable(m *overview.Mesh) []render.Line {
+	t := render.NewTable("SHARD GROUP", ">RUNNING", ">WAITING", ">FAILING", ">FINISHED", ">STUCK")
+	for _, s := range m.Shards {
+		row := []string{render.Truncate(render.OneLine(s.Name), 22)}
+		for _, keys := range []int{s.Running, s.Waiting, s.Failing, s.Finished, s.Stuck} {
+			row = append(row, render.Thousands(keys))
+		}
+		t.Add(row...)
+	}
+	return t.Colored(func(i int) string {
+		if s := m.Shards[i]; s.Failing+s.Stuck > 0 {
+			return render.Red
+		}
+		return ""
+	})
+}

@@ -1,6 +1,7 @@
 package runcmd
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"net/http"
@@ -31,6 +32,7 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/shard"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin"
 	"github.com/meshnode/meshnode/workflow"
@@ -64,6 +66,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	a := open("a")
 	addProcessMetrics(a)
 	newReloader(a)
+	mustAddShardGroup(t, a)
 	a.SetAppStatus(admin.AppStatus{Healthy: true})
 	s, err := builtin.Open(a, builtin.Config{Dir: t.TempDir(), Replicas: 1})
 	if err != nil {
@@ -225,5 +228,12 @@ func useSocket(t *testing.T, g *gateway.Gateway) {
 	err = conn.Write(t.Context(), websocket.MessageText, []byte(`{"hello":{}}`+"\n"+`{"id":1,"call":{}}`+"\nmalformed"))
 	for err == nil {
 		_, _, err = conn.Read(t.Context())
+	}
+}
+
+func mustAddShardGroup(t *testing.T, n *node.Node) {
+	t.Helper()
+	if _, err := shard.New(n, "scrape", func(context.Context, string) error { return nil }); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -3,7 +3,7 @@ import { Chart } from "./chart";
 import { Bar, Name } from "./cluster";
 import { millis, rate } from "./format";
 import { HotKeys } from "./hotkeys";
-import { Loads } from "./load";
+import { Loads, Shards } from "./load";
 import { Balancing } from "./placement";
 import { Rollouts } from "./rollouts";
 import type { State } from "./state";
@@ -40,6 +40,7 @@ export function Traffic({ mesh, points }: State & { mesh: Mesh }) {
         />
       </div>
       <Loads mesh={mesh} />
+<Shards mesh={mesh} />
       <section class="panel">
         <header>
           <h2>Methods</h2>

@@ -112,6 +112,7 @@ export interface Load {
 export interface Mesh {
   loads?: Load[]; // the worst first
   backlog_known: boolean;
+  shards?: Shard[];
   rollouts?: Rollout[];
   plans?: Record<string, Plan>;
   planner?: string;
@@ -297,4 +298,13 @@ export interface EntityTimer {
   schedule?: string;
   error?: string;
   dead?: boolean;
+}
+
+export interface Shard {
+ name: string;
+ running: number;
+ waiting: number;
+ failing: number;
+ finished: number;
+ stuck: number;
 }

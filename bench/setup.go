@@ -1,0 +1,53 @@
+package main
+
+import (
+	"errors"
+	"path/filepath"
+	"runtime/debug"
+	"time"
+
+	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/transport"
+)
+
+// setup applies to the client and the server of every library alike. A child process gets it as JSON in setupEnv.
+type setup struct {
+	Tuned   bool
+	CertDir string   // has the files for mutual TLS; empty: plaintext
+	Name    string   // of the server's node; empty: "server"
+	Seeds   []string // of the server's node
+}
+
+const tunedGCPercent = 400
+
+// tuneGC applies the setup to this process.
+func (s setup) tuneGC() (restore func()) {
+	if !s.Tuned {
+		return func() {}
+	}
+	old := debug.SetGCPercent(tunedGCPercent)
+	return func() { debug.SetGCPercent(old) }
+}
+
+func (s setup) issueCertificates() error {
+	ca, err := certs.NewAuthority(certs.AuthorityOptions{})
+	if err != nil {
+		return err
+	}
+	pairs := map[string]*certs.Pair{"ca": ca.Pair()}
+	for _, name := range []string{"client", "server"} {
+		if pairs[name], err = ca.IssueNode(name, 24*time.Hour); err != nil {
+			return err
+		}
+	}
+	for name, pair := range pairs {
+		err = errors.Join(err, pair.WriteFiles(s.file(name+".crt"), s.file(name+".key"), false))
+	}
+	return err
+}
+
+func (s setup) file(name string) string { return filepath.Join(s.CertDir, name) }
+
+func (s setup) credentials(name string) func() (*transport.Credentials, error) {
+	return transport.CredentialFiles(s.file(name+".crt"), s.file(name+".key"), s.file("ca.crt"))
+}

@@ -1,0 +1,99 @@
+package shard
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/meshnode/meshnode/router"
+)
+
+// view is what a node knows about its group.
+type view struct {
+	id        uint64 // a hash of the table and of the members' processes; 0 while this node may not serve
+	table     *router.Table
+	peers     []string // the other members
+	hasQuorum bool
+}
+
+// claims decides which keys this node may run. It is pure. The rules are:
+//
+//  1. A node that loses a partition or its quorum closes the partition, and cancels its functions.
+//  2. A node confirms the id of a view only while it has that id itself. It names the canceled keys that have not returned.
+//  3. An owner opens a partition once all other members have confirmed its view.
+//  4. It starts the keys of its open partitions, except those that a member named in its latest confirmation.
+//
+// Invariant: no node opens a partition that one of its members has open. A partition stays open through later views, so a
+// silent member delays only the partitions that move.
+type claims struct {
+	self        string
+	view        view
+	open        []bool              // by partition
+	unconfirmed map[string]bool     // the members that must confirm the view before more partitions open
+	held        map[string][]uint64 // the sorted hashes of the keys that each member still runs; no list is empty
+}
+
+func newClaims(self string, first view) claims {
+	return claims{self: self, view: first, open: make([]bool, first.table.Params().Partitions), held: map[string][]uint64{}}
+}
+
+func hashOf(key string) uint64 { return xxhash.Sum64String(key) }
+
+func (c *claims) setView(v view) {
+	c.view = v
+	hasGained := false
+	for p := range c.open {
+		wanted := c.wants(p)
+		hasGained = hasGained || wanted && !c.open[p]
+		c.open[p] = c.open[p] && wanted
+	}
+	maps.DeleteFunc(c.held, func(peer string, _ []uint64) bool { return !slices.Contains(v.peers, peer) })
+	c.unconfirmed = map[string]bool{}
+	if hasGained {
+		for _, peer := range v.peers {
+			c.unconfirmed[peer] = true
+		}
+	}
+	c.openIfConfirmed()
+}
+
+// confirm applies a member's answer to a question that was asked after the last setView. It takes ownership of held.
+func (c *claims) confirm(peer string, held []uint64) {
+	delete(c.unconfirmed, peer)
+	delete(c.held, peer)
+	if len(held) > 0 {
+		slices.Sort(held)
+		c.held[peer] = held
+	}
+	c.openIfConfirmed()
+}
+
+func (c *claims) openIfConfirmed() {
+	if len(c.unconfirmed) > 0 {
+		return
+	}
+	for p := range c.open {
+		c.open[p] = c.wants(p)
+	}
+}
+
+func (c *claims) wants(partition int) bool {
+	return c.view.id != 0 && c.view.hasQuorum && c.view.table.Owner(uint32(partition)) == c.self
+}
+
+// awaits reports whether the member must be asked again.
+func (c *claims) awaits(peer string) bool { return c.unconfirmed[peer] || c.held[peer] != nil }
+
+func (c *claims) ownerOf(key string) string { return c.view.table.Owner(c.view.table.Partition(key)) }
+
+func (c *claims) mayContinue(key string) bool { return c.open[c.view.table.Partition(key)] }
+
+func (c *claims) mayStart(key string) bool {
+	for _, hashes := range c.held {
+		if _, isHeld := slices.BinarySearch(hashes, hashOf(key)); isHeld {
+			return false
+		}
+	}
+	return c.mayContinue(key)
+}

@@ -1,0 +1,175 @@
+package shard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+var (
+	// confirm asks a member of a group to confirm a view. The member waits up to confirmWait for a better answer.
+	confirm   = rpc.NewMethod[confirmRequest, confirmReply]("mesh.ShardConfirm", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
+	heartbeat = rpc.NewMethod[struct{}, struct{}]("mesh.ShardHeartbeat", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
+)
+
+type confirmRequest struct {
+	Group string `json:"group"`
+	View  uint64 `json:"view"`
+}
+
+type confirmReply struct {
+	Agrees bool     `json:"agrees"`
+	Held   []uint64 `json:"held,omitempty"` // the hashes of the caller's keys that still run on this node
+}
+
+const (
+	confirmWait    = 500 * time.Millisecond
+	confirmTimeout = 5 * time.Second
+	askPause       = 50 * time.Millisecond // between two questions to one member
+	// heartbeatsPerTimeout is how often a node tries to reach its quorum before it stops its work.
+	heartbeatsPerTimeout = 4
+)
+
+// followViews applies each new view, and has it confirmed, until ctx is done.
+func (g *Group) followViews(ctx context.Context, applied view, quorumChanges <-chan bool) {
+	stopAsking := func() {}
+	hasQuorum := applied.hasQuorum
+	for ctx.Err() == nil {
+		v, changed := g.currentView(hasQuorum)
+		if v.id != applied.id || v.hasQuorum != applied.hasQuorum {
+			applied = v
+			stopAsking() // An answer is void after any other view, even if its own returns.
+			g.update(func() {
+				g.claims.setView(v)
+				g.viewSince = time.Now()
+				g.signalLocked()
+			})
+			round, cancel := context.WithCancel(ctx)
+			stopAsking = cancel
+			for _, peer := range v.peers {
+				go g.ask(round, peer, v.id)
+			}
+		}
+		select {
+		case <-changed:
+		case hasQuorum = <-quorumChanges:
+		case <-ctx.Done():
+		}
+	}
+	stopAsking()
+}
+
+func (g *Group) currentView(hasQuorum bool) (v view, changed <-chan struct{}) {
+	service := extension.Of(g.node).ViewOf(wire.ServiceID(g.name))
+	v = view{table: service.Table, hasQuorum: hasQuorum}
+	if !service.Ready {
+		return v, service.Changed
+	}
+	described := []byte(v.table.Fingerprint().String())
+	for _, m := range service.Members {
+		described = fmt.Appendln(described, m.Name, m.Boot)
+		if m.Name != g.node.Name() {
+			v.peers = append(v.peers, m.Name)
+		}
+	}
+	v.id = max(xxhash.Sum64(described), 1)
+	return v, service.Changed
+}
+
+// ask repeats its question until the member has confirmed the view and holds no key. ctx is done before the view changes.
+func (g *Group) ask(ctx context.Context, peer string, view uint64) {
+	awaited := func() bool {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return g.claims.awaits(peer)
+	}
+	for ctx.Err() == nil && awaited() {
+		reply, err := confirm.Call(ctx, g.caller(), &confirmRequest{Group: g.name, View: view}, rpc.Peer(peer), rpc.Timeout(confirmTimeout))
+		if errors.Is(err, rpc.Unimplemented) { // It has only methods of the service. It asks this node before it runs a key.
+			reply, err = &confirmReply{Agrees: true}, nil
+			g.log.Warn().Str("member", peer).Msg("a member serves the service of a shard group, but lacks the group; its keys do not run")
+		}
+		if err == nil && reply.Agrees {
+			g.update(func() {
+				if ctx.Err() == nil {
+					g.claims.confirm(peer, reply.Held)
+				}
+			})
+		}
+		pause.For(ctx, askPause)
+	}
+}
+
+// answer serves the question of the member asker.
+func (g *Group) answer(ctx context.Context, asker string, view uint64) *confirmReply {
+	ctx, cancel := context.WithTimeout(ctx, confirmWait)
+	defer cancel()
+	var reply confirmReply
+	g.await(ctx, func() bool {
+		reply = confirmReply{Agrees: g.claims.view.id == view}
+		for key := range g.workers {
+			if reply.Agrees && g.claims.ownerOf(key) == asker {
+				reply.Held = append(reply.Held, hashOf(key))
+			}
+		}
+		return reply.Agrees && len(reply.Held) == 0
+	})
+	return &reply
+}
+
+// watchQuorum reports a quorum for timeout after each heartbeat that enough members have answered. Gossip cannot do that,
+// because the smaller side of a partition is the last to notice it.
+func (g *Group) watchQuorum(ctx context.Context, timeout time.Duration, changes chan<- bool) {
+	report := func(hasQuorum bool) {
+		select {
+		case changes <- hasQuorum:
+		case <-ctx.Done():
+		}
+	}
+	var expiry time.Time // zero without a quorum
+	for ctx.Err() == nil {
+		sent := time.Now()
+		viewChanged := g.node.Changed()
+		bounded, cancel := context.WithDeadline(ctx, cmp.Or(expiry, sent.Add(timeout)))
+		_, err := heartbeat.Gather(bounded, g.caller(), nil, rpc.Quorum(g.quorum))
+		switch {
+		case err == nil:
+			report(true)
+			expiry = sent.Add(timeout)
+			viewChanged = nil
+		case !expiry.IsZero() && !time.Now().Before(expiry):
+			expiry = time.Time{}
+			g.log.Warn().Err(err).Int("quorum", g.quorum).Msg("too few members answer; stopping the work of a shard group")
+			report(false)
+		}
+		select {
+		case <-time.After(timeout / heartbeatsPerTimeout):
+		case <-viewChanged: // A new member may complete the quorum.
+		case <-bounded.Done():
+		}
+		cancel()
+	}
+}
+
+// groupCaller makes Gather call the members of one group.
+type groupCaller struct {
+	rpc.Caller
+	group *Group
+}
+
+func (g *Group) caller() rpc.Caller { return groupCaller{dispatch.IsolatedCaller{Caller: g.node}, g} }
+
+func (c groupCaller) Targets(context.Context, rpc.Dest) ([]string, error) {
+	v, _ := c.group.currentView(false)
+	return append(v.peers, c.group.node.Name()), nil
+}

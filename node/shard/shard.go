@@ -1,0 +1,124 @@
+// Package shard runs a long-running function for each key, on the node that owns the key: a scraper for each target, a
+// consumer for each queue, or one singleton.
+//
+//	targets, err := shard.New(n, "scrape", scrape, shard.Quorum(2))
+//	targets.Set(urls) // on every node
+//
+// When a key moves, its context is canceled, and the new owner starts once the function has returned. After a crash, it
+// starts once the members have declared the old owner dead.
+//
+// This is no lock. A frozen node finds out late that it has lost its keys, and without Quorum, each side of a network
+// partition runs all keys.
+//
+// # Where things are
+//
+// claims.go decides when a key may start, peers.go asks the other members, and workers.go runs the functions.
+package shard
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/internal/routing"
+)
+
+// Option configures a Group.
+type Option func(*Group)
+
+// Quorum makes a node stop its work while it reaches fewer than n members that have the group, including itself. It does
+// so within 4 s (LAN), 30 s (WAN) or 1 s (Local), which is the least that others need to declare it dead. Only an n above half
+// of the members keeps two sides of a partition from both working.
+func Quorum(n int) Option { return func(g *Group) { g.quorum = n } }
+
+// Group is one node's part in running a set of keys. It works until the node stops, and is safe for concurrent use.
+//
+// Invariant: a key has at most one worker. A worker starts only if claims allows it, and stays in workers at least until its
+// function has returned.
+type Group struct {
+	name   string
+	run    func(ctx context.Context, key string) error
+	quorum int
+	node   *node.Node
+	log    zerolog.Logger
+
+	hasKeys  atomic.Bool
+	failures atomic.Uint64
+
+	mu        sync.Mutex
+	keys      map[string]struct{}
+	workers   map[string]*worker
+	stopping  int // the workers that are canceled
+	claims    claims
+	viewSince time.Time
+	progress  chan struct{} // closed and replaced when the view has changed, or stopping has reached 0
+}
+
+// New returns the group with that name, which runs nothing before Set. Call it on each node that shall take part, before or
+// after Start. The name is also that of a service: a call of "scrape.Status" for a key reaches the node that owns the key.
+//
+// run must return soon after its context is done. Otherwise it is reported as stuck, and holds its key until its node
+// leaves. If it fails or panics, it starts again after a backoff of 100 ms to 30 s. If it returns nil, it runs again only
+// after the key has moved or stopped, or was removed and added.
+//
+// New fails if an argument is invalid, the node has such a group already, or it has too many services.
+func New(n *node.Node, name string, run func(ctx context.Context, key string) error, opts ...Option) (*Group, error) {
+	g := &Group{
+		name: name, run: run, quorum: 1, node: n, log: ratelog.Limit(n.Logger().With().Str("shard", name).Logger(), 20),
+		workers: map[string]*worker{}, progress: make(chan struct{}), viewSince: time.Now(),
+	}
+	for _, opt := range opts {
+		opt(g)
+	}
+	switch {
+	case !routing.ValidService(name) || name == routing.MeshName:
+		return nil, fmt.Errorf("shard: bad name %.128q; want that of a service, such as scrape", name)
+	case run == nil:
+		return nil, fmt.Errorf("shard: the function of %s is nil", name)
+	case g.quorum < 1:
+		return nil, fmt.Errorf("shard: %s has a quorum of %d; want 1 or more", name, g.quorum)
+	}
+	first := view{table: n.TableOf(name), hasQuorum: g.quorum == 1}
+	g.claims = newClaims(n.Name(), first)
+
+	all := extension.Attach(n, func() *registry { return newRegistry(n) })
+	if _, exists := all.groups.LoadOrStore(name, g); exists {
+		return nil, fmt.Errorf("shard: node %s has a group %s already", n.Name(), name)
+	}
+	inside := extension.Of(n)
+	// Until Set, the members that know the keys keep them.
+	if err := cmp.Or(n.SetServiceServing(name, false), inside.Announcer.AddService(name)); err != nil {
+		all.groups.Delete(name)
+		return nil, fmt.Errorf("shard: %s: %w", name, err)
+	}
+	// Stop fails by its drain timeout if a function does not return.
+	n.OnDrain(func(ctx context.Context) { _ = g.awaitIdle(ctx) })
+	inside.OnCordon(g.awaitIdle)
+	quorumChanges := make(chan bool)
+	go g.followViews(inside.Lifetime, first, quorumChanges)
+	if g.quorum > 1 {
+		go g.watchQuorum(inside.Lifetime, inside.MaxPause, quorumChanges)
+	}
+	return g, nil
+}
+
+// Set replaces the keys, and does not wait for functions to start or return. Give all nodes the same keys. They may differ
+// for a while: a key runs only if its owner has it.
+func (g *Group) Set(keys []string) {
+	set := make(map[string]struct{}, len(keys))
+	for _, key := range keys {
+		set[key] = struct{}{}
+	}
+	g.update(func() { g.keys = set })
+	if !g.hasKeys.Swap(true) {
+		_ = g.node.SetServiceServing(g.name, true) // fails only after the node has left
+	}
+}

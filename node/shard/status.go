@@ -1,0 +1,122 @@
+package shard
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Status describes the keys of a group on one node. Each list is sorted.
+type Status struct {
+	Running  []string // including those that were canceled less than 10 s ago
+	Waiting  []string // owned, but the previous owner may still run them, or there is no quorum
+	Failing  []string // wait for their restart
+	Finished []string // their function has returned nil
+	Stuck    []string // their function has ignored its cancellation for 10 s
+	// HasQuorum is always true without the option Quorum.
+	HasQuorum bool
+}
+
+// Status returns the keys that this node owns or still runs.
+func (g *Group) Status() (s Status) {
+	lists := [...]*[]string{running: &s.Running, stopping: &s.Running, failing: &s.Failing, finished: &s.Finished, stuck: &s.Stuck}
+	g.mu.Lock()
+	s.HasQuorum = g.claims.view.hasQuorum
+	for key, w := range g.workers {
+		*lists[w.state] = append(*lists[w.state], key)
+	}
+	for key := range g.keys {
+		if g.workers[key] == nil && g.claims.ownerOf(key) == g.claims.self {
+			s.Waiting = append(s.Waiting, key)
+		}
+	}
+	g.mu.Unlock()
+	for _, keys := range [][]string{s.Running, s.Waiting, s.Failing, s.Finished, s.Stuck} {
+		slices.Sort(keys)
+	}
+	return s
+}
+
+// problem returns why keys do not run for longer than a move takes, or "".
+func (g *Group) problem(s *Status) string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch silent := slices.Sorted(maps.Keys(g.claims.unconfirmed)); {
+	case len(s.Stuck) > 0:
+		return fmt.Sprintf("the function for %.128q ignores its context (stuck keys: %d)", s.Stuck[0], len(s.Stuck))
+	case len(s.Waiting) > 0 && !s.HasQuorum:
+		return fmt.Sprintf("it runs nothing, because it reaches fewer than %d members", g.quorum)
+	case len(s.Waiting) > 0 && len(silent) > 0 && time.Since(g.viewSince) > stuckAfter:
+		return fmt.Sprintf("keys wait for %s, which is silent or sees other members", silent[0])
+	}
+	return ""
+}
+
+// registry has the groups of one node, and serves what they have in common.
+type registry struct {
+	groups sync.Map // name → *Group
+}
+
+func newRegistry(n *node.Node) *registry {
+	r := new(registry)
+	confirm.Handle(n, func(ctx context.Context, req *confirmRequest) (*confirmReply, error) {
+		g, ok := r.groups.Load(req.Group)
+		if !ok {
+			return nil, rpc.Errorf(rpc.Unimplemented, "node %s has no shard group %.128q", n.Name(), req.Group)
+		}
+		info, _ := rpc.InfoFrom(ctx)
+		return g.(*Group).answer(ctx, info.Peer, req.View), nil
+	})
+	heartbeat.Handle(n, func(context.Context, *struct{}) (*struct{}, error) { return nil, nil })
+	extension.Of(n).ReportShards(r.report)
+	extension.Of(n).Metrics.Add(r.collect)
+	return r
+}
+
+func (r *registry) sorted() (all []*Group) {
+	for _, g := range r.groups.Range {
+		all = append(all, g.(*Group))
+	}
+	slices.SortFunc(all, func(a, b *Group) int { return cmp.Compare(a.name, b.name) })
+	return all
+}
+
+func (r *registry) report(reply *adminrpc.ActivityReply) {
+	for _, g := range r.sorted() {
+		s := g.Status()
+		reply.Shards = append(reply.Shards, adminrpc.ShardActivity{
+			Name: g.name, Running: len(s.Running), Waiting: len(s.Waiting), Failing: len(s.Failing), Finished: len(s.Finished), Stuck: len(s.Stuck),
+		})
+		if problem := g.problem(&s); problem != "" {
+			text := fmt.Sprintf("shard group %s on %s: %s", g.name, g.node.Name(), problem)
+			reply.Warnings = append(reply.Warnings, adminrpc.MeshWarning{Type: adminrpc.IdleShard, Node: g.node.Name(), Service: g.name, Text: text})
+		}
+	}
+}
+
+func (r *registry) collect(sink *metrics.Sink) {
+	groups := r.sorted()
+	sink.Family("meshnode_shard_keys", "Keys of a shard group on this node: running, waiting for the previous owner or a quorum, failing, finished, or stuck after their cancellation.", "group", "state")
+	for _, g := range groups {
+		s := g.Status()
+		sink.Gauge(float64(len(s.Running)), g.name, "running")
+		sink.Gauge(float64(len(s.Waiting)), g.name, "waiting")
+		sink.Gauge(float64(len(s.Failing)), g.name, "failing")
+		sink.Gauge(float64(len(s.Finished)), g.name, "finished")
+		sink.Gauge(float64(len(s.Stuck)), g.name, "stuck")
+	}
+	sink.Family("meshnode_shard_failures_total", "Functions of a shard group that failed or panicked, and are started again after a backoff.", "group")
+	for _, g := range groups {
+		sink.Counter(g.failures.Load(), g.name)
+	}
+}

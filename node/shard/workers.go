@@ -1,0 +1,165 @@
+package shard
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/backoff"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = 30 * time.Second // A function that has run for this long starts over at minBackoff.
+	stuckAfter = 10 * time.Second
+)
+
+// worker runs the function of one key. Group.mu guards its state.
+type worker struct {
+	state    workerState
+	cancel   context.CancelFunc
+	watchdog *time.Timer // makes it stuck; nil until it is canceled
+}
+
+type workerState uint8
+
+const (
+	running  workerState = iota
+	failing              // waits for its restart
+	finished             // the function has returned nil
+	stopping             // canceled
+	stuck                // canceled for stuckAfter
+)
+
+func (w *worker) isCanceled() bool { return w.state == stopping || w.state == stuck }
+
+// update makes a change under the lock, and then stops and starts workers accordingly.
+func (g *Group) update(change func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	change()
+	for key, w := range g.workers {
+		if !w.isCanceled() && !g.wantsLocked(key) {
+			g.stopLocked(key, w)
+		}
+	}
+	for key := range g.keys {
+		g.startLocked(key)
+	}
+}
+
+func (g *Group) wantsLocked(key string) bool {
+	_, known := g.keys[key]
+	return known && g.claims.mayContinue(key)
+}
+
+// startLocked starts the key's worker if it should run, and may.
+func (g *Group) startLocked(key string) {
+	lifetime := extension.Of(g.node).Lifetime
+	if !g.claims.mayStart(key) || g.workers[key] != nil || !g.wantsLocked(key) || lifetime.Err() != nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(lifetime)
+	w := &worker{cancel: cancel}
+	g.workers[key] = w
+	go func() {
+		g.supervise(ctx, key, w)
+		g.remove(key, w)
+	}()
+}
+
+func (g *Group) stopLocked(key string, w *worker) {
+	w.cancel()
+	w.state = stopping
+	g.stopping++
+	w.watchdog = time.AfterFunc(stuckAfter, func() {
+		g.log.Error().Str("key", key).Msg("a shard function ignores its context; its key cannot run anywhere until it returns")
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		w.state = stuck
+	})
+}
+
+func (g *Group) remove(key string, w *worker) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.workers, key)
+	if w.isCanceled() { // otherwise the node has closed
+		w.watchdog.Stop()
+		if g.stopping--; g.stopping == 0 {
+			g.signalLocked()
+		}
+	}
+	g.startLocked(key) // It may have returned to this node meanwhile.
+}
+
+// supervise restarts the function after each failure. It returns once ctx is done and the function has returned.
+func (g *Group) supervise(ctx context.Context, key string, w *worker) {
+	setState := func(state workerState) {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if !w.isCanceled() {
+			w.state = state
+		}
+	}
+	jitter := rand.NewPCG(hashOf(key), 0)
+	var delay time.Duration
+	for ctx.Err() == nil {
+		setState(running)
+		began := time.Now()
+		err := g.call(ctx, key)
+		if err == nil || ctx.Err() != nil {
+			setState(finished)
+			<-ctx.Done()
+			return
+		}
+		if time.Since(began) >= maxBackoff {
+			delay = 0
+		}
+		delay = backoff.Next(delay, minBackoff, maxBackoff)
+		g.failures.Add(1)
+		g.log.Warn().Str("key", key).Str("error", rpc.AsError(err).Message).Msg("a shard function has failed; starting it again")
+		setState(failing)
+		pause.For(ctx, backoff.Jitter(delay, jitter.Uint64()))
+	}
+}
+
+// call runs the function once. A panic or runtime.Goexit is logged, and becomes an error.
+func (g *Group) call(ctx context.Context, key string) error {
+	ctx, cancel := context.WithCancel(ctx) // ends the goroutines that this run has started
+	defer cancel()
+	return extension.Of(g.node).Guard("shard function of "+g.name, func() error { return g.run(ctx, key) })
+}
+
+func (g *Group) signalLocked() {
+	close(g.progress)
+	g.progress = make(chan struct{})
+}
+
+// await evaluates done under the lock after each progress, and a last time when ctx is done. It returns the last result.
+func (g *Group) await(ctx context.Context, done func() bool) bool {
+	for {
+		g.mu.Lock()
+		isDone := done()
+		progress := g.progress
+		g.mu.Unlock()
+		if isDone || ctx.Err() != nil {
+			return isDone
+		}
+		select {
+		case <-progress:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// awaitIdle waits until all functions have returned. The node has given up its keys.
+func (g *Group) awaitIdle(ctx context.Context) error {
+	if !g.await(ctx, func() bool { return len(g.workers) == 0 }) {
+		return rpc.Errorf(rpc.DeadlineExceeded, "functions of the shard group %s still run on %s", g.name, g.node.Name())
+	}
+	return nil
+}
