@@ -41,7 +41,8 @@ func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts
 // Unavailable otherwise. With fewer than n nodes to call, Gather calls none.
 //
 // The remaining calls go on even if you then cancel the context: until their deadline, but for at most 5 s without
-// a Timeout option. If they hold 32 MiB together, the oldest are canceled.
+// a Timeout option. If they hold 32 MiB together, or about 250 wait for a node that answers no ping, the oldest
+// are canceled.
 //
 // Those calls may arrive after later ones, so replicas must version their writes. Two quorums are certain to share a node
 // only while the members stay the same: nothing copies data to a new owner.

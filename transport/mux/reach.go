@@ -98,6 +98,12 @@ func (p *Peer) Best() *Conn {
 	return c
 }
 
+// IsSilent reports whether the peer has left a ping unanswered, and no other connection works.
+func (p *Peer) IsSilent() bool {
+	last := p.conn.Load()
+	return last != nil && last.unresponsive() && p.Best() == nil
+}
+
 // DialAnew opens an additional connection, through a relay if calls use one. The caller must close it.
 func (p *Peer) DialAnew(ctx context.Context) (*Conn, error) {
 	if c, err := p.Reach(ctx, Persist); err == nil && c.carrier != nil {

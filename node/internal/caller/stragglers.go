@@ -12,14 +12,19 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// maxStragglerBytes is documented at rpc.Quorum.
-const maxStragglerBytes = 32 << 20
+const (
+	maxStragglerBytes = 32 << 20
+	// silentPeerBytes is a surcharge that keeps about 250 calls waiting for a frozen peer. All of them wake after each
+	// failed dial, and thousands would delay the other calls.
+	silentPeerBytes = 112 << 10
+)
 
 // invokeDetachable makes one call of a quorum. If Gather returns first, the call goes on as a straggler.
 func (c *Caller) invokeDetachable(awaited context.Context, call *rpc.Call) error {
 	state := rpcstate.OfCall(call)
 	size := state.DetachableBytes
 	state.DetachableBytes = 0
+	peer := call.Dest.Peer
 	linger := cmp.Or(call.Timeout, DefaultTimeout)
 
 	ctx, cancel := context.WithCancel(context.WithoutCancel(awaited))
@@ -32,6 +37,9 @@ func (c *Caller) invokeDetachable(awaited context.Context, call *rpc.Call) error
 	onDone := func() {
 		switch {
 		case context.Cause(awaited) == rpcstate.ErrDetached:
+			if p := c.router.View().Peers[peer]; p != nil && p.IsSilent() {
+				size += silentPeerBytes
+			}
 			entry, evicted := c.stragglers.add(straggler{size, cancel})
 			c.stats.AddN(stats.StragglersCanceled, evicted)
 			timer := time.AfterFunc(linger, cancel)

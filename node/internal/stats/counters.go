@@ -86,7 +86,7 @@ var counters = [counterCount]struct{ name, help string }{
 	PartitionsMerged:     {"partitions_merged", "Second copies of partitions that this node merged into its own. An increase follows a false death or a network partition."},
 	MergeConflicts:       {"merge_conflicts", "Keys that had changed in both copies of a merged partition. Any increase may mean overwritten writes; for entities, the log names the keys."},
 	Panics:               {"panics", "Handlers, interceptors and hooks that panicked or called runtime.Goexit; their callers received Internal. Any increase is a bug; the log has the stack."},
-	StragglersCanceled:   {"stragglers_canceled", "Calls that went on after their quorum, and were canceled because such calls held 32 MiB. A replica is frozen or cannot keep up."},
+	StragglersCanceled:   {"stragglers_canceled", "Calls that went on after their quorum, and were canceled to make room for newer ones. A replica is frozen or cannot keep up."},
 	PoisonCalls:          {"poison_calls", "Outgoing calls abandoned because two nodes crashed while serving them. Any increase suggests requests that crash the server; the log names the method and the key."},
 	BadBodies:            {"bad_bodies", "Requests that could not be decoded. An increase means mismatched request types or a broken encoder."},
 	KeyedUnserved:        {"keyed_unserved", "Keyed calls for a key that this node owns but a method that it does not serve. Either no member serves the service, or its members register different methods."},

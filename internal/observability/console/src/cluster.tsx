@@ -263,7 +263,11 @@ function Row({
               </b>
             </button>
             <small class="cut">{m.addr}</small>
-{m.labels && <small class="cut" title={labelsOf(m)}>{labelsOf(m)}</small>}
+            {m.labels && (
+              <small class="cut" title={labelsOf(m)}>
+                {labelsOf(m)}
+              </small>
+            )}
           </span>
         </div>
       </th>
@@ -322,5 +326,7 @@ export const Bar = ({ part }: { part: number }) => (
 );
 
 function labelsOf(m: Member) {
- return Object.entries(m.labels ?? {}).map((pair) => pair.join("=")).join(", ");
+  return Object.entries(m.labels ?? {})
+    .map((pair) => pair.join("="))
+    .join(", ");
 }

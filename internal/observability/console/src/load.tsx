@@ -87,18 +87,48 @@ function LoadRow({ load, backlogKnown }: { load: Load; backlogKnown: boolean }) 
   );
 }
 
-const shardStates = [["running", "Running"], ["waiting", "Waiting"], ["failing", "Failing"], ["finished", "Finished"], ["stuck", "Stuck"]] as const;
+const shardStates = [
+  ["running", "Running"],
+  ["waiting", "Waiting"],
+  ["failing", "Failing"],
+  ["finished", "Finished"],
+  ["stuck", "Stuck"],
+] as const;
 
 // Shards counts the keys of each shard group. It is absent if there is none.
 export function Shards({ mesh }: { mesh: Mesh }) {
-if (!mesh.shards?.length) return null;
-return (<section class="panel"><h2>Keys by shard group</h2><table><thead><tr><th scope="col">Group</th>
-{shardStates.map(([state, title]) => (<th key={state} scope="col" class="number">{title}</th>))}
-</tr></thead><tbody>
-{mesh.shards.map((shard) => (<tr key={shard.name} data-shard={shard.name}><th scope="row">{shard.name}</th>
-{shardStates.map(([state]) => (<td key={state} class="number">{count(shard[state])}</td>))}
-</tr>))}
-</tbody></table>
-<p class="hint">A key waits for its previous owner, or for a quorum. It is stuck if its function has ignored its cancellation for 10 seconds.</p>
-</section>);
+  if (!mesh.shards?.length) return null;
+  return (
+    <section class="panel">
+      <h2>Keys by shard group</h2>
+      <table>
+        <thead>
+          <tr>
+            <th scope="col">Group</th>
+            {shardStates.map(([state, title]) => (
+              <th key={state} scope="col" class="number">
+                {title}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {mesh.shards.map((shard) => (
+            <tr key={shard.name} data-shard={shard.name}>
+              <th scope="row">{shard.name}</th>
+              {shardStates.map(([state]) => (
+                <td key={state} class="number">
+                  {count(shard[state])}
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      <p class="hint">
+        A key waits for its previous owner, or for a quorum. It is stuck if its function has ignored
+        its cancellation for 10 seconds.
+      </p>
+    </section>
+  );
 }

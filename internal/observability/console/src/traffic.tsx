@@ -40,7 +40,7 @@ export function Traffic({ mesh, points }: State & { mesh: Mesh }) {
         />
       </div>
       <Loads mesh={mesh} />
-<Shards mesh={mesh} />
+      <Shards mesh={mesh} />
       <section class="panel">
         <header>
           <h2>Methods</h2>

@@ -301,10 +301,10 @@ export interface EntityTimer {
 }
 
 export interface Shard {
- name: string;
- running: number;
- waiting: number;
- failing: number;
- finished: number;
- stuck: number;
+  name: string;
+  running: number;
+  waiting: number;
+  failing: number;
+  finished: number;
+  stuck: number;
 }
