@@ -107,7 +107,7 @@ func Join(ctx context.Context, cfg Config) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := embedIn(l, &cfg, boot, seed)
+	c, err := newCluster(l, &cfg, boot, seed)
 	if err != nil {
 		l.close()
 		return nil, err
@@ -124,8 +124,8 @@ func Join(ctx context.Context, cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// embedIn returns the Cluster that gossips on the port of l. Its errors wrap ErrConfig.
-func embedIn(l *listener, cfg *Config, boot, seed uint64) (*Cluster, error) {
+// newCluster returns the Cluster that gossips on the port of l. Its errors wrap ErrConfig.
+func newCluster(l *listener, cfg *Config, boot, seed uint64) (*Cluster, error) {
 	advertise := cmp.Or(cfg.Advertise, l.port.Addr())
 	if advertise.Addr().IsUnspecified() {
 		return nil, fmt.Errorf("%w: other members cannot reach %v; set Advertise to an address of this host", ErrConfig, advertise)

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -37,11 +38,11 @@ func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts
 }
 
 // Quorum makes Gather return once n calls have succeeded, with the results of all that have completed by then. Once too
-// few can succeed, Gather returns those results and an error. It has the code of the failed calls if they agree, and is
+// few can succeed, Gather returns those results and an error. It has the code and detail of the last failure if all have that code, and is
 // Unavailable otherwise. With fewer than n nodes to call, Gather calls none.
 //
 // The remaining calls go on even if you then cancel the context: until their deadline, but for at most 5 s without
-// a Timeout option. If they hold 32 MiB together, or about 250 wait for a node that answers no ping, the oldest
+// a Timeout option. If they hold about 32 MiB, judged by their encoding, or about 250 wait for a node that answers no ping, the oldest
 // are canceled.
 //
 // Those calls may arrive after later ones, so replicas must version their writes. Two quorums are certain to share a node
@@ -81,7 +82,7 @@ func (s *Spec) gather(ctx context.Context, c Caller, req any, opts []CallOption)
 		}
 	}
 	slices.SortFunc(results, func(a, b gathered) int { return a.rank - b.rank })
-	if call.Dest.Kind == ToAll && s.service != meshService {
+	if err == nil && call.Dest.Kind == ToAll && s.service != meshService {
 		results = withoutUnserved(results)
 	}
 	return results, err
@@ -141,19 +142,22 @@ func gatherQuorum(ctx context.Context, c Caller, call *Call, peers []string, quo
 			failed = append(failed, r)
 		}
 		if len(peers)-len(failed) < quorum {
-			return results, Errorf(commonCode(failed), "%s missed its quorum of %d, because %d of %d calls failed; %s: %v",
+			missed := commonError(failed)
+			missed.Message = fmt.Sprintf("%s missed its quorum of %d, because %d of %d calls failed; %s: %v",
 				spec.name, quorum, len(failed), len(peers), r.peer, r.err)
+			return results, missed
 		}
 	}
 	return results, nil
 }
 
-func commonCode(failed []gathered) Code {
-	code := CodeOf(failed[0].err)
-	if slices.ContainsFunc(failed, func(r gathered) bool { return CodeOf(r.err) != code }) {
-		return Unavailable
+// commonError returns a new error without a message.
+func commonError(failed []gathered) *Error {
+	last := AsError(failed[len(failed)-1].err)
+	if slices.ContainsFunc(failed, func(r gathered) bool { return CodeOf(r.err) != last.Code }) {
+		return &Error{Code: Unavailable}
 	}
-	return code
+	return &Error{Code: last.Code, Detail: last.Detail}
 }
 
 // scatter starts scatterBurst calls at once. Each further call waits for an earlier one to

@@ -105,7 +105,8 @@ func Any(b Balancer) CallOption {
 
 // Owners sends the call to the key's owner and its first n-1 fallback owners. Use it with Gather. They are in different
 // zones where possible. There are fewer if fewer members serve the method, so set the minimum with Quorum. The handlers
-// get the key as Info.Key, but are not Keyed: none of them is the only owner.
+// get the key as Info.Key, but are not Keyed: none of them is the only owner. So a rule that is limited to some keys
+// does not allow such a call.
 func Owners(key string, n int) CallOption {
 	return CallOption{kind: optOwners, dest: Dest{Kind: ToOwners, Key: key, N: n}}
 }

@@ -35,7 +35,7 @@ type Limits struct {
 	MaxBody       int // bytes of one request, reply or message; 1 KiB to 1 GiB
 	MaxCalls      int // in-flight calls per connection and direction
 	MaxConns      int // inbound connections; at the limit, a new one evicts another or is rejected
-	MaxServed     int // in-flight inbound calls over all connections, except inline ones
+	MaxServed     int // in-flight inbound calls over all connections, except a node's inline calls
 	MaxIncomplete int // bytes of multi-frame requests being received or served, on all connections
 	MaxQueued     int // bytes in a connection's write queue; above it replies block, and at 4x calls fail
 	MaxUnread     int // bytes received but unread on a connection's streams, beyond 4 KiB per stream

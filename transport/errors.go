@@ -1,9 +1,6 @@
 package transport
 
 import (
-	"errors"
-	"fmt"
-
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/mux"
 )
@@ -72,13 +69,6 @@ var (
 	ErrUnresponsive = mux.ErrUnresponsive
 	// ErrKeepalive means that the peer did not answer a ping within KeepaliveTimeout.
 	ErrKeepalive = mux.ErrKeepalive
-	errNoStatus  = errors.New("transport: a stream has a status only on the caller's side, after Recv has returned io.EOF")
-	// errDuplicateID means that a call's ID is not greater than that of the previous call.
-	errDuplicateID = fmt.Errorf("%w: duplicate call id", connerr.ErrProtocol)
-	// errWrongSide means that a call's ID has the parity that its receiver uses.
-	errWrongSide       = fmt.Errorf("%w: call id of the wrong side", connerr.ErrProtocol)
-	errBodyLength      = fmt.Errorf("%w: body of another length than declared", connerr.ErrProtocol)
-	errUnexpectedFrame = fmt.Errorf("%w: unexpected frame", connerr.ErrProtocol)
 )
 
 // CallError says why a call got no reply. It wraps the cause; see also IsUnsent.

@@ -65,7 +65,16 @@ func (l Labels) String() string {
 // MarshalJSON encodes the pairs as an object.
 func (l Labels) MarshalJSON() ([]byte, error) { return json.Marshal(l.Map()) }
 
-// MarshalBinary lets a member be part of a request or reply.
+// UnmarshalJSON reads an object.
+func (l *Labels) UnmarshalJSON(b []byte) (err error) {
+	var pairs map[string]string
+	if err = json.Unmarshal(b, &pairs); err == nil {
+		*l, err = NewLabels(pairs)
+	}
+	return err
+}
+
+// MarshalBinary lets labels be part of a request or reply.
 func (l Labels) MarshalBinary() ([]byte, error) { return []byte(l.text), nil }
 
 // UnmarshalBinary reads the output of MarshalBinary. The error wraps ErrBadMeta.

@@ -1,7 +1,7 @@
 // Package member defines what members tell each other: their metadata and its encoding, their
 // health, and the messages of a join. It has no state and does no I/O.
 //
-// Package membership has aliases of Info, Snapshot, State, KnownPeer and the common errors. Apart
+// Package membership has aliases of Info, Snapshot, Labels, Event, State, KnownPeer and the common errors. Apart
 // from those, it serves package node. This package is unstable: any minor version may change it.
 package member
 

@@ -17,9 +17,11 @@ import (
 )
 
 var (
-	// confirm asks a member of a group to confirm a view. The member waits up to confirmWait for a better answer.
-	confirm   = rpc.NewMethod[confirmRequest, confirmReply]("mesh.ShardConfirm", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
-	heartbeat = rpc.NewMethod[struct{}, struct{}]("mesh.ShardHeartbeat", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
+	// confirm asks a member of a group to confirm a view. The member waits up to confirmWait until it has that view
+	// and runs none of the caller's keys.
+	confirm = rpc.NewMethod[confirmRequest, confirmReply]("mesh.ShardConfirm", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
+	// heartbeat succeeds if a member has the named group.
+	heartbeat = rpc.NewMethod[string, struct{}]("mesh.ShardHeartbeat", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 )
 
 type confirmRequest struct {
@@ -36,7 +38,7 @@ const (
 	confirmWait    = 500 * time.Millisecond
 	confirmTimeout = 5 * time.Second
 	askPause       = 50 * time.Millisecond // between two questions to one member
-	// heartbeatsPerTimeout is how often a node tries to reach its quorum before it stops its work.
+	// heartbeatsPerTimeout sets the interval between heartbeats. Each may wait until the quorum expires.
 	heartbeatsPerTimeout = 4
 )
 
@@ -44,11 +46,12 @@ const (
 func (g *Group) followViews(ctx context.Context, applied view, quorumChanges <-chan bool) {
 	stopAsking := func() {}
 	hasQuorum := applied.hasQuorum
+	var hasKeys, announced bool
 	for ctx.Err() == nil {
 		v, changed := g.currentView(hasQuorum)
 		if v.id != applied.id || v.hasQuorum != applied.hasQuorum {
 			applied = v
-			stopAsking() // An answer is void after any other view, even if its own returns.
+			stopAsking() // Pending confirmations are stale even if the same view returns.
 			g.update(func() {
 				g.claims.setView(v)
 				g.viewSince = time.Now()
@@ -60,8 +63,14 @@ func (g *Group) followViews(ctx context.Context, applied view, quorumChanges <-c
 				go g.ask(round, peer, v.id)
 			}
 		}
+		if canWork := hasKeys && hasQuorum; canWork != announced { // Otherwise the members that can work get the keys.
+			announced = canWork
+			_ = g.node.SetServiceServing(g.name, canWork) // fails only after the node has left
+		}
 		select {
 		case <-changed:
+		case <-g.keysSet:
+			hasKeys = true
 		case hasQuorum = <-quorumChanges:
 		case <-ctx.Done():
 		}
@@ -95,7 +104,7 @@ func (g *Group) ask(ctx context.Context, peer string, view uint64) {
 	}
 	for ctx.Err() == nil && awaited() {
 		reply, err := confirm.Call(ctx, g.caller(), &confirmRequest{Group: g.name, View: view}, rpc.Peer(peer), rpc.Timeout(confirmTimeout))
-		if errors.Is(err, rpc.Unimplemented) { // It has only methods of the service. It asks this node before it runs a key.
+		if errors.Is(err, rpc.Unimplemented) { // Without the group it runs no keys, and with it, it needs this node's confirmation first.
 			reply, err = &confirmReply{Agrees: true}, nil
 			g.log.Warn().Str("member", peer).Msg("a member serves the service of a shard group, but lacks the group; its keys do not run")
 		}
@@ -141,7 +150,7 @@ func (g *Group) watchQuorum(ctx context.Context, timeout time.Duration, changes 
 		sent := time.Now()
 		viewChanged := g.node.Changed()
 		bounded, cancel := context.WithDeadline(ctx, cmp.Or(expiry, sent.Add(timeout)))
-		_, err := heartbeat.Gather(bounded, g.caller(), nil, rpc.Quorum(g.quorum))
+		_, err := heartbeat.Gather(bounded, g.caller(), &g.name, rpc.Quorum(g.quorum))
 		switch {
 		case err == nil:
 			report(true)

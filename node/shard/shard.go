@@ -25,6 +25,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
@@ -50,7 +51,7 @@ type Group struct {
 	node   *node.Node
 	log    zerolog.Logger
 
-	hasKeys  atomic.Bool
+	keysSet  chan struct{} // signaled by Set
 	failures atomic.Uint64
 
 	mu        sync.Mutex
@@ -67,13 +68,13 @@ type Group struct {
 //
 // run must return soon after its context is done. Otherwise it is reported as stuck, and holds its key until its node
 // leaves. If it fails or panics, it starts again after a backoff of 100 ms to 30 s. If it returns nil, it runs again only
-// after the key has moved or stopped, or was removed and added.
+// after the key moves, the node regains its quorum, or Set removes and adds the key.
 //
 // New fails if an argument is invalid, the node has such a group already, or it has too many services.
 func New(n *node.Node, name string, run func(ctx context.Context, key string) error, opts ...Option) (*Group, error) {
 	g := &Group{
 		name: name, run: run, quorum: 1, node: n, log: ratelog.Limit(n.Logger().With().Str("shard", name).Logger(), 20),
-		workers: map[string]*worker{}, progress: make(chan struct{}), viewSince: time.Now(),
+		workers: map[string]*worker{}, progress: make(chan struct{}), viewSince: time.Now(), keysSet: make(chan struct{}, 1),
 	}
 	for _, opt := range opts {
 		opt(g)
@@ -118,7 +119,5 @@ func (g *Group) Set(keys []string) {
 		set[key] = struct{}{}
 	}
 	g.update(func() { g.keys = set })
-	if !g.hasKeys.Swap(true) {
-		_ = g.node.SetServiceServing(g.name, true) // fails only after the node has left
-	}
+	pause.Wake(g.keysSet)
 }

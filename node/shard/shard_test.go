@@ -46,10 +46,10 @@ func newLedger(keys int, opts ...shard.Option) *ledger {
 }
 
 func (l *ledger) test(t *testing.T, cfg sim.Config, f func(*testing.T, *sim.Cluster)) {
-sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
-defer clear(l.groups) // They hold their nodes.
-f(t, c)
-})
+	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		defer clear(l.groups) // They hold their nodes.
+		f(t, c)
+	})
 }
 
 func (l *ledger) setup(i int, n *node.Node) {
@@ -58,9 +58,9 @@ func (l *ledger) setup(i int, n *node.Node) {
 		panic(err)
 	}
 	g.Set(l.keys)
-l.mu.Lock()
-defer l.mu.Unlock()
-l.groups[i] = g
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.groups[i] = g
 }
 
 func (l *ledger) run(ctx context.Context, key string) error {
@@ -291,5 +291,25 @@ func TestKeySetsMayDiffer(t *testing.T) {
 		}
 		l.groups[1].Set(l.keys)
 		l.awaitRunning(t, 2*time.Second, 60, 0, 1, 2)
+	})
+}
+
+func TestLiveNodeWithoutQuorumGivesUpItsKeys(t *testing.T) {
+	l := newLedger(60, shard.Quorum(2))
+	var isDeaf atomic.Bool
+	configure := func(i int, cfg *node.Config) {
+		cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+			if i == 2 && isDeaf.Load() {
+				return rpc.Unavailable
+			}
+			return next(ctx, call)
+		})
+	}
+	l.test(t, sim.Config{Setup: l.setup, Node: configure}, func(t *testing.T, _ *sim.Cluster) {
+		l.awaitRunning(t, 2*time.Second, 60, 0, 1, 2)
+		isDeaf.Store(true)
+		l.awaitRunning(t, 6*time.Second, 60, 0, 1)
+		isDeaf.Store(false)
+		l.awaitRunning(t, 3*time.Second, 60, 0, 1, 2)
 	})
 }

@@ -54,7 +54,7 @@ func (g *Group) problem(s *Status) string {
 	switch silent := slices.Sorted(maps.Keys(g.claims.unconfirmed)); {
 	case len(s.Stuck) > 0:
 		return fmt.Sprintf("the function for %.128q ignores its context (stuck keys: %d)", s.Stuck[0], len(s.Stuck))
-	case len(s.Waiting) > 0 && !s.HasQuorum:
+	case len(g.keys) > 0 && !s.HasQuorum:
 		return fmt.Sprintf("it runs nothing, because it reaches fewer than %d members", g.quorum)
 	case len(s.Waiting) > 0 && len(silent) > 0 && time.Since(g.viewSince) > stuckAfter:
 		return fmt.Sprintf("keys wait for %s, which is silent or sees other members", silent[0])
@@ -69,15 +69,24 @@ type registry struct {
 
 func newRegistry(n *node.Node) *registry {
 	r := new(registry)
+	find := func(name string) (*Group, error) {
+		if g, ok := r.groups.Load(name); ok {
+			return g.(*Group), nil
+		}
+		return nil, rpc.Errorf(rpc.Unimplemented, "node %s has no shard group %.128q", n.Name(), name)
+	}
 	confirm.Handle(n, func(ctx context.Context, req *confirmRequest) (*confirmReply, error) {
-		g, ok := r.groups.Load(req.Group)
-		if !ok {
-			return nil, rpc.Errorf(rpc.Unimplemented, "node %s has no shard group %.128q", n.Name(), req.Group)
+		g, err := find(req.Group)
+		if err != nil {
+			return nil, err
 		}
 		info, _ := rpc.InfoFrom(ctx)
-		return g.(*Group).answer(ctx, info.Peer, req.View), nil
+		return g.answer(ctx, info.Peer, req.View), nil
 	})
-	heartbeat.Handle(n, func(context.Context, *struct{}) (*struct{}, error) { return nil, nil })
+	heartbeat.Handle(n, func(_ context.Context, name *string) (*struct{}, error) {
+		_, err := find(*name)
+		return nil, err
+	})
 	extension.Of(n).ReportShards(r.report)
 	extension.Of(n).Metrics.Add(r.collect)
 	return r

@@ -6,7 +6,7 @@
 //	var check = rpc.NewMethod[pb.CheckRequest, pb.CheckResponse]("health.Check")
 //
 // A message may also be a field of another type. It is sent in protobuf's own format, so it keeps its oneofs and unknown
-// fields. JSON shows it as base64. Callers without protobuf may send the object that protojson reads.
+// fields. JSON shows it as base64. Callers without protobuf may send the object that protojson reads, up to 160 KiB.
 //
 // If a handler returns or wraps a status of gRPC, the caller gets an rpc.Error with its code and message. [Status] converts
 // that back, with its details. Unknown, OutOfRange and DataLoss keep their numbers, but have no names in package rpc.
@@ -18,7 +18,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/protobridge"
@@ -55,10 +57,55 @@ func (adapter) Append(dst []byte, message any) ([]byte, error) {
 	return wire.AppendBin(dst, b), err
 }
 
+const (
+	maxDepth = 100 // of nested messages, as in protobuf for C++ and Java
+	// These estimate the memory of a decoded message.
+	messageBytes    = 48
+	fieldBytes      = 16
+	objectExpansion = 400 // per byte of the object that protojson reads
+)
+
+// cutBinary returns the content of b if that is a bin of MessagePack.
+func cutBinary(b []byte) (content []byte, ok bool) {
+	if !msgpcode.IsBin(b[0]) {
+		return nil, false
+	}
+	lengthBytes := 1 << (b[0] - msgpcode.Bin8)
+	return b[1+lengthBytes:], true
+}
+
+func (adapter) Estimate(b []byte, message any) int {
+	if content, ok := cutBinary(b); ok {
+		return estimate(content, message.(proto.Message).ProtoReflect().Descriptor(), maxDepth)
+	}
+	return objectExpansion * len(b)
+}
+
+// estimate stops at what proto.Unmarshal will reject.
+func estimate(b []byte, message protoreflect.MessageDescriptor, depth int) int {
+	fields := message.Fields()
+	size := messageBytes + fieldBytes*fields.Len()
+	for len(b) > 0 && depth > 0 {
+		number, typ, length := protowire.ConsumeField(b)
+		if length < 0 {
+			break
+		}
+		if field := fields.ByNumber(number); field != nil && field.Message() != nil {
+			_, _, tagLength := protowire.ConsumeTag(b)
+			nested := b[tagLength:length]
+			if typ == protowire.BytesType {
+				nested, _ = protowire.ConsumeBytes(nested)
+			}
+			size += estimate(nested, field.Message(), depth-1)
+		}
+		b = b[length:]
+	}
+	return size
+}
+
 func (adapter) Decode(b []byte, message any) error {
-	if msgpcode.IsBin(b[0]) {
-		lengthBytes := 1 << (b[0] - msgpcode.Bin8)
-		return proto.Unmarshal(b[1+lengthBytes:], message.(proto.Message))
+	if content, ok := cutBinary(b); ok {
+		return proto.UnmarshalOptions{RecursionLimit: maxDepth}.Unmarshal(content, message.(proto.Message))
 	}
 	text, err := jsonpack.ToJSON(b)
 	if err != nil {

@@ -1,6 +1,7 @@
 package protobuf_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"strings"
@@ -64,5 +65,15 @@ func TestCallersWithoutProtobufSendObjects(t *testing.T) {
 	var got structpb.Struct
 	if err := rpc.Decode(b, &got); err != nil || got.Fields["cups"].GetNumberValue() != 2 {
 		t.Errorf("got %v, %v", &got, err)
+	}
+}
+
+func TestDecodingIsBoundedInMemory(t *testing.T) {
+	emptyValue := []byte{1<<3 | 2, 0}
+	for count, fits := range map[int]bool{100_000: true, 1_000_000: false} {
+		b, _ := rpc.Encode(nil, bytes.Repeat(emptyValue, count))
+		if err := rpc.Decode(b, new(structpb.ListValue)); (err == nil) != fits {
+			t.Errorf("%d values: %v", count, err)
+		}
 	}
 }

@@ -24,7 +24,7 @@ type Stalled struct {
 
 func (s *Stalled) Error() string {
 	if s.mutex != nil {
-		return fmt.Sprintf("virtual time has stood still at %v, because %v", s.At, s.mutex)
+		return fmt.Sprintf("virtual time has stood still at %v, probably because %v", s.At, s.mutex)
 	}
 	return fmt.Sprintf("virtual time has stood still at %v for %v: some goroutine waits for what a bubble does not know, "+
 		"such as a real socket, or a mutex held over a wait", s.At, s.For.Round(time.Second))

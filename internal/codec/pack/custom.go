@@ -196,7 +196,11 @@ func (r *reader) decodeCustom(n *node, p unsafe.Pointer) error {
 		if err != nil {
 			return err
 		}
-		return protobridge.Linked.Decode(b, reflect.NewAt(n.typ, p).Interface())
+		message := reflect.NewAt(n.typ, p).Interface()
+		if err := r.reserve(protobridge.Linked.Estimate(b, message), 1); err != nil {
+			return err
+		}
+		return protobridge.Linked.Decode(b, message)
 	case how != byKind:
 		return r.methods(how, reflect.NewAt(n.typ, p).Interface())
 	case n.custom.under != nil:

@@ -91,13 +91,14 @@ func (c *compiler) checkInherited(t reflect.Type) error {
 		return nil
 	}
 	fields := c.dataFields(t)
-	for _, f := range fields {
+	for f := range t.Fields() {
 		receiver := f.Type
-		isPointer := receiver.Kind() == reflect.Pointer // nil when the decoding method runs
-		if !isPointer {
+		startsNil := receiver.Kind() == reflect.Pointer || receiver.Kind() == reflect.Interface // so it cannot decode
+		if !startsNil {
 			receiver = reflect.PointerTo(receiver)
 		}
-		if inner, _ := encoderOf(receiver); f.Anonymous && inner.Name == method.Name && (len(fields) > 1 || isPointer) {
+		hasOtherData := slices.ContainsFunc(fields, func(other reflect.StructField) bool { return other.Name != f.Name })
+		if inner, _ := encoderOf(receiver); f.Anonymous && inner.Name == method.Name && (hasOtherData || startsNil) {
 			return fmt.Errorf("%v inherits %s from the embedded %v, so it would not be encoded whole; give that field a name", t, method.Name, f.Type)
 		}
 	}

@@ -12,6 +12,8 @@ type Adapter interface {
 	Append(dst []byte, message any) ([]byte, error)
 	// Decode reads one well-formed value into a message.
 	Decode(b []byte, message any) error
+	// Estimate returns about how many bytes Decode would allocate, apart from strings.
+	Estimate(b []byte, message any) int
 	// Convert returns an *rpc.Error if err itself has a status of gRPC, and nil otherwise.
 	Convert(err error) error
 }
@@ -25,5 +27,6 @@ func IsMessage(t reflect.Type) bool {
 		return false
 	}
 	first := t.Field(0).Type
-	return first.Name() == "MessageState" && strings.HasPrefix(first.PkgPath(), "google.golang.org/protobuf/")
+	_, hasMethods := reflect.PointerTo(t).MethodByName("ProtoReflect")
+	return hasMethods && first.Name() == "MessageState" && strings.HasPrefix(first.PkgPath(), "google.golang.org/protobuf/")
 }

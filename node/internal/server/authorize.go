@@ -60,7 +60,7 @@ func (s *Server) authorizeRemote(in *mux.Incoming, spec *rpc.Spec) bool {
 		return roleSuffices || s.authorizeNode(in, spec) // a node has at least RoleCall
 	}
 	key := ""
-	if s.Policy.Enabled() || required == rpc.RoleAdmin {
+	if in.Meta.Partition != wire.NoPartition && (s.Policy.Enabled() || required == rpc.RoleAdmin) {
 		key = string(in.Meta.Key)
 	}
 	e := s.authorize(spec.Name(), key, required, s.callerOf(in))

@@ -68,7 +68,11 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 		call.Dest.Key = ""
 	}
 	if call.For != nil && rpcstate.OfCall(call).RelayedPeer == nil { // the node's own calls have the admin role, and the owner has authorized a relayed one
-		if denied := s.authorize(h.Spec.Name(), call.Dest.Key, h.Spec.Role(), s.localCaller(call)); denied != nil {
+		key := ""
+		if req.Key.Keyed {
+			key = call.Dest.Key
+		}
+		if denied := s.authorize(h.Spec.Name(), key, h.Spec.Role(), s.localCaller(call)); denied != nil {
 			return LocalResult{Outcome: Refused, Err: denied}
 		}
 	}

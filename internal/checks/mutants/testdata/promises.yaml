@@ -149,3 +149,33 @@
   tags: long
   reports: broke eviction
   edits: *verdicts-are-gossiped
+
+- name: shard-ignores-held-keys
+  why: The previous owner has already canceled them.
+  package: node/shard
+  test: TestStuckFunctionHoldsOnlyItsKey
+  reports: ran twice at once
+  edits:
+    - file: node/shard/claims.go
+      old: if len(held) > 0 {
+      new: if len(held) < 0 {
+
+- name: shard-opens-without-confirmations
+  why: The table names only one owner.
+  package: node/shard
+  test: TestKeysRunOnceThroughJoinsLeavesAndRestarts
+  reports: ran twice at once
+  edits:
+    - file: node/shard/claims.go
+      old: if len(c.unconfirmed) > 0 {
+      new: if len(c.unconfirmed) < 0 {
+
+- name: quorum-cancels-the-third-call
+  why: Nobody waits for it.
+  package: sim
+  test: TestThirdCallGoesOnAfterTheQuorum
+  reports: the third write
+  edits:
+    - file: rpc/gather.go
+      old: defer cancel(rpcstate.ErrDetached)
+      new: defer cancel(nil)
