@@ -195,6 +195,7 @@ func (m *method) handle(h *Host, fn handler) {
 		return reply, m.kind.save(r, state, before)
 	}
 	served := &runtime.Method{
+		Code:         runtime.GoCode,
 		Spec:         m.spec,
 		Query:        m.isQuery,
 		Handle:       handle,

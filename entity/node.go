@@ -27,6 +27,7 @@ func envOf(n *node.Node) entities.Env {
 		Catalog:            extension.Attach(n, func() *entityrpc.Catalog { return entityrpc.NewCatalog(n) }),
 		HandleService:      inside.HandleService,
 		SetConcurrency:     inside.SetConcurrency,
+		LimitsOf:           inside.LimitsOf,
 		DeclareSchema:      inside.DeclareSchema,
 		RolloutOf:          inside.RolloutOf,
 		ResetService:       inside.ResetService,

@@ -34,11 +34,12 @@ type pooled struct {
 type partner struct{ Key string }
 
 func withPools(h *harness) *pooled {
+	auto := rpc.Concurrency(rpc.Auto)
 	p := &pooled{
 		harness: h,
-		work:    entity.NewMethod[struct{}, struct{}](h.kind, "Work"),
-		look:    entity.NewQuery[struct{}, struct{}](h.kind, "Look"),
-		consult: entity.NewMethod[string, struct{}](h.kind, "Consult"),
+		work:    entity.NewMethod[struct{}, struct{}](h.kind, "Work", auto),
+		look:    entity.NewQuery[struct{}, struct{}](h.kind, "Look", auto),
+		consult: entity.NewMethod[string, struct{}](h.kind, "Consult", auto),
 	}
 	h.extra = func(n *node.Node) {
 		dependency := newPool(poolServers)
@@ -55,7 +56,7 @@ func withPools(h *harness) *pooled {
 		if h.store == nil {
 			return
 		}
-		p.exchange = entity.NewMethod[partner, struct{}](h.kind, "Exchange", entity.Participants(h.kind, "Key"))
+		p.exchange = entity.NewMethod[partner, struct{}](h.kind, "Exchange", entity.Participants(h.kind, "Key"), auto)
 		p.exchange.Handle(h.host, func(ctx *entity.Context, _ *Account, with *partner) (*struct{}, error) {
 			return p.work.Call(ctx, nil, with.Key, new(struct{}))
 		})

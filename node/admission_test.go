@@ -10,115 +10,48 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/traffic/budget"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// startLimitedCluster starts nodes that serve at most so many calls at a time. The action "wait" holds
-// one until release is closed.
-func startLimitedCluster(t *testing.T, most int) (l *harness, nodes []*Node, began chan string, release chan struct{}) {
-	t.Helper()
-	l = newHarness(t)
-	l.edit = func(cfg *Config) {
-		cfg.Limits.Admission = Admission{Adaptive: true, Min: most, Initial: most, Max: most}
-	}
-	began, release = make(chan string, 100), make(chan struct{})
-	l.do["wait"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
-		began <- n.Name()
-		select {
-		case <-release:
-		case <-ctx.Done():
-		}
-		return &report{Node: n.Name()}, nil
-	}
-	return l, l.cluster("a", "b"), began, release
-}
-
-// A node at its limit rejects a call at once, with a retry delay and without executing it. Critical
-// calls are rejected last.
-func TestAdmissionRejectsWhenFull(t *testing.T) {
+func TestConcurrencyQueuesByPriorityAndRejectsWhatWouldBeLate(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes, began, release := startLimitedCluster(t, 4)
-		once := rpc.MethodPolicy(rpc.CallPolicy{Retries: rpc.Off})
-		hold := rpc.NewMethod[job, report]("lab.Work", once)
-		var wg sync.WaitGroup
+		nodes := newHarness(t).cluster("a", "b")
+		capped := rpc.NewMethod[string, struct{}]("pool.Use", rpc.Concurrency(1))
+		began := make(chan string, 10)
+		capped.Handle(nodes[1], func(_ context.Context, name *string) (*struct{}, error) {
+			began <- *name
+			time.Sleep(time.Second)
+			return nil, nil
+		})
+		var calls sync.WaitGroup
 		start := func(p rpc.Priority) {
-			wg.Go(func() {
-				if _, err := hold.Call(t.Context(), nodes[0], &job{Do: "wait"}, rpc.Peer("b"), rpc.CallPriority(p)); err != nil {
+			calls.Go(func() {
+				if _, err := capped.Call(t.Context(), nodes[0], new(p.String()), rpc.Peer("b"), rpc.CallPriority(p)); err != nil {
 					t.Error(err)
 				}
 			})
-			await(t, "a handler", began)
 		}
-		refused := func(p rpc.Priority) {
-			t.Helper()
-			for _, from := range nodes { // b itself is one of its callers
-				_, err := hold.Call(t.Context(), from, &job{Key: "refused"}, rpc.Peer("b"), rpc.CallPriority(p))
-				if e := wantCode(t, err, rpc.ResourceExhausted); e.RetryAfter <= 0 {
-					t.Errorf("from %s, %v: no word when to try again: %v", from.Name(), p, e)
-				}
+		start(dispatch.NormalPriority)
+		await(t, "a handler", began)
+		start(rpc.Sheddable)
+		for _, from := range nodes { // b itself is one of its callers
+			_, err := capped.Call(t.Context(), from, new("hurried"), rpc.Peer("b"), rpc.Timeout(200*time.Millisecond))
+			if e := wantCode(t, err, rpc.ResourceExhausted); e.RetryAfter <= 0 || !rpc.NotExecuted(err) {
+				t.Errorf("from %s: %+v", from.Name(), e)
 			}
 		}
 		start(rpc.Critical)
-		start(rpc.Critical)
-		start(rpc.Critical)
-		refused(rpc.Sheddable)
-		start(rpc.Critical)
-		refused(dispatch.NormalPriority)
-		refused(rpc.Critical)
-		if ran := l.executed("refused"); len(ran) != 0 {
-			t.Errorf("executed on %v", ran)
+		calls.Wait()
+		if first, second := <-began, <-began; first != rpc.Critical.String() || second != rpc.Sheddable.String() || len(began) > 0 {
+			t.Errorf("%s, %s and %d more ran", first, second, len(began))
 		}
 		var metrics bytes.Buffer
-		if err := nodes[1].WriteMetrics(&metrics); err != nil {
-			t.Fatal(err)
-		}
-		for _, line := range []string{
-			`meshnode_admission_limit{service="lab"} 4`, `meshnode_admission_inflight{service="lab"} 4`,
-			`meshnode_admission_refused_total{priority="sheddable",service="lab"} 2`,
-		} {
+		_ = nodes[1].WriteMetrics(&metrics)
+		for _, line := range []string{`meshnode_slots_limit{class="call",service="pool"} 1`, `meshnode_slots_shed_total{class="call",service="pool"} 2`} {
 			if !strings.Contains(metrics.String(), line+"\n") {
 				t.Errorf("no %s in the metrics", line)
 			}
-		}
-		close(release)
-		wg.Wait()
-		if _, err := hold.Call(t.Context(), nodes[0], &job{}, rpc.Peer("b")); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-// A rejected call is retried after the delay that the node returns, even if it is not idempotent,
-// because it was not executed.
-func TestAdmissionRejectionIsRetried(t *testing.T) {
-	testcluster.Run(t, func(t *testing.T) {
-		l, nodes, began, release := startLimitedCluster(t, 1)
-		var wg sync.WaitGroup
-		wg.Go(func() {
-			_, _ = work.Call(t.Context(), nodes[0], &job{Do: "wait"}, rpc.Peer("b"), rpc.Timeout(waitTimeout))
-		})
-		await(t, "a handler", began)
-		patient := rpc.NewMethod[job, report]("lab.Work", rpc.MethodPolicy(rpc.CallPolicy{Retries: 50}))
-		answered := make(chan error, 1)
-		wg.Go(func() {
-			_, err := patient.Call(t.Context(), nodes[0], &job{Key: "again"}, rpc.Peer("b"), rpc.Timeout(waitTimeout))
-			answered <- err
-		})
-		testkit.EventuallyNoError(t, waitTimeout, "a retry", func() error {
-			if nodes[0].Stats()["retries"] == 0 {
-				return context.DeadlineExceeded
-			}
-			return nil
-		})
-		close(release)
-		if err := await(t, "an answer", answered); err != nil {
-			t.Error(err)
-		}
-		wg.Wait()
-		if ran := l.executed("again"); len(ran) != 1 {
-			t.Errorf("executed on %v", ran)
 		}
 	})
 }

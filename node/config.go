@@ -174,8 +174,6 @@ type Limits struct {
 	// entities and built-in store divide it. The node sets no limit on the process. Default: half of the
 	// process's GOMEMLIMIT if it has one, and otherwise DefaultMemory.
 	Memory int64
-	// Admission limits the calls that the node serves at the same time.
-	Admission Admission
 	// Outliers says when calls to rpc.Any avoid failing or slow peers.
 	Outliers Outliers
 	// Transport limits message sizes, in-flight calls, flow-control windows and connection timeouts.
@@ -256,17 +254,6 @@ type Outliers struct {
 	BaseEjection time.Duration // length of the first ejection; default 5 s
 	MaxEjection  time.Duration // length of the longest ejection; default 5 min
 	Share        float64       // largest share of the peers that may be ejected at a time; default a third
-}
-
-// Admission configures adaptive admission: for each service, the node estimates a concurrency limit
-// from latencies. It rejects calls beyond that limit at once, with ResourceExhausted and a retry
-// delay. Rejected calls are never executed. Sheddable calls are rejected first, critical ones last.
-// Inline methods, streams, rpc.Unlimited methods and the built-in methods are not limited. Neither are entities,
-// whose calls always wait for a slot instead; so do those of HandleService, unless Adaptive is set.
-type Admission struct {
-	Adaptive bool
-	// Min (default 4) and Max (8192) bound the concurrency limit, which starts at Initial (64).
-	Min, Initial, Max int
 }
 
 // KnownPeer is the name and address of another member.

@@ -65,7 +65,7 @@ func misbehave(how string) error {
 var failureModes = []string{"nil error", "wrapped nil error", "loop", "exit in error", "exit", "panic", "panic with exit"}
 
 var (
-	misWork   = rpc.NewMethod[string, string]("mis.Work", rpc.Idempotent())
+	misWork   = rpc.NewMethod[string, string]("mis.Work", rpc.Idempotent(), rpc.Concurrency(2))
 	misInline = rpc.NewMethod[string, string]("mis.Inline", rpc.Idempotent(), rpc.Inline())
 	misStream = rpc.NewStream[string, string]("mis.Stream")
 )
@@ -124,7 +124,6 @@ func callMisbehaving(t *testing.T, kind string, from *Node, how string, to rpc.C
 func TestHandlerPanicsAreContained(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		l.edit = func(cfg *Config) { cfg.Limits.Admission = Admission{Adaptive: true, Min: 2, Initial: 2, Max: 2} }
 		var ran atomic.Int64
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, n := range l.nodes {
@@ -152,7 +151,7 @@ func TestHandlerPanicsAreContained(t *testing.T) {
 			testkit.EventuallyNoError(t, waitTimeout, "everything is given back", func() error {
 				var text strings.Builder
 				_ = n.WriteMetrics(&text)
-				if held := regexp.MustCompile(`meshnode_admission_inflight.* [1-9]`).FindString(text.String()); held != "" || coreOf(n).router.Endpoint.Serving() != 0 {
+				if held := regexp.MustCompile(`meshnode_slots_running.* [1-9]`).FindString(text.String()); held != "" || coreOf(n).router.Endpoint.Serving() != 0 {
 					return fmt.Errorf("%s: %d calls, %s", n.Name(), coreOf(n).router.Endpoint.Serving(), held)
 				}
 				return nil
@@ -176,7 +175,6 @@ func TestHandlerPanicsAreContained(t *testing.T) {
 func TestOneWayHandlerPanicsAreContained(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		l.edit = func(cfg *Config) { cfg.Limits.Admission = Admission{Adaptive: true, Min: 1, Initial: 1, Max: 1} }
 		var ran atomic.Int64
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, n := range l.nodes {

@@ -18,7 +18,6 @@ import (
 	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
-	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/gossip"
@@ -116,8 +115,8 @@ func New(cfg Config) (*Node, error) {
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
 		HandleService: n.server.HandleAll, ResetService: n.server.ResetService, InterceptStep: cfg.Interceptors.Step,
-		SetConcurrency: n.server.SetConcurrency,
-		Policy:         n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, ReportTransactions: n.stats.ReportTransactions,
+		SetConcurrency: n.server.SetConcurrency, LimitsOf: n.server.LimitsOf,
+		Policy: n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, ReportTransactions: n.stats.ReportTransactions,
 		ReportBacklog: n.stats.ReportBacklog, ReportShards: n.stats.ReportShards, Guard: n.guard.Run, MaxPause: gossip.Profile(cfg.Profile).MaxPause(),
 	}
 	builtin.Register(n.ctx, builtin.Config{
@@ -186,12 +185,8 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{
 		OnFailure: n.fail, OnRefute: func() { n.epochs.Reset() }, BeforeServing: func(ctx context.Context) error { return n.syncer.Fetch(ctx) },
 	})
-	var adaptive *admission.Config
-	if a := limits.Admission; a.Adaptive {
-		adaptive = &admission.Config{Min: a.Min, Initial: a.Initial, Max: a.Max}
-	}
 	n.server = server.New(n.ctx, n.router, server.Config{
-		Name: cfg.Name, TLS: cfg.TLS != nil, Interceptors: cfg.Interceptors.Server, Admission: adaptive, Spill: cfg.Calls.Spill,
+		Name: cfg.Name, TLS: cfg.TLS != nil, Interceptors: cfg.Interceptors.Server, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout), Spill: cfg.Calls.Spill,
 		Handoffs: &n.handoffs, Epochs: n.epochs, Invoke: n.Invoke, Budget: n.budget, Codec: codec, Guard: n.guard, Stats: n.stats, Log: n.log,
 		Announce: n.announcer.AddService,
 		Memory:   n.memory.Account(membudget.Calls),

@@ -101,32 +101,24 @@ func ExampleWithMetadata() {
 	// Output: hallo alice
 }
 
-// A node near its concurrency limit rejects sheddable calls first. This node serves
-// two calls at a time, and one of them runs already.
-func ExamplePriority() {
+// This node renders one page at a time. A call that gets no slot in time is rejected, and has not run.
+func ExampleConcurrency() {
 	ctx := context.Background()
-	render := rpc.NewMethod[string, string]("pages.Render")
+	render := rpc.NewMethod[string, string]("pages.Render", rpc.Concurrency(1))
 	running, finish := make(chan bool), make(chan bool)
 	n := startServing(render, func(_ context.Context, page *string) (*string, error) {
-		if *page == "long" {
-			running <- true
-			<-finish
-		}
+		running <- true
+		<-finish
 		return page, nil
-	}, node.Config{Limits: node.Limits{Admission: node.Admission{Adaptive: true, Min: 2, Initial: 2, Max: 2}}, Calls: rpc.CallPolicy{Retries: rpc.Off}})
+	}, node.Config{Calls: rpc.CallPolicy{Retries: rpc.Off}})
 	defer n.Close()
 
-	page, long := "index", "long"
-	go render.Call(ctx, n, &long)
+	go render.Call(ctx, n, new("long"))
 	<-running
-	_, err := render.Call(ctx, n, &page, rpc.CallPriority(rpc.Sheddable))
-	fmt.Println("sheddable:", rpc.CodeOf(err))
-	_, err = render.Call(ctx, n, &page, rpc.CallPriority(rpc.Critical))
-	fmt.Println("critical:", rpc.CodeOf(err))
+	_, err := render.Call(ctx, n, new("index"))
+	fmt.Println(rpc.CodeOf(err), rpc.NotExecuted(err))
 	close(finish)
-	// Output:
-	// sheddable: ResourceExhausted
-	// critical: OK
+	// Output: ResourceExhausted true
 }
 
 // A handler that cannot serve its key now refuses the call, which is then sent again to the owner.

@@ -30,9 +30,24 @@ func Idempotent() MethodOption { return func(s *Spec) { s.idempotent = true } }
 // connection until the handler returns, and its context is valid only until then.
 func Inline() MethodOption { return func(s *Spec) { s.inline = true } }
 
-// Unlimited exempts the method from the node's concurrency limits: node.Admission, and the slots of entities.
-// Use it for calls
-// that mostly wait, such as long polls.
+// Auto is the argument of Concurrency for a limit that follows the latency.
+const Auto = -1
+
+// Concurrency caps how many handlers of the method run on one node at once, for calls and messages together. Set it to
+// what a dependency can serve, such as the size of a pool. Further calls wait by their priority. Those that would be late
+// fail with ResourceExhausted, and are not executed. A handler counts until it returns, but for at most three timeouts.
+//
+// With Auto, the node lowers the cap while the latency is above twice its lowest and an eighth of the timeout. So it also
+// rejects calls for a while if a dependency merely becomes slower. handlers must otherwise be positive.
+func Concurrency(handlers int) MethodOption {
+	if handlers < 1 && handlers != Auto {
+		panic(fmt.Sprintf("rpc: a concurrency of %d; want 1 or more, or rpc.Auto", handlers))
+	}
+	return func(s *Spec) { s.concurrency = handlers }
+}
+
+// Unlimited exempts the method of an entity from the safety net, which limits its handlers when most of them time out. Use
+// it for calls that are meant to, such as long polls.
 func Unlimited() MethodOption { return func(s *Spec) { s.unlimited = true } }
 
 // Method is a typed method. Declare it once as a value, and use it for callers and handlers alike.

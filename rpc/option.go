@@ -207,6 +207,8 @@ func (s *Spec) checkOptions() string {
 		return "rpc.Inline does not apply to a stream"
 	case s.stream && (s.messageAttempts != 0 || s.messageBackoff != 0):
 		return "rpc.MessageRetries does not apply to a stream"
+	case s.concurrency != 0 && (s.stream || s.inline || s.unlimited):
+		return "rpc.Concurrency does not apply to a stream, or with rpc.Inline or rpc.Unlimited"
 	case s.stream && hedges:
 		return "CallPolicy.Hedge does not apply to a stream"
 	case hedges && !s.idempotent:

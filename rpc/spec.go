@@ -22,6 +22,7 @@ type Spec struct {
 	role       Role
 	policy     CallPolicy
 
+	concurrency     int
 	messageAttempts int
 	messageBackoff  time.Duration
 
@@ -52,6 +53,9 @@ func (s *Spec) Inline() bool { return s.inline }
 
 // Unlimited reports whether the method has the option [Unlimited].
 func (s *Spec) Unlimited() bool { return s.unlimited }
+
+// Concurrency returns the argument of the option [Concurrency], or zero.
+func (s *Spec) Concurrency() int { return s.concurrency }
 
 // Priority returns the priority that [MethodPriority] has set, or zero.
 func (s *Spec) Priority() Priority { return s.priority }

@@ -50,6 +50,9 @@ func (m machine) work(ctx context.Context, none *struct{}) (*struct{}, error) {
 
 func TestBalancingRelievesASlowMachine(t *testing.T) {
 	plain := func(i int, n *node.Node) { crunch.Handle(n, newMachine(i).work) }
+	auto := func(i int, n *node.Node) {
+		rpc.NewMethod[struct{}, struct{}](crunch.Name(), rpc.Concurrency(rpc.Auto)).Handle(n, newMachine(i).work)
+	}
 	entities := func(i int, n *node.Node) {
 		m := newMachine(i)
 		crunchEntity.Handle(entity.NewHost(n), func(ctx *entity.Context, _ *int, none *struct{}) (*struct{}, error) {
@@ -57,17 +60,15 @@ func TestBalancingRelievesASlowMachine(t *testing.T) {
 		})
 	}
 	for name, c := range map[string]struct {
-		nodes    int
-		adaptive bool
-		setup    func(int, *node.Node)
+		nodes int
+		setup func(int, *node.Node)
 	}{
-		"plain":     {nodes: 5, setup: plain},
-		"admission": {nodes: 5, setup: plain, adaptive: true},
-		"entities":  {nodes: 3, setup: entities},
+		"plain":    {nodes: 5, setup: plain},
+		"auto":     {nodes: 5, setup: auto},
+		"entities": {nodes: 3, setup: entities},
 	} {
 		cfg := sim.Config{Nodes: c.nodes, Setup: c.setup, Node: func(_ int, cfg *node.Config) {
 			cfg.Rebalance = true
-			cfg.Limits.Admission.Adaptive = c.adaptive
 		}}
 		t.Run(name, func(t *testing.T) { sim.Test(t, cfg, checkRelief) })
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,9 +13,9 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"github.com/meshnode/meshnode/internal/call/calltrace"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -72,10 +73,16 @@ func TestAttemptsAreSpans(t *testing.T) {
 // A call that an overloaded node rejects and later serves has a span per attempt and per wait.
 func TestRejectionsAreSpans(t *testing.T) {
 	t.Parallel()
-	l := newHarness(t, 0, node.Admission{Adaptive: true, Min: 1, Initial: 1, Max: 1})
+	l := newHarness(t, 0)
 	slow := rpc.NewMethod[text, text]("full.Slow", rpc.MethodPolicy(rpc.CallPolicy{Retries: 50}))
 	began, release := make(chan struct{}, 2), make(chan struct{})
+	var full atomic.Bool
 	slow.Handle(l.b, func(ctx context.Context, req *text) (*text, error) {
+		if info, _ := rpc.InfoFrom(ctx); full.Swap(true) {
+			inbound.Of(info).MarkShed()
+			return nil, rpc.Errorf(rpc.ResourceExhausted, "full").After(5 * time.Millisecond)
+		}
+		defer full.Store(false)
 		began <- struct{}{}
 		select {
 		case <-release:

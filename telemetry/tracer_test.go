@@ -46,7 +46,7 @@ type harness struct {
 
 // newHarness starts the nodes. The handler of outer calls inner on node a, which returns the
 // baggage in its context.
-func newHarness(t *testing.T, ratio float64, limits ...node.Admission) *harness {
+func newHarness(t *testing.T, ratio float64) *harness {
 	t.Helper()
 	l := &harness{spans: tracetest.NewSpanRecorder()}
 	tracer := New(Config{Provider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(l.spans)), Ratio: ratio})
@@ -57,9 +57,7 @@ func newHarness(t *testing.T, ratio float64, limits ...node.Admission) *harness 
 				Client: []rpc.ClientInterceptor{tracer.Client}, Server: []rpc.ServerInterceptor{tracer.Server}, Skip: tracer.Skip,
 			},
 		}
-		for _, limit := range limits {
-			cfg.Limits.Admission = limit
-		}
+
 		n, err := node.New(cfg)
 		if err != nil {
 			t.Fatal(err)

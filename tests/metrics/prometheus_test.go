@@ -138,9 +138,7 @@ func queries(t *testing.T) []string {
 	}
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
-			if !strings.Contains(target.Expr, "meshnode_admission_") { // only embedded nodes have adaptive admission
-				all = append(all, filled.Replace(target.Expr))
-			}
+			all = append(all, filled.Replace(target.Expr))
 		}
 	}
 	return all

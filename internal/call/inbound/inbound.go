@@ -19,9 +19,9 @@ import (
 // registered.
 func UseMailboxes(h *rpc.Handler) { rpcstate.OfHandler(h).Mailbox = true }
 
-// UseQueue makes the calls of h wait for a slot if their concurrency would make them miss their deadlines, unless
-// the method is rpc.Unlimited. Call it before h is registered.
-func UseQueue(h *rpc.Handler) { rpcstate.OfHandler(h).Queue = true }
+// TakeSlotsItself declares that h takes the slots of its method, around the application's code. The node then only counts
+// its waits. Call it before h is registered.
+func TakeSlotsItself(h *rpc.Handler) { rpcstate.OfHandler(h).TakesSlots = true }
 
 // Deduplicate declares that h deduplicates calls by their id, so that callers may retry them. Ids
 // expire on storeClock. Call it before h is registered.
@@ -79,7 +79,13 @@ func (c Call) Lane(priority rpc.Priority) admission.Lane {
 	case wire.Nested:
 		return admission.NestedLane
 	}
-	return admission.LaneOf(admission.Priority(priority))
+	switch priority {
+	case rpc.Critical:
+		return admission.CriticalLane
+	case rpc.Sheddable:
+		return admission.SheddableLane
+	}
+	return admission.DefaultLane
 }
 
 // MarkExecuted records that the call has an outcome. A one-way call that fails without one counts as

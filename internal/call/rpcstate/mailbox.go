@@ -7,8 +7,8 @@ type HandlerState struct {
 	// Mailbox means that it queues calls by key, and reports to InfoState.Queued. The node then delivers
 	// each sender's one-way calls to a key in order.
 	Mailbox bool
-	// Queue means that its calls pass through an admission queue, instead of adaptive admission.
-	Queue bool
+	// TakesSlots means that it waits for the slots of its method by itself.
+	TakesSlots bool
 	// ChecksKey means that it decides by itself whether a call needs a key, even if its service hands off state.
 	ChecksKey bool
 	// StoreClock is set if it deduplicates calls by their id. It returns the time on which ids expire.

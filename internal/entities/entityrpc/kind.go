@@ -51,6 +51,8 @@ type Method struct {
 	// Attempts and Backoff are its retry policy for messages; see rpc.MessageRetries.
 	Attempts int           `json:"attempts,omitempty"`
 	Backoff  time.Duration `json:"backoff_ns,omitempty"`
+	// Concurrency is the argument of rpc.Concurrency, or 0.
+	Concurrency int `json:"concurrency,omitempty"`
 	// RequestSchema and ReplySchema are JSON Schemas (2020-12), or empty. Their content is not trusted.
 	RequestSchema json.RawMessage `json:"request_schema,omitempty"`
 	ReplySchema   json.RawMessage `json:"reply_schema,omitempty"`

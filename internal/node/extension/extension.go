@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership/member"
@@ -68,6 +69,8 @@ type Node struct {
 	ResetService func(service string)
 	// SetConcurrency caps the messages and timers of a service that run on this node at once. 0 removes the cap.
 	SetConcurrency func(service string, slots int)
+	// LimitsOf returns the limits of a service's methods, by their full names.
+	LimitsOf func(service string) *admission.Group[admission.Method]
 	// DeclareSchema says which schema of a kind is the newest that this node can read, for rollouts.
 	DeclareSchema func(service string, schema uint32)
 	// RolloutOf returns the rollout of a service, given by its wire.ServiceID, and whether this node has its version.

@@ -13,10 +13,7 @@ var errLocked = fmt.Errorf("%w: another session has locked a record for %v", sto
 // retryBusy queues a transaction again after half the time that it has waited so far, until the timeout. Meanwhile
 // it occupies neither a batch nor a connection. After the timeout, it fails with cause.
 func (c *Client) retryBusy(to batchQueue[Job], job Job, txn store.Txn, cause error) {
-	busy, ok := job.(*preparedJob)
-	if !ok {
-		busy = &preparedJob{Job: job, txn: txn}
-	}
+	busy := prepared(job, &txn)
 	if busy.since.IsZero() {
 		busy.since = time.Now()
 	}

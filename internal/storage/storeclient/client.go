@@ -45,6 +45,7 @@ type Client struct {
 	loads, largeLoads     batchQueue[*load]
 	commits, largeCommits batchQueue[Job]
 	largeReads            largeReads
+	shares                shares
 
 	start     time.Time
 	clock     atomic.Int64 // the store's time at start, in Unix nanoseconds
@@ -64,6 +65,7 @@ type Client struct {
 // New returns a client for s. Its operations fail once ctx is done.
 func New(ctx context.Context, s store.Store, log zerolog.Logger) *Client {
 	c := &Client{ctx: ctx, store: s, log: ratelog.Limit(log, 1), start: time.Now(), sent: make(chan struct{}, 1)}
+	c.shares.kinds = map[shareKey]*share{}
 	c.sharded, _ = s.(store.Sharded)
 	c.clock.Store(c.start.UnixNano())
 	c.workers = new(workerpool.Pool)

@@ -20,34 +20,51 @@ type Job interface {
 func (c *Client) Submit(job Job) { c.commits.add(job) }
 
 // prepare returns the next batch of from. It queues the other jobs again.
-func (c *Client) prepare(from batchQueue[Job], queued []Job) ([]Job, []store.Txn) {
+func (c *Client) prepare(from batchQueue[Job], queued []Job) ([]Job, []store.Txn, []grant) {
 	jobs := make([]Job, 0, len(queued))
 	txns := make([]store.Txn, 0, len(queued))
+	grants := make([]grant, 0, len(queued))
 	total := 0
+	now := time.Now()
 	for i, job := range queued {
 		if total >= batchBytes {
 			from.putBack(queued[i:])
 			break
 		}
+		var g grant
+		if p, ok := job.(*preparedJob); ok {
+			g, p.grant = p.grant, grant{}
+		}
+		isGranted := g.ahead > 0
 		txn, ok := job.Prepare()
 		if !ok || c.holdUnavailable(from, job, &txn) {
+			if isGranted {
+				c.releaseShares(false, g)
+			}
 			continue
 		}
 		txn.NoWait = true
-		if size := txn.Size(); from == c.commits && isLarge(&txn, size) {
+		size := txn.Size()
+		if from == c.commits && isLarge(&txn, size) {
 			c.stats.largeTxns.Add(1)
-			c.largeCommits.add(&preparedJob{Job: job, txn: txn})
-		} else {
+			c.largeCommits.add(prepared(job, &txn))
+			continue
+		}
+		if !isGranted {
+			g, isGranted = c.shares.acquire(job, &txn, size, from == c.largeCommits, now)
+		}
+		if isGranted {
 			jobs = append(jobs, job)
 			txns = append(txns, txn)
+			grants = append(grants, g)
 			total += size
 		}
 	}
-	return jobs, txns
+	return jobs, txns, grants
 }
 
 func (c *Client) flushCommits(from batchQueue[Job], queued []Job) (sent bool) {
-	jobs, txns := c.prepare(from, queued)
+	jobs, txns, grants := c.prepare(from, queued)
 	if len(jobs) == 0 {
 		return false
 	}
@@ -55,6 +72,7 @@ func (c *Client) flushCommits(from batchQueue[Job], queued []Job) (sent bool) {
 		outcomes, err := c.store.Commit(ctx, txns)
 		return checkLength(outcomes, err, len(txns))
 	})
+	c.releaseShares(true, grants...)
 	if err != nil {
 		c.stats.unknown.Add(uint64(len(jobs)))
 		for _, job := range jobs {

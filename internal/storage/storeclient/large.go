@@ -32,11 +32,19 @@ func isLarge(txn *store.Txn, size int) bool {
 	return size+records*writeCost >= largeBytes
 }
 
-// preparedJob is a Job whose transaction has turned out to be large or busy.
+// preparedJob is a Job whose transaction has turned out to be large or busy, or to exceed its share.
 type preparedJob struct {
 	Job
 	txn   store.Txn
 	since time.Time // when it was first busy, or zero
+	grant grant     // set while it waits for its share, and until its next batch
+}
+
+func prepared(job Job, txn *store.Txn) *preparedJob {
+	if p, ok := job.(*preparedJob); ok {
+		return p
+	}
+	return &preparedJob{Job: job, txn: *txn}
 }
 
 func (j *preparedJob) Prepare() (store.Txn, bool) {

@@ -1,64 +1,67 @@
 package admission
 
 import (
+	"context"
 	"runtime"
+	"sync/atomic"
 	"time"
 )
 
 const (
+	// A handler that keeps its processor for longer than minCompute is taken to compute.
+	minCompute = time.Millisecond
 	// slowYield is the time for a turn through the scheduler that means that all processors are busy. A handler that
 	// computes keeps its processor for 10 ms.
 	slowYield = 5 * time.Millisecond
-	// While calls wait, the CPU is checked every cpuInterval. A shortage is remembered for starvationMemory checks.
-	cpuInterval      = 100 * time.Millisecond
-	starvationMemory = 10
-	// A cpuCap halves after this many busy ticks in a row, and doubles after capRecovery without them.
-	busyTicks   = 2
-	capRecovery = time.Second
-	// Above maxComputing slots per processor, the handlers must be mostly waiting, so the cap does not apply.
-	maxComputing = 8
+	// maxCompute is how long a handler holds up the next one, because other code may be what keeps the processors busy.
+	maxCompute = time.Second
 )
+
+// Processors is the window of Go code: it keeps the handlers of one method from starting faster than the process runs them.
+// Otherwise they would share the processors, and all be late. Handlers that block hold up nothing.
+//
+// Invariant: beyond one running handler per processor, a handler starts only with a slot of starts. It frees that when it
+// blocks or returns, or a processor is idle.
+type Processors struct {
+	count   int64
+	running atomic.Int64
+	starts  *Queue
+}
+
+// NewProcessors returns a window whose waiters count towards memory, which may be nil.
+func NewProcessors(memory Memory) *Processors {
+	count := runtime.GOMAXPROCS(0)
+	return &Processors{count: int64(count), starts: newQueue(fixed(count), memory)}
+}
+
+// Run calls handler on this goroutine, unless it fails like Queue.Acquire.
+func (p *Processors) Run(ctx context.Context, work Work, handler func()) error {
+	defer p.running.Add(-1)
+	if p.running.Add(1) > p.count {
+		slot, err := p.starts.Acquire(ctx, work)
+		if err != nil {
+			return err
+		}
+		var returned atomic.Bool
+		defer returned.Store(true)
+		go releaseWhenIdle(slot, time.Now(), &returned) // It is the next to run on this processor.
+	}
+	handler()
+	return nil
+}
+
+func releaseWhenIdle(slot Slot, began time.Time, returned *atomic.Bool) {
+	if time.Since(began) > minCompute {
+		for !returned.Load() && time.Since(began) < maxCompute && !hasSpareCPU() {
+			continue
+		}
+	}
+	slot.Release(0, nil)
+}
 
 // hasSpareCPU reports whether a goroutine of this process gets a processor promptly.
 func hasSpareCPU() bool {
 	began := time.Now()
 	runtime.Gosched()
 	return time.Since(began) < slowYield
-}
-
-// cpuCap keeps background work that computes in the node's own process from taking all processors. Each step of a
-// call would then wait for a time slice. The zero value is no cap.
-//
-// Invariant: one slot is always left.
-type cpuCap struct {
-	slots int // 0: none
-	busy  int // consecutive ticks without spare CPU
-	// quiet is the time since the cap has last changed.
-	quiet time.Duration
-}
-
-func (c *cpuCap) apply(limit int) int {
-	if c.slots == 0 {
-		return limit
-	}
-	return min(limit, c.slots)
-}
-
-// tick advances the time. limit is the current one, and busy means that its work may be holding all processors.
-func (c *cpuCap) tick(elapsed time.Duration, limit int, busy bool) {
-	c.quiet += elapsed
-	c.busy++
-	if !busy {
-		c.busy = 0
-	}
-
-	plausible := maxComputing * runtime.GOMAXPROCS(0)
-	switch {
-	case c.busy >= busyTicks && limit <= plausible:
-		*c = cpuCap{slots: max(limit/2, 1)}
-	case c.slots > plausible:
-		*c = cpuCap{}
-	case c.slots > 0 && c.quiet >= capRecovery:
-		*c = cpuCap{slots: 2 * c.slots}
-	}
 }

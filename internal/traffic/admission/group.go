@@ -6,64 +6,51 @@ import (
 	"sync/atomic"
 )
 
-// maxGroupQueues limits the queues of a Group, because callers may choose their names.
-const maxGroupQueues = 64
+// maxGroupNames limits the undeclared names of a Group, because callers may choose them.
+const maxGroupNames = 64
 
-// Group has one queue for each name, such as that of a method, so that slow work does not take the slots of fast
+// Group has one value for each name, such as the limits of a method, so that slow work does not take the slots of fast
 // work. It is safe for concurrent use.
 //
-// Invariant: names beyond maxGroupQueues share the queue with the empty name.
-type Group struct {
-	create func() *Queue
+// Invariant: undeclared names beyond maxGroupNames share the value with the empty name.
+type Group[T any] struct {
+	create func(name string) *T
 
-	mu     sync.Mutex                        // serializes writers
-	queues atomic.Pointer[map[string]*Queue] // replaced on each change
+	mu     sync.Mutex                    // serializes writers
+	values atomic.Pointer[map[string]*T] // replaced on each change
 }
 
-// NewGroup returns a group whose queues come from create.
-func NewGroup(create func() *Queue) *Group {
-	g := &Group{create: create}
-	g.queues.Store(&map[string]*Queue{})
+// NewGroup returns a group whose values come from create.
+func NewGroup[T any](create func(name string) *T) *Group[T] {
+	g := &Group[T]{create: create}
+	g.values.Store(&map[string]*T{})
 	return g
 }
 
-// Of returns the queue for a name.
-func (g *Group) Of(name string) *Queue {
-	if q := g.find(name); q != nil {
-		return q
+// Of returns the value for a name that may be undeclared.
+func (g *Group[T]) Of(name string) *T {
+	values := g.All()
+	if v := values[name]; v != nil {
+		return v
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if q := g.find(name); q != nil {
-		return q
-	}
-	queues := maps.Clone(*g.queues.Load())
-	if len(queues) >= maxGroupQueues {
+	if len(values) >= maxGroupNames {
 		name = ""
 	}
-	queues[name] = g.create()
-	g.queues.Store(&queues)
-	return queues[name]
+	return g.Declare(name)
 }
 
-func (g *Group) find(name string) *Queue {
-	queues := *g.queues.Load()
-	if q := queues[name]; q != nil || len(queues) < maxGroupQueues {
-		return q
+// Declare returns the name's own value.
+func (g *Group[T]) Declare(name string) *T {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	values := g.All()
+	if values[name] == nil {
+		values = maps.Clone(values)
+		values[name] = g.create(name)
+		g.values.Store(&values)
 	}
-	return queues[""] // nil until Of creates it
+	return values[name]
 }
 
-// Len returns the number of queues.
-func (g *Group) Len() int { return len(*g.queues.Load()) }
-
-// Stats returns the sums over all queues.
-func (g *Group) Stats() (sum Stats) {
-	for _, q := range *g.queues.Load() {
-		stats := q.Stats()
-		sum.Limit += stats.Limit
-		sum.Running += stats.Running
-		sum.Waiting += stats.Waiting
-	}
-	return sum
-}
+// All returns the values by name. Do not modify the map.
+func (g *Group[T]) All() map[string]*T { return *g.values.Load() }

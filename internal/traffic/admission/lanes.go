@@ -26,17 +26,6 @@ var laneOrder = [laneCount]Lane{NestedLane, CriticalLane, DefaultLane, Sheddable
 // backgroundTurn is how often the background lane goes first while other lanes wait too.
 const backgroundTurn = 8
 
-// LaneOf returns the lane for the calls of a priority.
-func LaneOf(p Priority) Lane {
-	switch p {
-	case Critical:
-		return CriticalLane
-	case Sheddable:
-		return SheddableLane
-	}
-	return DefaultLane
-}
-
 // Waiter is work that has asked a Queue for a slot.
 //
 // Invariant: ready is closed exactly if it is in no flow. It then has a slot, unless err is set.

@@ -1,18 +1,21 @@
 package admission
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/rs/zerolog"
 )
 
 const (
 	// BackgroundWait is the longest time for which the delivery of a message waits for a slot.
 	BackgroundWait = 10 * time.Second
 
-	// yieldInterval is how often background work checks whether calls still wait.
-	yieldInterval = 100 * time.Millisecond
+	// tickInterval is how often a queue with waiters looks for leaked slots.
+	tickInterval = 250 * time.Millisecond
 )
 
 // Memory bounds the bytes that wait in the queues of one node.
@@ -35,12 +38,14 @@ type Work struct {
 	Deadline time.Time
 	// MaxWait, if set, is the part of the time until Deadline that is meant for waiting.
 	MaxWait time.Duration
+	// Timeout is how long background work may run once it has its slot.
+	Timeout time.Duration
 }
 
 // Queue hands out a limited number of slots. Work that finds none waits, unless it would then miss its deadline.
-// Create it with NewCallQueue, NewBackgroundQueue or NewWindow. It is safe for concurrent use.
+// Create it with NewMethod, NewBackgroundQueue or NewWindow. It is safe for concurrent use.
 //
-// Invariant: work waits only while all slots are taken or it yields to calls, and no work gets a slot ahead of work that waits.
+// Invariant: work waits only while all slots are taken , and no work gets a slot ahead of work that waits.
 type Queue struct {
 	// These three let work pass without mu while nothing waits. Only running changes without it.
 	running atomic.Int64
@@ -49,71 +54,30 @@ type Queue struct {
 
 	created time.Time
 	memory  Memory // nil: unbounded
-	// yields reports whether more important work is waiting for the same resource. It may be nil.
-	yields func() bool
+	log     zerolog.Logger
+
+	timeout      atomic.Int64 // of its method, or the longest Work.Timeout so far
+	latestCohort atomic.Pointer[cohort]
+	leaked       atomic.Uint64
 
 	mu        sync.Mutex
 	policy    policy
-	maxSlots  int // the fixed cap on the limit; 0 if there is none
+	cohorts   map[time.Duration]*cohort // by leaksAt
 	lanes     lanes
 	bytes     int // of the waiters
 	pace      pace
 	overload  overload
 	busySince time.Duration // work has been waiting since then
-	ticking   bool          // the timer for tick is set
+	lastBusy  time.Duration // when work last had to wait
+	ticker    *time.Timer   // set while work waits
 }
 
-// policy decides how many slots a Queue has. It does no I/O, and reads no clock.
-type policy interface {
-	limit() int
-	// observe reports completed work.
-	observe(s sample, now pressure)
-	// saturated reports whether more slots would not raise the throughput, so that the wait can be predicted.
-	saturated(now pressure) bool
-	// setCap tells it the fixed cap on the limit, or 0.
-	setCap(slots int)
-	// tickInterval is how often to call tick while work waits. It is 0 if only completed work changes the limit.
-	tickInterval() time.Duration
-	// tick lets the limit change without evidence from completed work.
-	tick(spareCPU bool)
-}
-
-// sample describes one piece of completed work.
-type sample struct {
-	// concurrency is the number of slots that were taken once it had its own.
-	concurrency int
-	// took is how long it has held its slot, without the time for which it was idle.
-	took time.Duration
-	// budget is how much time it had left when it arrived.
-	budget time.Duration
-	// late means that it has run until about its deadline.
-	late bool
-	// idle is the argument of Release, and expired is late with that time included.
-	idle    time.Duration
-	expired bool
-}
-
-// pressure describes the work that wants slots.
-type pressure struct {
-	running int
-	waiting int
-	// rejecting means that work was rejected a moment ago.
-	rejecting bool
-}
-
-// noBudget is the budget of work without a deadline.
+// noBudget is the time that work without a deadline has.
 const noBudget = 24 * time.Hour
 
-// NewCallQueue returns the queue for the calls of one method. It limits them only once they are about to miss their
-// deadlines.
-func NewCallQueue(memory Memory) *Queue { return newQueue(newController(callTuning), memory) }
-
-// NewBackgroundQueue returns the queue for the background work of one kind. It has as many slots as raise the
-// throughput. While callsWait returns true, it uses only a minimum share of them. Both arguments may be nil.
-func NewBackgroundQueue(memory Memory, callsWait func() bool) *Queue {
-	q := newQueue(newController(backgroundTuning), memory)
-	q.yields = callsWait
-	return q
+// NewBackgroundQueue returns a queue for work with a Timeout. memory may be nil. maxSlots is as for SetMax.
+func NewBackgroundQueue(memory Memory, maxSlots int) *Queue {
+	return newQueue(&byThroughput{declared: maxSlots}, memory)
 }
 
 // NewWindow returns the queue for one process of an app. A slot stands for a call that was sent, and that the
@@ -121,80 +85,116 @@ func NewBackgroundQueue(memory Memory, callsWait func() bool) *Queue {
 func NewWindow() *Queue { return newQueue(newStartWindow(), nil) }
 
 func newQueue(p policy, memory Memory) *Queue {
-	q := &Queue{created: time.Now(), memory: memory, policy: p}
-	q.limit.Store(int64(p.limit()))
+	q := &Queue{created: time.Now(), memory: memory, policy: p, cohorts: map[time.Duration]*cohort{}}
+	q.limit.Store(int64(p.limit(pressure{})))
 	return q
 }
 
-// SetMax caps the number of slots, and lets the queue use that many until the latency shows queueing. 0 removes
-// the cap.
-func (q *Queue) SetMax(slots int) {
+// SetMax makes a background queue start with that many slots, and never use more. 0 removes the cap.
+func (q *Queue) SetMax(slots int) { q.setPolicy(&byThroughput{declared: slots}) }
+
+func (q *Queue) setPolicy(p policy) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.maxSlots = slots
-	q.policy.setCap(slots)
-	q.dispatchLocked()
+	q.policy = p
+	q.dispatchLocked(time.Since(q.created))
 }
 
 // Stats describes a Queue at one moment.
 type Stats struct {
-	Limit   int
+	Limit   int // 0: none
 	Running int
 	Waiting int
+	Leaked  uint64 // slots so far that were taken back after three timeouts
+}
+
+// Add adds the values of another queue.
+func (s *Stats) Add(other Stats) {
+	s.Limit += other.Limit
+	s.Running += other.Running
+	s.Waiting += other.Waiting
+	s.Leaked += other.Leaked
 }
 
 // Stats returns the current state.
 func (q *Queue) Stats() Stats {
-	return Stats{Limit: int(q.limit.Load()), Running: int(q.running.Load()), Waiting: int(q.waiting.Load())}
+	q.refresh()
+	stats := q.stats()
+	if stats.Limit == unlimited {
+		stats.Limit = 0
+	}
+	return stats
+}
+
+func (q *Queue) stats() Stats {
+	return Stats{Limit: int(q.limit.Load()), Running: int(q.running.Load()), Waiting: int(q.waiting.Load()), Leaked: q.leaked.Load()}
+}
+
+// refresh applies what has changed only because time has passed.
+func (q *Queue) refresh() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	now := time.Since(q.created)
+	q.reapLocked(now)
+	if q.dispatchLocked(now); q.ticker != nil {
+		q.ticker.Reset(tickInterval)
+	}
 }
 
 // Used reports whether any work has had a slot.
-func (q *Queue) Used() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.pace.samples > 0 || q.running.Load() > 0
-}
+func (q *Queue) Used() bool { return q.latestCohort.Load() != nil }
 
 // Slot is the permission to run. Call Release or Abandon exactly once.
 type Slot struct {
 	queue       *Queue
+	cohort      *cohort
 	concurrency int
 	began       time.Duration // since the queue was created
 	left        time.Duration // from then until the deadline
 	waited      time.Duration // before that
+	timeout     time.Duration // what it would have had without waits and hurried callers
 }
 
-// TryAcquire takes a slot if one is free and no work waits. deadline may be zero.
-func (q *Queue) TryAcquire(deadline time.Time) (_ Slot, ok bool) {
+// Waited returns how long the work has waited for the slot.
+func (s Slot) Waited() time.Duration { return s.waited }
+
+// TryAcquire takes a slot if one is free and no work waits.
+func (q *Queue) TryAcquire(work Work) (s Slot, ok bool) {
 	if q.waiting.Load() > 0 {
 		return Slot{}, false
 	}
-	return q.take(deadline)
+	if s, ok = q.take(&work, 0); ok && !q.joinLatestCohort(&s) {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.joinCohortLocked(&s)
+	}
+	return s, ok
 }
 
-func (q *Queue) take(deadline time.Time) (_ Slot, ok bool) {
-	limit := q.limit.Load()
-	if q.yields != nil && q.yields() {
-		limit = min(limit, max(limit/yieldDivisor, minLimit))
-	}
+// take returns a slot without its cohort.
+func (q *Queue) take(work *Work, waited time.Duration) (_ Slot, ok bool) {
 	for {
 		running := q.running.Load()
-		if running >= limit {
+		if running >= q.limit.Load() {
 			return Slot{}, false
 		}
-		if q.running.CompareAndSwap(running, running+1) {
-			s := Slot{queue: q, concurrency: int(running + 1), began: time.Since(q.created), left: noBudget}
-			if !deadline.IsZero() {
-				s.left = deadline.Sub(q.created) - s.began
-			}
-			return s, true
+		if !q.running.CompareAndSwap(running, running+1) {
+			continue
 		}
+		s := Slot{queue: q, concurrency: int(running + 1), began: time.Since(q.created), waited: waited}
+		s.left = cmp.Or(work.Timeout, noBudget)
+		s.timeout = s.left
+		if work.Timeout == 0 && !work.Deadline.IsZero() {
+			s.left = work.Deadline.Sub(q.created) - s.began
+			s.timeout = max(cmp.Or(time.Duration(q.timeout.Load()), noBudget), waited+s.left)
+		}
+		return s, true
 	}
 }
 
 // Acquire blocks until the work has a slot. It fails with a *Rejection, or with the cause of ctx.
 func (q *Queue) Acquire(ctx context.Context, work Work) (Slot, error) {
-	if slot, ok := q.TryAcquire(work.Deadline); ok {
+	if slot, ok := q.TryAcquire(work); ok {
 		return slot, nil
 	}
 	w := q.Enqueue(work)
@@ -213,8 +213,16 @@ func (q *Queue) Enqueue(work Work) *Waiter {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
+	q.timeout.Store(max(q.timeout.Load(), int64(work.Timeout)))
+	q.dispatchLocked(w.arrived) // The limit may have expired.
+	if q.waiting.Load() == 0 && q.grantLocked(w, w.arrived) {
+		close(w.ready)
+		return w
+	}
+	q.lastBusy = w.arrived
+
 	if !work.Deadline.IsZero() {
-		maxWait := work.maxWait()
+		maxWait := q.maxWaitLocked(work)
 		w.startBy = w.arrived + maxWait
 		if w.err = q.reserveLocked(w); w.err != nil {
 			close(w.ready)
@@ -229,8 +237,9 @@ func (q *Queue) Enqueue(work Work) *Waiter {
 	q.lanes.push(w)
 	if q.waiting.Add(1) == 1 {
 		q.busySince = w.arrived
+		q.ticker = time.AfterFunc(tickInterval, q.refresh)
 	}
-	q.dispatchLocked() // A Release may have missed the new waiter.
+	q.dispatchLocked(w.arrived) // A Release may have missed the new waiter.
 	return w
 }
 
@@ -239,7 +248,10 @@ func (q *Queue) removeLocked(w *Waiter, err error) {
 	if !q.lanes.remove(w) {
 		return
 	}
-	q.waiting.Add(-1)
+	if q.waiting.Add(-1) == 0 {
+		q.ticker.Stop()
+		q.ticker = nil
+	}
 	if w.expiry != nil {
 		w.expiry.Stop()
 	}
@@ -252,61 +264,43 @@ func (q *Queue) removeLocked(w *Waiter, err error) {
 }
 
 // dispatchLocked applies the policy's limit, and gives the free slots to waiters.
-func (q *Queue) dispatchLocked() {
-	limit := q.policy.limit()
-	if q.maxSlots > 0 {
-		limit = min(limit, q.maxSlots)
+func (q *Queue) dispatchLocked(now time.Duration) {
+	if q.waiting.Load() > 0 {
+		q.lastBusy = now
 	}
-	if int64(limit) != q.limit.Load() {
-		q.limit.Store(int64(limit))
+	limit := int64(q.policy.limit(pressure{at: now, quiet: now - q.lastBusy, timeout: time.Duration(q.timeout.Load())}))
+	if limit != q.limit.Load() && q.limit.Swap(limit) == unlimited && q.isSafetyNetLocked() {
+		q.log.Warn().Int64("limit", limit).
+			Msg("most handlers time out, so the safety net limits how many run; set the method's concurrency to what its dependency can serve")
 	}
-
 	for q.waiting.Load() > 0 {
 		w := q.lanes.next()
-		slot, ok := q.take(w.work.Deadline)
-		if !ok {
-			q.scheduleTickLocked()
+		if !q.grantLocked(w, now) {
 			return
-		}
-		w.slot = slot
-		w.slot.waited = slot.began - w.arrived
-		if w.work.MaxWait > 0 { // The unused wait is not available for running.
-			w.slot.left -= max(w.work.MaxWait-w.slot.waited, 0)
 		}
 		q.lanes.served(w)
 		q.removeLocked(w, nil)
 	}
 }
 
-// scheduleTickLocked sets the timer for the policy's next tick, if it wants one.
-func (q *Queue) scheduleTickLocked() {
-	interval := q.policy.tickInterval()
-	if yielding := q.yields != nil && q.running.Load() < q.limit.Load(); yielding && interval == 0 {
-		interval = yieldInterval
-	}
-	if q.ticking || interval == 0 {
-		return
-	}
-	q.ticking = true
-	time.AfterFunc(interval, func() {
-		spareCPU := hasSpareCPU()
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		q.ticking = false
-		if q.waiting.Load() > 0 {
-			q.policy.tick(spareCPU)
-		}
-		q.dispatchLocked()
-	})
+func (q *Queue) isSafetyNetLocked() bool {
+	_, ok := q.policy.(*safetyNet)
+	return ok
 }
 
-// Release frees the slot of work that has run. idle is the part of that time for which it has used nothing that the
-// slots protect, such as a wait for its entity's turn.
-func (s Slot) Release(idle time.Duration) {
+// grantLocked gives w a slot if one is free.
+func (q *Queue) grantLocked(w *Waiter, now time.Duration) (ok bool) {
+	if w.slot, ok = q.take(&w.work, max(now-w.arrived, 0)); ok {
+		q.joinCohortLocked(&w.slot)
+	}
+	return ok
+}
+
+// Release frees the slot of work that has returned err, which may be nil. idle is the part of that time for which it has
+// used nothing that the slots protect, such as a wait for the store.
+func (s Slot) Release(idle time.Duration, err error) {
 	q := s.queue
-	now := time.Since(q.created)
-	held := now - s.began
-	q.running.Add(-1)
+	s.free()
 	if q.waiting.Load() > 0 {
 		q.mu.Lock()
 	} else if !q.mu.TryLock() {
@@ -314,30 +308,35 @@ func (s Slot) Release(idle time.Duration) {
 	}
 	defer q.mu.Unlock()
 
-	almostAll := s.left - s.left/10
-	late := held-idle >= almostAll
-	q.pace.observe(held, s.concurrency, late)
-	q.policy.observe(sample{
-		concurrency: s.concurrency,
-		took:        held - idle,
-		budget:      s.waited + s.left,
-		late:        late,
-		idle:        idle,
-		expired:     held >= almostAll,
-	}, q.pressureLocked(now))
+	now := time.Since(q.created)
+	result, isEvidence := s.sample(now, idle, err != nil)
+	q.pace.observe(now-s.began, s.concurrency, result.outcome != inTime)
+	if isEvidence {
+		q.policy.observe(result)
+	}
 	if q.waiting.Load() > 0 {
 		q.shedLocked(now)
 	}
-	q.dispatchLocked()
+	q.dispatchLocked(now)
 }
 
-// Abandon frees the slot of work that has not run. Unlike Release, it records no latency sample.
+// sample describes the work. Its timeout is no evidence if its caller has shortened that, or it was idle for much of it.
+func (s *Slot) sample(now, idle time.Duration, failed bool) (_ sample, isEvidence bool) {
+	held := now - s.began
+	margin := s.timeout / 10
+	result := sample{began: s.began, ended: now, concurrency: s.concurrency, took: max(held-idle, 0), timeout: s.timeout}
+	switch {
+	case held > s.left+margin:
+		result.outcome = overdue
+	case held >= s.left, failed && held >= s.left-margin/2: // Work gives up a little early, to tell its caller why.
+		result.outcome = aborted
+	}
+	return result, result.outcome == inTime || s.waited+s.left-idle >= s.timeout-margin
+}
+
+// Abandon frees the slot of work that has not run. Unlike Release, it records no sample.
 func (s Slot) Abandon() {
-	q := s.queue
-	q.running.Add(-1)
-	if q.waiting.Load() > 0 {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		q.dispatchLocked()
+	if s.free(); s.queue.waiting.Load() > 0 {
+		s.queue.refresh()
 	}
 }

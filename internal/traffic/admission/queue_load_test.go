@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/rs/zerolog"
 )
 
 const callTimeout = 5 * time.Second
@@ -58,14 +60,14 @@ type traffic struct {
 	handler func(ctx context.Context, random float64) bool // random has a standard normal distribution
 	random  *rand.Rand
 	calls   sync.WaitGroup
-	// mailboxes stand for entities, which serve one call at a time. It may be empty.
-	mailboxes []chan struct{}
 }
 
-func newTraffic(nodes int, handler func(context.Context, float64) bool) *traffic {
+func newTraffic(nodes, concurrency int, handler func(context.Context, float64) bool) *traffic {
 	l := &traffic{timeout: callTimeout, handler: handler, random: rand.New(rand.NewPCG(1, 2))}
 	for range nodes {
-		l.queues = append(l.queues, NewCallQueue(nil))
+		m := NewMethod(nil, callTimeout, zerolog.Nop())
+		m.Declare(concurrency, callTimeout)
+		l.queues = append(l.queues, m.Handlers)
 	}
 	return l
 }
@@ -83,10 +85,6 @@ func (l *traffic) offer(rate float64, d time.Duration) *outcomes {
 func (l *traffic) call(o *outcomes) {
 	q := l.queues[l.random.IntN(len(l.queues))]
 	random := l.random.NormFloat64()
-	mailbox := make(chan struct{}, 1)
-	if len(l.mailboxes) > 0 {
-		mailbox = l.mailboxes[l.random.IntN(len(l.mailboxes))]
-	}
 	l.calls.Go(func() {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), l.timeout)
@@ -99,26 +97,13 @@ func (l *traffic) call(o *outcomes) {
 			}
 			return
 		}
-		admitted := time.Now()
-		select {
-		case mailbox <- struct{}{}:
-			defer func() { <-mailbox }()
-		case <-ctx.Done():
-		}
-		inMailbox := time.Since(admitted)
-		defer slot.Release(inMailbox)
-		if ctx.Err() == nil && l.handler(ctx, random) {
+		defer slot.Release(0, nil)
+		if l.handler(ctx, random) && ctx.Err() == nil {
 			o.succeeded.Add(1)
 		} else {
 			o.timedOut.Add(1)
 		}
 	})
-}
-
-// finish waits for all calls, and for the last timer of a ramp.
-func (l *traffic) finish() {
-	l.calls.Wait()
-	time.Sleep(time.Second)
 }
 
 func sleep(ctx context.Context, d time.Duration) bool {
@@ -134,7 +119,7 @@ func logNormal(median time.Duration, sigma, random float64) time.Duration {
 	return scale(median, math.Exp(sigma*random))
 }
 
-func TestOverloadKeepsItsGoodputAndEnds(t *testing.T) {
+func TestAutoKeepsItsGoodputAndEnds(t *testing.T) {
 	for _, c := range []struct {
 		nodes, servers int
 		work           time.Duration
@@ -153,7 +138,7 @@ func TestOverloadKeepsItsGoodputAndEnds(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					p := newPool(c.servers)
 					defer p.work.Wait()
-					l := newTraffic(c.nodes, func(ctx context.Context, random float64) bool {
+					l := newTraffic(c.nodes, Auto, func(ctx context.Context, random float64) bool {
 						return p.use(ctx, logNormal(c.work, c.sigma, random))
 					})
 					capacity := float64(c.servers) / c.work.Seconds() / math.Exp(c.sigma*c.sigma/2)
@@ -168,7 +153,7 @@ func TestOverloadKeepsItsGoodputAndEnds(t *testing.T) {
 					}
 					l.offer(0.7*capacity, settle)
 					after := l.offer(0.7*capacity, 20*time.Second)
-					l.finish()
+					l.calls.Wait()
 
 					goodput := float64(during.succeeded.Load()) / spikeSeconds / capacity
 					t.Logf("goodput %.2f: %v; %+v", goodput, during, l.queues[0].Stats())
@@ -205,13 +190,13 @@ func TestBurstThatFitsItsDeadlineIsNotRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newPool(c.servers)
-				l := newTraffic(1, func(ctx context.Context, _ float64) bool { return p.use(ctx, c.work) })
+				l := newTraffic(1, 0, func(ctx context.Context, _ float64) bool { return p.use(ctx, c.work) })
 				for range 3 { // The later bursts meet what the queue has learned.
 					o := new(outcomes)
 					for range c.calls {
 						l.call(o)
 					}
-					l.finish()
+					l.calls.Wait()
 					if o.failed() > 0 {
 						t.Errorf("%v; %+v", o, l.queues[0].Stats())
 					}
@@ -244,14 +229,13 @@ func TestSlowIsNotOverloaded(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				l := newTraffic(1, func(ctx context.Context, random float64) bool {
+				l := newTraffic(1, 0, func(ctx context.Context, random float64) bool {
 					return sleep(ctx, latency(time.Since(began), random))
 				})
 				l.timeout = timeout
 				o := l.offer(50, 90*time.Second)
-				l.finish()
-				// For a moment, a sudden slowdown looks like an overload.
-				if o.failed() > o.succeeded.Load()/500 {
+				l.calls.Wait()
+				if o.failed() > 0 {
 					t.Errorf("%v; %+v", o, l.queues[0].Stats())
 				}
 			})
@@ -267,7 +251,7 @@ func TestGoodputReturnsAfterADependencyHangs(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			stops := time.Now().Add(c.healthyFor)
 			returns := stops.Add(30 * time.Second)
-			l := newTraffic(1, func(ctx context.Context, _ float64) bool {
+			l := newTraffic(1, 0, func(ctx context.Context, _ float64) bool {
 				if time.Now().After(stops) && !sleep(ctx, time.Until(returns)) {
 					return false
 				}
@@ -275,7 +259,7 @@ func TestGoodputReturnsAfterADependencyHangs(t *testing.T) {
 			})
 			l.offer(c.rate, time.Until(returns)+5*time.Second)
 			after := l.offer(c.rate, 10*time.Second)
-			l.finish()
+			l.calls.Wait()
 			if after.failed() > 0 {
 				t.Errorf("%+v: %v", c, after)
 			}
@@ -285,24 +269,23 @@ func TestGoodputReturnsAfterADependencyHangs(t *testing.T) {
 
 // drain runs jobs through a background queue. It returns how long that took, and the highest concurrency in the
 // second half of the jobs.
-func drain(q *Queue, jobs int, job func(random float64)) (took time.Duration, concurrency int) {
+func drain(q *Queue, jobs int, timeout time.Duration, job func(random float64)) (took time.Duration, concurrency int) {
 	began := time.Now()
 	random := rand.New(rand.NewPCG(3, 4))
 	concurrencies := make([]int, jobs)
 	var running sync.WaitGroup
 	for i := range jobs {
-		w := q.Enqueue(Work{Lane: BackgroundLane})
+		w := q.Enqueue(Work{Lane: BackgroundLane, Timeout: timeout})
 		random := random.NormFloat64()
 		running.Go(func() {
 			<-w.Ready()
 			slot, _ := w.Result()
 			concurrencies[i] = slot.concurrency
 			job(random)
-			slot.Release(0)
+			slot.Release(0, nil)
 		})
 	}
 	running.Wait()
-	defer time.Sleep(time.Second) // for the last timer of a ramp
 	return time.Since(began), slices.Max(concurrencies[jobs/2:])
 }
 
@@ -314,7 +297,7 @@ func TestBackgroundConcurrencyFollowsThroughput(t *testing.T) {
 		within         time.Duration
 		maxConcurrency int
 	}{
-		"one thread":      {1000, 1, 20 * time.Millisecond, 0, 21 * time.Second, 16},
+		"one thread":      {1000, 1, 20 * time.Millisecond, 0, 21 * time.Second, 80},
 		"a pool":          {700, 10, time.Second, 0, 80 * time.Second, 80},
 		"a variable pool": {2000, 10, 100 * time.Millisecond, 1, 40 * time.Second, 160},
 		"sleeps":          {1000, 1000, 10 * time.Second, 0, 61 * time.Second, 1000},
@@ -324,22 +307,12 @@ func TestBackgroundConcurrencyFollowsThroughput(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				p := newPool(c.servers)
-				q := NewBackgroundQueue(nil, nil)
-				for _, history := range []string{"new", "after fast work"} {
-					took, concurrency := drain(q, c.jobs, func(random float64) {
-						p.use(context.Background(), logNormal(c.work, c.sigma, random))
-					})
-					t.Logf("%s: %v with up to %d at once", history, took, concurrency)
-					if took > c.within || concurrency > c.maxConcurrency {
-						t.Errorf("%s: want at most %v and %d", history, c.within, c.maxConcurrency)
-					}
-					// The queue must first unlearn the fast work. The order of simultaneous completions decides how
-					// many rounds that takes.
-					c.within *= 3
-					c.maxConcurrency = max(c.maxConcurrency, quickLimit)
-					for range 200 {
-						drain(q, 1, func(float64) { time.Sleep(time.Millisecond) })
-					}
+				q := NewBackgroundQueue(nil, 0)
+				took, concurrency := drain(q, c.jobs, max(callTimeout, scale(c.work, 3+10*c.sigma)), func(random float64) {
+					p.use(context.Background(), logNormal(c.work, c.sigma, random))
+				})
+				if took > c.within || concurrency > c.maxConcurrency {
+					t.Errorf("%v with up to %d at once; want at most %v and %d", took, concurrency, c.within, c.maxConcurrency)
 				}
 			})
 		})

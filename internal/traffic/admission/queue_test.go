@@ -13,9 +13,8 @@ import (
 
 // fullQueue returns a queue with one slot, and that slot.
 func fullQueue(memory Memory) (*Queue, Slot) {
-	q := NewBackgroundQueue(memory, nil)
-	q.SetMax(1)
-	slot, _ := q.TryAcquire(time.Time{})
+	q := NewBackgroundQueue(memory, 1)
+	slot, _ := q.TryAcquire(Work{})
 	return q, slot
 }
 
@@ -116,7 +115,7 @@ func TestOversizedBurstIsShedEarly(t *testing.T) {
 				if err == nil {
 					time.Sleep(10 * time.Millisecond)
 					served.Add(1)
-					slot.Release(0)
+					slot.Release(0, nil)
 				} else if time.Since(began) > time.Second {
 					late.Add(1)
 				}
@@ -129,7 +128,7 @@ func TestOversizedBurstIsShedEarly(t *testing.T) {
 }
 
 func TestCanceledWaitersLeakNoSlots(t *testing.T) {
-	q := NewBackgroundQueue(nil, nil)
+	q := NewBackgroundQueue(nil, 0)
 	q.SetMax(3)
 	var running atomic.Int64
 	var workers sync.WaitGroup
@@ -145,7 +144,7 @@ func TestCanceledWaitersLeakNoSlots(t *testing.T) {
 						t.Error("more than 3 slots are taken")
 					}
 					running.Add(-1)
-					slot.Release(0)
+					slot.Release(0, nil)
 				}
 				cancel()
 			}
@@ -156,25 +155,29 @@ func TestCanceledWaitersLeakNoSlots(t *testing.T) {
 	}
 }
 
-func TestBackgroundWorkKeepsAShareWhileCallsWait(t *testing.T) {
+func TestSlotLeaksAfterThreeTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := NewBackgroundQueue(nil, func() bool { return true })
-		for range 100 {
-			q.Enqueue(Work{Lane: BackgroundLane})
+		q := NewBackgroundQueue(nil, 1)
+		work := Work{Timeout: callTimeout}
+		hung, _ := q.Acquire(t.Context(), work)
+		next, err := q.Acquire(t.Context(), work)
+		if waited := next.Waited(); err != nil || waited < 14*time.Second || waited > 15*time.Second {
+			t.Errorf("got %v after %v", err, waited)
 		}
-		if time.Sleep(time.Second); q.Stats().Running != backgroundTuning.rampLimit/yieldDivisor {
-			t.Errorf("%+v", q.Stats())
+		hung.Release(0, nil)
+		if got := q.Stats(); got != (Stats{Limit: 1, Running: 1, Leaked: 1}) {
+			t.Errorf("%+v", got)
 		}
 	})
 }
 
 func TestGroupIsBounded(t *testing.T) {
-	g := NewGroup(NewWindow)
+	g := NewGroup(func(string) *Queue { return NewWindow() })
 	first := g.Of("first")
 	for i := range 1000 {
 		g.Of(strings.Repeat("x", i+1))
 	}
-	if g.Len() > maxGroupQueues+1 || g.Of("first") != first || g.Of("y") != g.Of("z") {
-		t.Errorf("%d queues", g.Len())
+	if len(g.All()) > maxGroupNames+1 || g.Declare("x.Y") == g.Of("y") || g.Of("first") != first || g.Of("y") != g.Of("z") {
+		t.Errorf("%d queues", len(g.All()))
 	}
 }

@@ -35,10 +35,13 @@ type Rejection struct {
 // Error implements error.
 func (r *Rejection) Error() string { return r.Reason }
 
-// maxWait returns the longest time for which work that arrives now may wait. It keeps a tenth of its time for running.
-func (work Work) maxWait() time.Duration {
-	if work.MaxWait > 0 {
+// maxWaitLocked returns the longest time for which work that arrives now may wait. It keeps at least a tenth for running.
+func (q *Queue) maxWaitLocked(work Work) time.Duration {
+	switch {
+	case work.MaxWait > 0:
 		return work.MaxWait
+	case q.isSafetyNetLocked():
+		return time.Until(work.Deadline) / netWaitDivisor
 	}
 	return time.Until(work.Deadline) * 9 / 10
 }
@@ -50,7 +53,7 @@ func (q *Queue) patienceLocked(w *Waiter, now time.Duration) time.Duration {
 		return patience
 	}
 	deadline := w.work.Deadline.Sub(q.created)
-	hold := q.pace.hold(q.Stats().Limit)
+	hold := q.pace.hold(q.stats().Limit)
 	margin := min(hold, deadline-w.startBy)
 	needed := min(hold+margin, w.startBy-w.arrived)
 	return min(patience, deadline-now-needed)
@@ -58,7 +61,7 @@ func (q *Queue) patienceLocked(w *Waiter, now time.Duration) time.Duration {
 
 // reserveLocked counts the memory of a new waiter, or returns why it must not wait.
 func (q *Queue) reserveLocked(w *Waiter) error {
-	stats := q.Stats()
+	stats := q.stats()
 	patience := q.patienceLocked(w, w.arrived)
 	// A queue that stays full would serve all work at the last moment, and any delay would make it late.
 	if q.overload.sustained(w.arrived) {
@@ -92,7 +95,7 @@ func (q *Queue) checkWaitLocked(ahead int, now, patience time.Duration) error {
 	if !q.overloadedLocked(now) {
 		return nil
 	}
-	stats := q.Stats()
+	stats := q.stats()
 	releases := ahead + stats.Running - stats.Limit + 1
 	if wait := q.pace.timeFor(releases, stats.Limit); releases > 0 && wait > patience {
 		return q.rejectionLocked("it would wait about %v for a slot, but may wait only %v",
@@ -101,12 +104,11 @@ func (q *Queue) checkWaitLocked(ahead int, now, patience time.Duration) error {
 	return nil
 }
 
-// overloadedLocked reports whether the queue can trust its predictions.
+// overloadedLocked reports whether the queue can trust its predictions. After a stall or a cold start, the latencies look
+// like those of an overload, but nothing has to wait for long.
 func (q *Queue) overloadedLocked(now time.Duration) bool {
-	pressure := q.pressureLocked(now)
-	// After a stall, the latencies look like those of an overload, but nothing has to wait for long.
-	backlogged := pressure.rejecting || pressure.waiting > 0 && now-q.busySince >= minBacklog
-	return backlogged && (q.Stats().Limit == q.maxSlots || q.policy.saturated(pressure))
+	hasLasted := q.overload.recent(now) || q.waiting.Load() > 0 && now-q.busySince >= minBacklog
+	return hasLasted && q.pace.samples == paceSamples && q.policy.saturated()
 }
 
 // shedLocked rejects the waiters that have arrived before the queue knew that they would be late.
@@ -137,14 +139,10 @@ func (q *Queue) shedLocked(now time.Duration) {
 	}
 }
 
-func (q *Queue) pressureLocked(now time.Duration) pressure {
-	return pressure{running: int(q.running.Load()), waiting: int(q.waiting.Load()), rejecting: q.overload.recent(now)}
-}
-
 // rejectionLocked asks for a retry once a quarter of the waiting work is done.
 func (q *Queue) rejectionLocked(format string, args ...any) error {
 	q.overload.rejected(time.Since(q.created))
-	stats := q.Stats()
+	stats := q.stats()
 	delay := q.pace.timeFor(stats.Waiting/4+1, stats.Limit)
 	return &Rejection{Reason: fmt.Sprintf(format, args...), RetryAfter: min(max(delay, minRetryAfter), maxRetryAfter)}
 }

@@ -24,9 +24,9 @@ type startWindow struct {
 
 func newStartWindow() *startWindow { return &startWindow{size: initialStartWindow} }
 
-func (w *startWindow) limit() int { return w.size }
+func (w *startWindow) limit(pressure) int { return w.size }
 
-func (w *startWindow) observe(s sample, _ pressure) {
+func (w *startWindow) observe(s sample) {
 	fitting := int(time.Duration(s.concurrency) * startDelay / max(s.took, 1))
 	if s.took > startDelay {
 		w.size = max(min(w.size, fitting), minStartWindow)
@@ -36,10 +36,4 @@ func (w *startWindow) observe(s sample, _ pressure) {
 	w.cannotGrow = fitting < 2*s.concurrency || w.size == maxStartWindow
 }
 
-func (w *startWindow) saturated(pressure) bool { return w.cannotGrow }
-
-func (w *startWindow) setCap(int) {}
-
-func (w *startWindow) tickInterval() time.Duration { return 0 }
-
-func (w *startWindow) tick(bool) {}
+func (w *startWindow) saturated() bool { return w.cannotGrow }

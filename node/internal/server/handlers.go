@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -26,14 +27,13 @@ type registry struct {
 	services atomic.Pointer[map[string]func(method string) *handler] // wildcard handler factories; may be nil
 }
 
-// handler is a method's handler with its metrics and admission class.
+// handler is a method's handler with its metrics and limits.
 type handler struct {
 	*rpc.Handler
 	rpcstate.HandlerState
 	stats    *stats.Method
 	hotKeys  *hotkeys.Sketch
-	class    *admission.Class // nil if exempt from admission control
-	queue    *admission.Queue // of its calls; nil unless HandlerState.Queue is set
+	limits   *admission.Method // nil unless the node takes a slot for it
 	load     *serviceLoad
 	epochs   *epoch.Service // nil for the built-in methods
 	wildcard bool           // created on demand for a service registered with HandleService
@@ -47,10 +47,9 @@ func (s *Server) newHandler(h *rpc.Handler) *handler {
 	if h.Spec.Service() != routing.MeshName {
 		wrapped.epochs = s.cfg.Epochs.Of(h.Spec.ServiceID())
 	}
-	if wrapped.Queue {
-		wrapped.queue = wrapped.load.queueOf(h.Spec)
-	} else {
-		wrapped.class = s.admissionClass(h.Spec)
+	if concurrency := h.Spec.Concurrency(); concurrency != 0 && !wrapped.TakesSlots {
+		wrapped.limits = wrapped.load.methods.Declare(h.Spec.Name())
+		wrapped.limits.Declare(concurrency, cmp.Or(h.Spec.Policy().Timeout, s.cfg.Timeout))
 	}
 	wrapped.hotKeys = s.stats.HotKeys.Of(h.Spec.Service())
 	// Streams are excluded: their handler may block in Recv until the call completes.
@@ -182,12 +181,10 @@ func (s *Server) Methods() []string { return s.handlers.names() }
 // no handler of its own.
 func (s *Server) HandleService(service string, fn ServiceFunc) error {
 	return s.HandleAll(service, func(spec *rpc.Spec) *rpc.Handler {
-		h := &rpc.Handler{Spec: spec, Serve: func(ctx context.Context, req any) (any, error) {
+		return &rpc.Handler{Spec: spec, Serve: func(ctx context.Context, req any) (any, error) {
 			reply, err := fn(ctx, spec.Name(), *req.(*[]byte))
 			return &reply, err
 		}}
-		rpcstate.OfHandler(h).Queue = s.cfg.Admission == nil
-		return h
 	})
 }
 
@@ -213,6 +210,9 @@ func (s *Server) HandleAll(service string, create func(*rpc.Spec) *rpc.Handler) 
 		}
 		h := s.newHandler(create(spec))
 		h.wildcard = true
+		if !h.TakesSlots { // An app's methods get the safety net.
+			h.limits = h.load.methods.Of(method)
+		}
 		return h
 	})
 	if err != nil {

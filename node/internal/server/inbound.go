@@ -134,7 +134,6 @@ type inboundCall struct {
 	in     *mux.Incoming
 	h      *handler
 	key    Key
-	ticket ticket
 	ctx    *callContext
 
 	decoded bool // the request is decoded, so the handler or an interceptor may have run
@@ -177,7 +176,7 @@ func (c *inboundCall) finish(_ any, e *rpc.Error) {
 	} else {
 		s.stats.Add(stats.BadBodies)
 	}
-	s.release(c.ctx, c.ticket, e)
+	releasePlace(c.ctx)
 	switch {
 	case in.OneWay():
 		if e != nil {

@@ -4,6 +4,10 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
@@ -15,7 +19,9 @@ import (
 
 // serviceLoads has the queues of each service that this node serves.
 type serviceLoads struct {
-	memory admission.Memory
+	memory  admission.Memory
+	timeout time.Duration
+	log     zerolog.Logger
 
 	mu  sync.Mutex
 	all map[string]*serviceLoad
@@ -23,12 +29,13 @@ type serviceLoads struct {
 
 // serviceLoad holds the admission queues of one service, such as a kind.
 //
-// The calls of each method have their own queue. The messages and timers of all methods share one.
+// Each method has its own. If the service has a cap, the messages and timers of all methods share capped instead.
 type serviceLoad struct {
-	callQueues      *admission.Group
-	backgroundQueue *admission.Queue
-	calls           classStats
-	background      classStats
+	methods       *admission.Group[admission.Method]
+	capped        *admission.Queue
+	maxBackground atomic.Int64
+	calls         classStats
+	background    classStats
 }
 
 // classStats counts what has happened to the calls of a service, or to its background work.
@@ -51,8 +58,10 @@ func (l *serviceLoads) of(service string) *serviceLoad {
 	defer l.mu.Unlock()
 	if l.all[service] == nil {
 		load := new(serviceLoad)
-		load.callQueues = admission.NewGroup(func() *admission.Queue { return admission.NewCallQueue(l.memory) })
-		load.backgroundQueue = admission.NewBackgroundQueue(l.memory, load.callsWait)
+		load.methods = admission.NewGroup(func(method string) *admission.Method {
+			return admission.NewMethod(l.memory, l.timeout, l.log.With().Str("method", method).Logger())
+		})
+		load.capped = admission.NewBackgroundQueue(l.memory, 0)
 		if l.all == nil {
 			l.all = map[string]*serviceLoad{}
 		}
@@ -61,19 +70,37 @@ func (l *serviceLoads) of(service string) *serviceLoad {
 	return l.all[service]
 }
 
-// queueOf returns the queue for the calls of a method, or nil if they need no slot.
-func (l *serviceLoad) queueOf(spec *rpc.Spec) *admission.Queue {
-	if spec.Unlimited() || spec.IsStream() {
-		return nil
+func (l *serviceLoad) backgroundQueueOf(spec *rpc.Spec) *admission.Queue {
+	if l.maxBackground.Load() > 0 {
+		return l.capped
 	}
-	return l.callQueues.Of(spec.Name())
+	return l.methods.Of(spec.Name()).Background
 }
 
-func (l *serviceLoad) callsWait() bool { return l.callQueues.Stats().Waiting > 0 }
+// stats returns the sums over all methods. background is zero unless the service has had such work.
+func (l *serviceLoad) stats() (handlers, background admission.Stats) {
+	if l.capped.Used() {
+		background = l.capped.Stats()
+	}
+	for _, m := range l.methods.All() {
+		handlers.Add(m.Stats())
+		if m.Background.Used() {
+			background.Add(m.Background.Stats())
+		}
+	}
+	return handlers, background
+}
 
 // SetConcurrency caps the messages and timers of a service that run on this node at once. 0 removes the cap.
 func (s *Server) SetConcurrency(service string, slots int) {
-	s.loads.of(service).backgroundQueue.SetMax(slots)
+	if l := s.loads.of(service); l.maxBackground.Swap(int64(slots)) != int64(slots) {
+		l.capped.SetMax(slots)
+	}
+}
+
+// LimitsOf returns the limits of a service's methods, by their full names.
+func (s *Server) LimitsOf(service string) *admission.Group[admission.Method] {
+	return s.loads.of(service).methods
 }
 
 // Load describes the calls of one service on this node, or its background work.
@@ -91,11 +118,12 @@ func (s *Server) Loads() (all []Load) {
 	defer s.loads.mu.Unlock()
 	for _, service := range slices.Sorted(maps.Keys(s.loads.all)) {
 		l := s.loads.all[service]
-		if l.callQueues.Len() > 0 {
-			all = append(all, Load{Service: service, Stats: l.callQueues.Stats(), Shed: l.calls.shed.Load(), Wait: &l.calls.wait})
+		handlers, background := l.stats()
+		if len(l.methods.All()) > 0 {
+			all = append(all, Load{Service: service, Stats: handlers, Shed: l.calls.shed.Load(), Wait: &l.calls.wait})
 		}
-		if l.backgroundQueue.Used() {
-			all = append(all, Load{Service: service, Background: true, Stats: l.backgroundQueue.Stats(), Shed: l.background.shed.Load(), Wait: &l.background.wait})
+		if background.Limit > 0 {
+			all = append(all, Load{Service: service, Background: true, Stats: background, Shed: l.background.shed.Load(), Wait: &l.background.wait})
 		}
 	}
 	return all
@@ -107,10 +135,10 @@ func (s *Server) LoadActivity() (all []adminrpc.ServiceLoad) {
 	defer s.loads.mu.Unlock()
 	for _, service := range slices.Sorted(maps.Keys(s.loads.all)) {
 		l := s.loads.all[service]
-		background := l.backgroundQueue.Stats()
+		handlers, background := l.stats()
 		one := adminrpc.ServiceLoad{
 			Service:           service,
-			Waiting:           l.callQueues.Stats().Waiting,
+			Waiting:           handlers.Waiting,
 			Shed:              l.calls.shed.Load(),
 			Waited:            stats.TimesOf(&l.calls.wait),
 			BackgroundRunning: background.Running,
@@ -131,11 +159,19 @@ func (l Load) class() string {
 	return "call"
 }
 
-func (s *Server) collectLoads(sink *metrics.Sink) {
+func (s *Server) CollectAdmission(sink *metrics.Sink) {
 	loads := s.Loads()
-	sink.Family("meshnode_slots_running", "Calls, or messages and timers, that hold a slot of a kind or an app's service.", "service", "class")
+	sink.Family("meshnode_slots_running", "Slots that are taken: by any handler for the class call, and by messages and timers for the class background.", "service", "class")
 	for _, l := range loads {
 		sink.Gauge(float64(l.Running), l.Service, l.class())
+	}
+	sink.Family("meshnode_slots_limit", "Sum of the limits of a service's methods; 0 if none has one. For the class call without a declared concurrency, the safety net has engaged.", "service", "class")
+	for _, l := range loads {
+		sink.Gauge(float64(l.Limit), l.Service, l.class())
+	}
+	sink.Family("meshnode_slots_leaked_total", "Handlers that still ran after three timeouts, and lost their slots. Make them return when they are canceled.", "service", "class")
+	for _, l := range loads {
+		sink.Counter(l.Leaked, l.Service, l.class())
 	}
 	sink.Family("meshnode_slots_waiting", "Calls, or messages and timers, that wait on this node for a slot. Waiting calls mean a burst or an overload.", "service", "class")
 	for _, l := range loads {

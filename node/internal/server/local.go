@@ -88,13 +88,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	if !ok {
 		return s.aborted(ctx, NotStarted)
 	}
-	ticket, refused := s.acquireTicket(h, req.Priority)
-	if refused != nil {
-		place.Release()
-		s.countShed(h, req.Key, req.Call.Dest.Key)
-		return LocalResult{Outcome: Refused, Err: refused}
-	}
-	c := &localCall{server: s, h: h, ticket: ticket, bytes: int32(len(req.Body))}
+	c := &localCall{server: s, h: h, bytes: int32(len(req.Body))}
 	s.initContext(&c.callContext, req, req.Deadline)
 	if h.Mailbox {
 		trackQueued(&c.callContext, place)
@@ -110,7 +104,7 @@ func (s *Server) runLocal(ctx context.Context, req *LocalRequest, c *localCall) 
 	remaining := time.Until(req.Deadline)
 	if c.inFlight, result = s.startLocal(ctx, remaining); c.inFlight == nil {
 		c.call.End(context.Canceled)
-		s.release(&c.callContext, c.ticket, rpc.AsError(context.Canceled))
+		releasePlace(&c.callContext)
 		return result
 	}
 	c.permit, req.Key.permit = req.Key.permit, handoff.Permit{}

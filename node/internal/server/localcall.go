@@ -27,7 +27,6 @@ type localCall struct {
 	raw        []byte  // the target of req, if the request type is []byte
 	buffer     *[]byte // pooled; backs raw or holds the undecoded request; may be nil
 	bytes      int32   // of the encoded request
-	ticket     ticket
 	server     *Server
 	inFlight   *inflight.Counter
 	permit     handoff.Permit // from the partition gate of the call's key
@@ -38,7 +37,7 @@ type localCall struct {
 // decode copies or decodes the request into memory that the call owns. It runs on the caller's
 // goroutine, because the caller owns body. A request with a custom decoder is only copied, and run
 // decodes it, because application code may call runtime.Goexit. On failure, decode releases the
-// call's admission ticket.
+// call's place.
 func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 	raw := c.h.Spec.Request().Raw()
 	if raw || c.h.Spec.Request().Custom() {
@@ -54,7 +53,7 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 	c.server.guard.Protect(&c.Info, func() (any, error) { return c.h.Spec.Request().Decode(body) }, func(req any, e *rpc.Error) {
 		if c.req = req; e != nil {
 			refused = rpc.Errorf(rpc.InvalidArgument, "request of %s: %s", c.h.Spec.Name(), e.Message)
-			c.server.release(&c.callContext, c.ticket, refused)
+			releasePlace(&c.callContext)
 			c.server.stats.Add(stats.BadBodies)
 		}
 	})
@@ -92,7 +91,7 @@ func (c *localCall) Run() {
 			e = rpc.Errorf(e.Code, "request of %s: %s", c.h.Spec.Name(), e.Message)
 			s.stats.Add(stats.BadBodies)
 		}
-		s.release(&c.callContext, c.ticket, e)
+		releasePlace(&c.callContext)
 		if c.buffer != nil { // only now, because the reply may have aliased the request
 			s.codec.Recycle(c.buffer)
 		}

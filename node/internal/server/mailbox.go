@@ -27,9 +27,8 @@ func (q *queuedCall) Ordered() { q.place.Release() }
 
 func (q *queuedCall) Executed() { q.executed = true }
 
-// release frees the admission ticket and the ordering place of a completed or failed call.
-func (s *Server) release(ctx *callContext, t ticket, e *rpc.Error) {
-	s.releaseTicket(ctx, t, e)
+// releasePlace frees the ordering place of a completed or failed call.
+func releasePlace(ctx *callContext) {
 	if q, ok := rpcstate.OfInfo(&ctx.Info).Queued.(*queuedCall); ok {
 		q.place.Release()
 	}

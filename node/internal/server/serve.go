@@ -63,13 +63,6 @@ func (s *Server) ServeCall(in *mux.Incoming) {
 		s.serveStream(in, h, call.key)
 		return
 	}
-	var refused *rpc.Error
-	if call.ticket, refused = s.acquireTicket(h, rpc.Priority(in.Meta.Priority)); refused != nil {
-		call.key.permit.Release()
-		s.countShed(h, call.key, string(in.Meta.Key))
-		s.replyOverloaded(in, refused)
-		return
-	}
 	if !in.Inline() { // inline calls are too short for a drain to wait for
 		if counter := s.enter(); counter != nil { // nil during shutdown; the endpoint still counts the call
 			defer counter.Leave()

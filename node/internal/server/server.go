@@ -7,6 +7,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -31,10 +32,10 @@ type Config struct {
 	Name         string // the node's name
 	TLS          bool   // connections have verified identities
 	Interceptors []rpc.ServerInterceptor
-	Admission    *admission.Config // applied per service; nil disables adaptive admission
-	Memory       admission.Memory  // of the calls that wait for a slot
-	Spill        float64           // the default of rpc.CallPolicy.Spill
-	Handoffs     *handoff.Set      // their partition gates admit keyed calls
+	Timeout      time.Duration    // of a method that declares none
+	Memory       admission.Memory // of the calls that wait for a slot
+	Spill        float64          // the default of rpc.CallPolicy.Spill
+	Handoffs     *handoff.Set     // their partition gates admit keyed calls
 	Epochs       *epoch.Tracker
 
 	Invoke        rpc.Invoker // routes the calls of MessagePack-RPC clients
@@ -67,9 +68,7 @@ type Server struct {
 
 	running    atomic.Pointer[inflight.Counter] // counts running handlers; replaced by DrainHandlers
 	handlers   registry
-	limiters   limiters
 	loads      serviceLoads
-	shed       atomic.Uint64 // numbers the calls that countShed samples
 	unserved   unserved
 	followed   followedStreams
 	workers    *workerpool.Pool
@@ -84,6 +83,8 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Server {
 		errorLog: ratelog.Limit(cfg.Log, 100), auditLog: ratelog.Limit(cfg.Log, 1000), overloadLog: ratelog.Limit(cfg.Log, 1),
 	}
 	s.loads.memory = cfg.Memory
+	s.loads.timeout = cfg.Timeout
+	s.loads.log = ratelog.Limit(cfg.Log, 5)
 	s.Policy = policy.NewEnforcer(cfg.Log, func() { cfg.Stats.Add(stats.CallsDenied) })
 	s.running.Store(inflight.New())
 	s.workers = new(workerpool.Pool)

@@ -14,53 +14,64 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// handleInSlot runs the handler of a unary call, after waiting for a slot if it needs one. bytes is the size of the
+// handleInSlot runs the handler of a unary call, after waiting for the slots that it needs. bytes is the size of the
 // request. The argument in is nil for a local call.
-func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, req any, bytes int) (any, error) {
+func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, req any, bytes int) (_ any, err error) {
 	state := rpcstate.OfInfo(&ctx.Info)
-	queue, class := h.queue, &h.load.calls
-	switch state.Origin {
-	case wire.Ordinary:
-	case wire.Background:
-		queue, class = h.load.backgroundQueue, &h.load.background
-	default:
-		state.HoldsSlot = true
-		queue = nil
-	}
-	if queue == nil || h.Spec.Inline() {
+	state.HoldsSlot = h.limits != nil || h.TakesSlots || state.Origin != wire.Ordinary
+	if !state.HoldsSlot || h.Spec.Inline() {
 		return s.handleUnlessAbandoned(ctx, in, h, req)
 	}
-
-	deadline, _ := ctx.Deadline()
-	if state.Origin == wire.Background && !deadline.IsZero() {
-		deadline = deadline.Add(-admission.BackgroundWait)
-	}
-	var waited time.Duration
-	slot, ok := queue.TryAcquire(deadline)
-	if !ok {
-		began := time.Now()
-		var err error
-		slot, err = s.awaitSlot(ctx, h, queue, bytes)
-		waited = time.Since(began)
-		state.Waited += waited
-		if err != nil {
-			return nil, s.failWaiting(ctx, class, err)
-		}
-	}
-	if state.Origin == wire.Background && !deadline.IsZero() {
-		ctx.call.Shorten(deadline.Add(min(waited, admission.BackgroundWait)))
+	defer s.recordWait(h, state)
+	work := admission.Work{Lane: inbound.Of(&ctx.Info).Lane(ctx.Info.Priority), Bytes: bytes}
+	var bounded bool
+	if work.Deadline, bounded = ctx.Deadline(); !bounded {
+		work.Deadline = time.Now().Add(unboundedWait)
 	}
 
-	state.HoldsSlot = true
-	defer func() {
-		class.record(state)
-		if state.Shed || state.Refused() {
-			slot.Abandon()
-		} else {
-			slot.Release(state.Waited - waited)
+	if state.Origin == wire.Background {
+		background := work
+		background.MaxWait = admission.BackgroundWait
+		background.Timeout = max(time.Until(work.Deadline)-admission.BackgroundWait, time.Millisecond)
+		slot, rejected := s.awaitSlot(ctx, h, h.load.backgroundQueueOf(h.Spec), background)
+		if rejected != nil {
+			return nil, rejected
 		}
-	}()
+		defer releaseSlot(slot, state, state.Waited, &err)
+		if bounded { // The unused wait is not available for running.
+			work.Deadline = work.Deadline.Add(min(slot.Waited()-admission.BackgroundWait, 0))
+			ctx.call.Shorten(work.Deadline)
+		}
+	}
+	if h.limits != nil && !h.limits.Exempts(work.Lane) {
+		slot, rejected := s.awaitSlot(ctx, h, h.limits.Handlers, work)
+		if rejected != nil {
+			return nil, rejected
+		}
+		defer releaseSlot(slot, state, state.Waited, &err)
+	}
 	return s.handleUnlessAbandoned(ctx, in, h, req)
+}
+
+// releaseSlot frees a slot that the call has got after it had waited for waitedBefore in all.
+func releaseSlot(slot admission.Slot, state *rpcstate.InfoState, waitedBefore time.Duration, result *error) {
+	if state.Shed || state.Refused() {
+		slot.Abandon()
+	} else {
+		slot.Release(state.Waited-waitedBefore, *result)
+	}
+}
+
+func (s *Server) recordWait(h *handler, state *rpcstate.InfoState) {
+	switch {
+	case state.Origin == wire.Background || state.Origin == wire.Follower: // A message only goes back to the store.
+		h.load.background.record(state)
+	case !h.Spec.Unlimited():
+		h.load.calls.record(state)
+		if state.Shed {
+			s.stats.Add(stats.Shed)
+		}
+	}
 }
 
 func (s *Server) handleUnlessAbandoned(ctx *callContext, in *mux.Incoming, h *handler, req any) (any, error) {
@@ -74,16 +85,15 @@ func (s *Server) handleUnlessAbandoned(ctx *callContext, in *mux.Incoming, h *ha
 
 // awaitSlot blocks until the call has a slot. It gives up if the call's key moves to another node meanwhile, so
 // that a handoff does not wait for the queue.
-func (s *Server) awaitSlot(ctx *callContext, h *handler, queue *admission.Queue, bytes int) (admission.Slot, error) {
+func (s *Server) awaitSlot(ctx *callContext, h *handler, queue *admission.Queue, work admission.Work) (_ admission.Slot, err error) {
+	if slot, ok := queue.TryAcquire(work); ok {
+		return slot, nil
+	}
 	info := &ctx.Info
-	work := admission.Work{Lane: inbound.Of(info).Lane(info.Priority), Bytes: bytes}
-	var bounded bool
-	if work.Deadline, bounded = ctx.Deadline(); !bounded {
-		work.Deadline = time.Now().Add(unboundedWait)
-	}
-	if work.Lane == admission.BackgroundLane {
-		work.MaxWait = admission.BackgroundWait
-	}
+	defer func(began time.Time) {
+		inbound.Of(info).AddWaited(time.Since(began))
+		err = s.waitError(ctx, err)
+	}(time.Now())
 
 	servesAsOwner := info.Keyed && !info.Failover && !info.Spilled && !rpcstate.OfInfo(info).Relayed
 	waiter := queue.Enqueue(work)
@@ -107,10 +117,9 @@ func (s *Server) awaitSlot(ctx *callContext, h *handler, queue *admission.Queue,
 // unboundedWait stands in for the timeout of a call that has none.
 const unboundedWait = time.Minute
 
-// failWaiting returns the error for a call that has not got a slot.
-func (s *Server) failWaiting(ctx *callContext, class *classStats, err error) error {
+// waitError converts the result of a wait for a slot, which may be nil.
+func (s *Server) waitError(ctx *callContext, err error) error {
 	state := rpcstate.OfInfo(&ctx.Info)
-	defer class.record(state)
 	rejection, rejected := err.(*admission.Rejection)
 	if !rejected {
 		if err == context.Canceled || err == context.DeadlineExceeded {
@@ -121,10 +130,15 @@ func (s *Server) failWaiting(ctx *callContext, class *classStats, err error) err
 
 	state.Shed = true
 	if state.Origin != wire.Background { // A message only goes back to the store, which is routine.
-		s.stats.Add(stats.Shed)
 		s.overloadLog.Warn().Str("method", ctx.Info.Method).Str("reason", rejection.Reason).
 			Msg("a method is overloaded; rejecting the calls that would be late")
 	}
 	return rpc.Errorf(rpc.ResourceExhausted, "%s is overloaded on node %s, and has not run the call: %s",
 		ctx.Info.Method, s.cfg.Name, rejection.Reason).After(rejection.RetryAfter)
+}
+
+func (s *Server) replyOverloaded(in *mux.Incoming, e *rpc.Error) {
+	refusal := s.refusal(s.router.View(), "%s", e.Message)
+	refusal.Pushback = dispatch.Pushback(e)
+	_ = in.Reply(uint64(e.Code), refusal, nil)
 }

@@ -37,6 +37,7 @@ class OverloadTest(unittest.TestCase):
 
         async def request(_self: Endpoint, _verb: str, path: str, *_: Any) -> AsyncIterator[bytes]:
             self.attempts.append(self.clock.now)
+            await asyncio.sleep(0)
             if error := self.answer(path.partition("=")[2]):
                 raise error
             yield b"1"
@@ -87,6 +88,35 @@ class OverloadTest(unittest.TestCase):
         self.assertEqual(results, [1] * 200)
         self.assertTrue(0.5 <= self.attempts[200] < 0.6, self.attempts[200])
         self.assertTrue(0.9 < self.attempts[-1] <= 1, self.attempts[-1])
+
+    def test_a_batch_that_takes_longer_than_retry_for_completes(self) -> None:
+        served = 0
+
+        def answer(_key: str) -> CallError | None:
+            nonlocal served
+            if served > 200 * self.clock.now:
+                return rejection()
+            served += 1
+            return None
+
+        self.answer = answer
+        client = AsyncClient("http://a", socket=False, retry_for=3)
+
+        async def batch() -> list[Any]:
+            return list(await asyncio.gather(*(client.call("c.Add", "k") for _ in range(2000))))
+
+        self.assertEqual(self.loop.run_until_complete(batch()), [1] * 2000)
+
+    def test_a_queue_that_keeps_growing_is_bounded(self) -> None:
+        async def request(*_: Any) -> AsyncIterator[bytes]:
+            await asyncio.sleep(5)
+            yield b"1"
+
+        self.patch(mock.patch.object(Endpoint, "request", request))
+        results = self.call_all(AsyncClient("http://a", socket=False), range(15_000), 0.001)
+        statuses = [result.status for result in results if result != 1]
+        self.assertEqual(set(statuses), {429})
+        self.assertAlmostEqual(len(statuses), 2000, delta=10)
 
     def test_a_lone_call_is_retried_for_as_long_as_it_may(self) -> None:
         self.patch(mock.patch("random.uniform", min))  # the shortest waits

@@ -75,6 +75,18 @@ for (const transport of ["HTTP", "socket"]) {
     assert(waits[0]! >= 500 && waits[0]! < 600 && waits.at(-1)! > 900, `${waits}`);
   });
 
+  test(`${transport}: a batch that takes longer than retryFor completes`, async (t) => {
+    const { node, burst, advance } = setUp(t, { retryFor: 3000 });
+    let room = 0;
+    node.answer = () => (room-- > 0 ? undefined : rejection);
+    const batch = burst(400);
+    for (let i = 0; i < 200; i++) {
+      room = 5;
+      await advance(100);
+    }
+    assert.equal((await batch).filter((result) => result !== 1).length, 0);
+  });
+
   test(`${transport}: a lone call is retried for as long as it may`, async (t) => {
     const { node, call, advance } = setUp(t);
     t.mock.method(Math, "random", () => 0); // the shortest waits
@@ -103,3 +115,24 @@ for (const transport of ["HTTP", "socket"]) {
     );
   });
 }
+
+test("a queue that keeps growing is bounded", async (t) => {
+  let now = 0;
+  t.mock.method(performance, "now", () => now);
+  const replies: (() => void)[] = [];
+  const fetch = () =>
+    new Promise<Response>((resolve) => replies.push(() => resolve(new Response("1"))));
+  const { client, advance } = scripted(t, { socket: false, addresses: "http://a", fetch });
+  const statuses: number[] = [];
+  const burst = (calls: number) => {
+    for (let i = 0; i < calls; i++)
+      client.call("c.Add", "k").catch((error) => statuses.push(error.status));
+    return advance(10);
+  };
+  await burst(12_000);
+  replies.shift()!();
+  await advance(10);
+  now += 6000;
+  await burst(3);
+  assert.deepEqual(statuses, [429, 429]);
+});

@@ -55,7 +55,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 			t.Fatal(err)
 		}
 		cfg := node.Config{Name: name, Seeds: seeds, Profile: membership.Local, TLS: tlsConfig, Join: node.Join{MinMembers: len(seeds) + 1, Bootstrap: len(seeds) == 0}}
-		cfg.Gossip.Key, cfg.Limits.Admission.Adaptive = key, true
+		cfg.Gossip.Key = key
 		n, err := node.New(cfg)
 		if err != nil {
 			t.Fatal(err)

@@ -875,9 +875,9 @@
   test: TestSpikeKeepsItsGoodputAndEnds
   reports: the goodput is
   edits:
-    - file: internal/entities/kernel/runtime/kind.go
-      old: "\tinbound.UseQueue(h)\n"
-      new: ""
+    - file: entity/method.go
+      old: runtime.GoCode
+      new: runtime.SystemCode
 
 - name: nested-query-waits-for-a-slot
   why: All calls of a method should be treated alike.
@@ -927,7 +927,7 @@
   edits:
     - file: internal/traffic/admission/startwindow.go
       old: '{ return w.size }'
-      new: '{ return w.size + maxLimit }'
+      new: '{ return w.size + 1<<16 }'
 
 - name: busy-app-fails-its-health-check
   why: An app that cannot answer a health check within a second is not healthy.

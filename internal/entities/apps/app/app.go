@@ -156,7 +156,7 @@ func (h *Host) collect(s *metrics.Sink) {
 func (k *kind) method(spec *rpc.Spec) *runtime.Method {
 	k.added.Wait()
 	declared := k.find(spec.Name())
-	m := &runtime.Method{Spec: spec, Query: declared.Query, Handle: k.handle, Participants: declared.Participants, KeysOf: keysOf}
+	m := &runtime.Method{Spec: spec, Query: declared.Query, Handle: k.handle, Code: runtime.AppCode, Participants: declared.Participants, KeysOf: keysOf}
 	name := strings.TrimPrefix(spec.Name()[len(k.name):], ".") // A caller may have given only the kind.
 	m.CachedRead = declared.CachedRead
 	m.Internal = declared.Internal || entityrpc.IsHook(name)
@@ -192,7 +192,10 @@ func (k *kind) handleIn(process appproto.Process, r *runtime.Run, request any) (
 		err = k.apply(r, req, resp)
 	}
 	if fault, ok := errors.AsType[*appproto.Fault](err); ok {
-		return nil, k.report(req, fault)
+		err = k.report(req, fault)
+	}
+	if err != nil && req.Returned != nil {
+		return nil, &runtime.Lingering{Err: err, Returned: req.Returned}
 	} else if err != nil {
 		return nil, err
 	}

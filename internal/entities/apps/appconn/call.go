@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
@@ -90,7 +89,7 @@ func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Res
 		fail(nil)
 		return nil, err
 	}
-	defer c.end(call)
+	defer c.end(call, req)
 
 	req.Run.DiscardStaged()
 	line := callLine{call: call.id, text: req.Line(call.id, c.cacheOf(req))}
@@ -144,7 +143,7 @@ func (c *conn) begin(ctx context.Context, call *call, req *appproto.Request) (er
 // *admission.Rejection if the call would start too late, and with appproto.ErrRetry if the process stops responding.
 func (c *conn) awaitWindow(ctx context.Context, req *appproto.Request) (admission.Slot, error) {
 	deadline, _ := ctx.Deadline()
-	if slot, ok := c.window.TryAcquire(deadline); ok {
+	if slot, ok := c.window.TryAcquire(admission.Work{Deadline: deadline}); ok {
 		return slot, nil
 	}
 
@@ -169,24 +168,39 @@ func (c *conn) awaitWindow(ctx context.Context, req *appproto.Request) (admissio
 func (c *call) leaveWindowLocked() {
 	if c.inWindow {
 		c.inWindow = false
-		c.slot.Release(0)
+		c.slot.Release(0, nil)
 	}
 }
 
 // end removes a call, and cancels it unless the app has finished it.
-func (c *conn) end(call *call) {
+func (c *conn) end(call *call, req *appproto.Request) {
 	call.fail(nil)
 	call.queries.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.calls, call.id)
+	hasStarted := !call.inWindow
 	call.leaveWindowLocked()
 	if !call.finished {
-		c.canceled[call.id] = time.Now()
+		if returned := c.expectResultLocked(call.id); hasStarted {
+			req.Returned = returned
+		}
 		c.out.dropLarge(call.id)
 		c.out.push(fmt.Appendf(nil, `{"id":%d,"cancel":true}`+"\n", call.id))
 	}
 	c.closeIfDrainedLocked()
+}
+
+// expectResultLocked returns a context that is done once a canceled call has its result, or after canceledFor.
+func (c *conn) expectResultLocked(id uint64) context.Context {
+	returned, finish := context.WithTimeout(c.ctx, canceledFor)
+	c.canceled[id] = finish
+	context.AfterFunc(returned, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.canceled, id)
+	})
+	return returned
 }
 
 // receiveLocked adds a line to the inbox. It fails the call instead if tooLong is set, or the call has too many requests.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"maps"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -62,8 +61,8 @@ type conn struct {
 
 	mu    sync.Mutex
 	calls map[uint64]*call
-	// canceled has the calls that the node has canceled and the app has yet to finish, with the time of that.
-	canceled map[uint64]time.Time
+	// canceled has the calls that the node has canceled and the app has yet to finish; see expectResultLocked.
+	canceled map[uint64]context.CancelFunc
 	// draining is when the app has asked to drain. It is zero if it has not.
 	draining time.Time
 	// replacing means that Config.Replace was called.
@@ -83,7 +82,7 @@ func newConn(p *Pool, socket net.Conn) *conn {
 		window:   admission.NewWindow(),
 		blocked:  make(chan struct{}),
 		calls:    map[uint64]*call{},
-		canceled: map[uint64]time.Time{},
+		canceled: map[uint64]context.CancelFunc{},
 	}
 	c.ctx, c.close = context.WithCancelCause(context.Background())
 	return c
@@ -166,7 +165,6 @@ func (c *conn) tick() {
 	verdict := c.liveness.tick(tickInterval)
 	c.setStalled(verdict >= stalled)
 	c.pingLocked(idlePing)
-	maps.DeleteFunc(c.canceled, func(_ uint64, at time.Time) bool { return time.Since(at) > canceledFor })
 	if verdict >= blocked {
 		c.failStuckCallsLocked(verdict)
 	}

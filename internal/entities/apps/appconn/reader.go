@@ -73,7 +73,7 @@ func (c *conn) deliver(id uint64, line []byte, final bool, invalid error) {
 	c.liveness.hear(final)
 
 	call := c.calls[id]
-	_, wasCanceled := c.canceled[id]
+	finish, wasCanceled := c.canceled[id]
 	switch {
 	case call != nil && !call.finished:
 		call.receiveLocked(line, final, invalid)
@@ -83,6 +83,7 @@ func (c *conn) deliver(id uint64, line []byte, final bool, invalid error) {
 		_ = c.violation(finishedCall, "dropped a line for call %d, which already has its result", id)
 	case final:
 		delete(c.canceled, id)
+		finish()
 	}
 }
 

@@ -103,6 +103,7 @@ func parseMethod(o *object, kind *Kind) entityrpc.Method {
 		Timeout:       o.duration("timeout"),
 		Attempts:      o.count("attempts"),
 		Backoff:       o.duration("backoff"),
+		Concurrency:   o.concurrency(),
 		Query:         o.flag("query"),
 		Internal:      o.flag("internal"),
 		CachedRead:    o.flag("cached_read"),
@@ -140,6 +141,18 @@ func parseMethod(o *object, kind *Kind) entityrpc.Method {
 		o.fail("timeout", "want at most %v", maxTimeout)
 	}
 	return method
+}
+
+// concurrency returns the argument of rpc.Concurrency, or 0.
+func (o *object) concurrency() (n int) {
+	raw := o.optional("concurrency")
+	if string(raw) == `"auto"` {
+		return rpc.Auto
+	}
+	if raw != nil && (json.Unmarshal(raw, &n) != nil || n < 1) {
+		o.fail("concurrency", `%.64s; want an integer from 1, or "auto"`, raw)
+	}
+	return n
 }
 
 // parseIndex adds an element of "indexes" to declared.

@@ -32,6 +32,9 @@ type Request struct {
 	Authorize *Authorize     // nil unless the call concerns users
 	Watched   bool           // its result may be shared; see Response.Shareable
 	Step      string         // the operation, if this is an attempt of a workflow's step
+
+	// Returned is set by an App that has canceled the running handler. It is done once the handler has returned.
+	Returned context.Context
 }
 
 // Process runs a participant's handler in the process of its transaction, so both use the same code, even while that

@@ -113,8 +113,15 @@ type Call struct {
 	Deduplicated bool
 	// RelayAttempted means that the call has met a state of a newer schema, and has left its turn for a member that can read it.
 	RelayAttempted bool
+	loadMillis     atomic.Int32
 	*Dedup         // nil for an in-memory kind
 }
+
+// AddLoadWait records a wait for a read of the store. It is safe for concurrent use.
+func (c *Call) AddLoadWait(d time.Duration) { c.loadMillis.Add(int32(d.Milliseconds())) }
+
+// LoadWait returns the sum of those waits.
+func (c *Call) LoadWait() time.Duration { return time.Duration(c.loadMillis.Load()) * time.Millisecond }
 
 // Dedup tells a call to a durable entity from others, and from its own retries.
 type Dedup struct {

@@ -60,6 +60,9 @@ func (k *Kind) Serve(ctx context.Context, m *Method, req any) (any, error) {
 // transact runs a method's call as a transaction.
 func (c *call) transact() (_ any, err error) {
 	defer c.leave(&err)
+	if err := c.checkStore(); err != nil {
+		return nil, c.failure(err)
+	}
 	if c.machine.explicit && c.borrows() {
 		finish, err := c.awaitDuplicates()
 		if err != nil {

@@ -51,6 +51,7 @@ type Method struct {
 	// Handle takes a pointer to the request, and returns one to the reply. If it fails or panics, the
 	// run has no effects.
 	Handle func(r *Run, req any) (reply any, err error)
+	Code   Code
 	// CachedRead lets a query of a durable kind read the state in memory; see entity.CachedRead.
 	CachedRead bool
 	// Participants is empty unless the kind is durable. KeysOf returns the keys in one of their fields, or false
@@ -81,6 +82,9 @@ func (k *Kind) Declare(d Declaration) {
 	k.declared.Store(next)
 
 	k.host.env.SetConcurrency(k.cfg.Name, d.Concurrency)
+	for _, m := range d.Methods {
+		k.limits.Declare(k.cfg.Name+"."+m.Name).Declare(m.Concurrency, cmp.Or(m.Timeout, k.host.env.CallTimeout))
+	}
 	k.host.env.DeclareSchema(k.cfg.Name, d.Schema)
 	if k.hooks.Declared != nil {
 		k.hooks.Declared()

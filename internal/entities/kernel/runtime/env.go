@@ -7,6 +7,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -27,6 +28,8 @@ type Env struct {
 	ResetService func(service string)
 	// SetConcurrency applies Declaration.Concurrency.
 	SetConcurrency func(service string, slots int)
+	// LimitsOf returns the limits of a service's methods, by their full names.
+	LimitsOf func(service string) *admission.Group[admission.Method]
 	// DeclareSchema applies Declaration.Schema.
 	DeclareSchema func(service string, schema uint32)
 	// RolloutOf returns the rollout of a service, given by its wire.ServiceID, and whether this node has its version.

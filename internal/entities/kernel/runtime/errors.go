@@ -86,13 +86,14 @@ func (r *Run) Refuse(err *rpc.Error) error {
 	return err
 }
 
-// Shed returns the error for a handler that cannot start in time, because its app is busy.
-func (r *Run) Shed(cause *admission.Rejection) error {
-	c := r.call
+// Shed returns the error for a handler that cannot start in time.
+func (r *Run) Shed(cause *admission.Rejection) error { return r.call.shed(cause) }
+
+func (c *call) shed(cause *admission.Rejection) error {
 	c.markShed()
-	c.kind.log.Warn().Str("method", c.Info.Method).Str("reason", cause.Reason).Msg("the app is overloaded; rejecting the calls that would be late")
-	return rpc.Errorf(rpc.ResourceExhausted, "the app on node %s is overloaded, and has not run the call of %s: %s",
-		c.kind.node.Name(), c.Info.Method, cause.Reason).After(cause.RetryAfter)
+	c.kind.log.Warn().Str("method", c.Info.Method).Str("reason", cause.Reason).Msg("a method is overloaded; rejecting the calls that would be late")
+	return rpc.Errorf(rpc.ResourceExhausted, "%s is overloaded on node %s, and has not run the call: %s",
+		c.Info.Method, c.kind.node.Name(), cause.Reason).After(cause.RetryAfter)
 }
 
 // Abort returns the error of a call that must not run again, because it has sent chunks.

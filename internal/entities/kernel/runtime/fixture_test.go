@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -72,13 +73,16 @@ func start(t *testing.T, s setup) *kernel {
 	}
 	k := &kernel{t: t, node: soleOwner{t, table}}
 	env := runtime.Env{
-		Lifetime:           t.Context(),
-		MaxBody:            1 << 20,
-		Memory:             membudget.New(1 << 30),
-		Metrics:            new(metrics.Registry),
-		Storage:            k.node,
-		Catalog:            entityrpc.NewCatalog(k.node),
-		SetConcurrency:     func(string, int) {},
+		Lifetime:       t.Context(),
+		MaxBody:        1 << 20,
+		Memory:         membudget.New(1 << 30),
+		Metrics:        new(metrics.Registry),
+		Storage:        k.node,
+		Catalog:        entityrpc.NewCatalog(k.node),
+		SetConcurrency: func(string, int) {},
+		LimitsOf: func(string) *admission.Group[admission.Method] {
+			return admission.NewGroup(func(string) *admission.Method { return admission.NewMethod(nil, time.Minute, zerolog.Nop()) })
+		},
 		DeclareSchema:      func(string, uint32) {},
 		RolloutOf:          func(uint64) (placement.Rollout, bool) { return k.rollout, true },
 		ReportTransactions: func(_, _ *metrics.Counter, _ *metrics.Histogram) {},

@@ -67,6 +67,7 @@ type Kind struct {
 	node       backend.Node
 	backend    backend.Backend
 	hooks      Hooks
+	limits     *admission.Group[admission.Method]
 	deleteSpec *rpc.Spec      // of entityrpc.Delete
 	maxBody    int            // of a request or reply, in bytes
 	log        zerolog.Logger // rate-limited, because calls can trigger its messages
@@ -89,6 +90,7 @@ func (h *Host) NewKind(cfg KindConfig) *Kind {
 		node:       h.node,
 		deleteSpec: entityrpc.Delete(cfg.Name).Spec(),
 		maxBody:    h.env.MaxBody,
+		limits:     h.env.LimitsOf(cfg.Name),
 		log:        ratelog.Limit(h.node.Logger(), 5),
 	}
 	k.serials.Store(wire.ServiceID(h.node.Name()) + uint64(time.Now().UnixNano()))
@@ -180,7 +182,7 @@ func (k *Kind) Handle(m *Method) error {
 	attempts, backoff := m.Spec.MessageRetries()
 	d.Methods = append(slices.Clip(d.Methods), entityrpc.Method{
 		Name: m.Spec.Name()[len(k.cfg.Name)+1:], Query: m.Query, Internal: m.Internal, CachedRead: m.CachedRead, Participants: m.Participants,
-		Timeout: m.Spec.Policy().Timeout, Attempts: attempts, Backoff: backoff,
+		Timeout: m.Spec.Policy().Timeout, Attempts: attempts, Backoff: backoff, Concurrency: m.Spec.Concurrency(),
 	})
 	slices.SortFunc(d.Methods, func(a, b entityrpc.Method) int { return strings.Compare(a.Name, b.Name) })
 	k.host.methods.Store(m.Spec.Name(), m)
@@ -197,7 +199,7 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 		reply, err := k.Serve(ctx, m, req)
 		return reply, visibility.Hide(err)
 	}}
-	inbound.UseQueue(h)
+	inbound.TakeSlotsItself(h)
 	inbound.CheckKeyItself(h)
 	if !m.Query {
 		inbound.UseMailboxes(h)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/memory"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
@@ -267,8 +266,7 @@ func (r *Run) invoke() (err error) {
 			return err
 		}
 	}
-	r.reply, err = r.call.method.Handle(r, req)
-	return visibility.Show(err)
+	return r.handleInSlot(req)
 }
 
 // invokeStreamed succeeds only once the caller has all chunks.

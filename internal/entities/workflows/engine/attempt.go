@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -158,7 +160,7 @@ func (x *execution) start(step machine.Step) {
 	ctx, a.abandon = context.WithCancel(x.ctx)
 	a.Interrupted, a.interrupt = context.WithCancelCause(x.w.shutdown)
 	a.Emit = func(event []byte) error { return x.emit(ctx, event) }
-	place := x.w.steps.enter(step.Op.Name(), x.limitKey)
+	place := x.w.steps.enter(step.Op.Name(), x.limitKey, step.Timeout)
 
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -166,14 +168,19 @@ func (x *execution) start(step machine.Step) {
 	x.w.workers.Go(func() { x.runAttempt(ctx, a, step, place) })
 }
 
-// runAttempt holds its slots until the step returns, even after its timeout, so that steps which hang cannot pile up.
+// runAttempt holds its slots until the step returns, but for at most three timeouts.
 func (x *execution) runAttempt(ctx context.Context, a *attempt, step machine.Step, place *ticket) {
 	defer a.interrupt(nil)
 	release := place.wait(ctx)
 	if release == nil {
 		return
 	}
+	release = sync.OnceFunc(release)
 	defer release()
+	_ = x.w.steps.processors.Run(ctx, admission.Work{Flow: x.limitKey}, func() { x.runInSlot(ctx, a, step, release) }) // fails only with ctx
+}
+
+func (x *execution) runInSlot(ctx context.Context, a *attempt, step machine.Step, release func()) {
 	if x.w.kind.Pauses.Active() { // The attempt was queued before the pause, and does not count.
 		a.result.Store(&attemptResult{err: ErrBusy})
 		pause.Wake(x.wake)
@@ -195,6 +202,10 @@ func (x *execution) runAttempt(ctx context.Context, a *attempt, step machine.Ste
 		pause.Wake(x.wake)
 	}
 	defer context.AfterFunc(ctx, func() { finish(nil, nil) })()
+	defer time.AfterFunc(admission.LeakTimeouts*step.Timeout, func() {
+		x.w.log.Error().Str("step", step.Op.Name()).Msg("a step has leaked: it still runs after three timeouts, and no longer counts towards the concurrency")
+		release()
+	}).Stop()
 	x.step(ctx, a, finish)
 }
 

@@ -119,6 +119,7 @@ func Serve(h *entities.Host, name string, cfg Config) (_ Served, err error) {
 		policy:        env.Policy,
 		catalog:       env.Catalog,
 		interceptStep: env.InterceptStep,
+		steps:         stepSlots{processors: admission.NewProcessors(nil)},
 		workers:       new(workerpool.Pool),
 		executions:    map[string]*execution{},
 		active:        map[string]bool{},

@@ -18,8 +18,9 @@ import (
 //
 // Invariant: at each limit, the keys of Config.Limit take turns, and the steps of one key are served in their order.
 type stepSlots struct {
-	byName atomic.Pointer[admission.Group]
-	queued atomic.Int64
+	byName     atomic.Pointer[admission.Group[admission.Queue]]
+	processors *admission.Processors
+	queued     atomic.Int64
 
 	mu      sync.Mutex
 	limit   int
@@ -36,11 +37,7 @@ type stepSlots struct {
 
 // setCap applies Config.Concurrency.
 func (s *stepSlots) setCap(concurrency int) {
-	s.byName.Store(admission.NewGroup(func() *admission.Queue {
-		queue := admission.NewBackgroundQueue(nil, nil)
-		queue.SetMax(concurrency)
-		return queue
-	}))
+	s.byName.Store(admission.NewGroup(func(string) *admission.Queue { return admission.NewBackgroundQueue(nil, concurrency) }))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.limit = cmp.Or(concurrency, defaultConcurrency)
@@ -65,9 +62,9 @@ type ticket struct {
 }
 
 // enter takes a place without blocking, so that steps keep the order of their commands. Call wait next.
-func (s *stepSlots) enter(name, key string) *ticket {
+func (s *stepSlots) enter(name, key string, timeout time.Duration) *ticket {
 	s.countQueued(key, 1)
-	t := &ticket{slots: s, key: key, byName: s.byName.Load().Of(name).Enqueue(admission.Work{Lane: admission.BackgroundLane, Flow: key})}
+	t := &ticket{slots: s, key: key, byName: s.byName.Load().Of(name).Enqueue(admission.Work{Lane: admission.BackgroundLane, Flow: key, Timeout: timeout})}
 	if isClosed(t.byName.Ready()) {
 		t.reachCap()
 	}
@@ -136,7 +133,7 @@ func (t *ticket) wait(ctx context.Context) (release func()) {
 	began := time.Now()
 	return func() {
 		t.leaveCap(time.Since(began))
-		slot.Release(began.Sub(reached))
+		slot.Release(began.Sub(reached), nil)
 	}
 }
 

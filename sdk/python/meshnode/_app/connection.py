@@ -7,6 +7,7 @@ import re
 import time
 from collections import OrderedDict, deque
 from collections.abc import Callable, Mapping
+from concurrent.futures import Future
 from functools import partial
 from typing import Any, NamedTuple, cast
 
@@ -27,6 +28,8 @@ _MAX_LINE = 64 << 20
 # The limits of a call's unanswered requests, and of the queue behind them.
 _WINDOW = 64
 _WINDOW_BYTES = 1 << 20
+_CANCELLED = b'"error":{"status":499}'
+_RETURN_POLL = 0.1  # seconds
 _MAX_QUEUED = 100_000
 _MAX_QUEUED_BYTES = 16 << 20
 _MAX_CACHED = 1000  # entities
@@ -254,7 +257,22 @@ class _Call:
         while self._queued:
             if future := self._queued.pop()[2]:
                 future.cancel()
-        self._finish(b'"error":{"status":499}')
+        if not self._run:
+            self._finish(_CANCELLED)
+            return
+        for future in self._replies.values():
+            future.cancel()
+        del self._connection.calls[self._id]
+        work = self._run.thread_work() if self._run.thread_work else None
+        self._task.add_done_callback(lambda _: self._report_return(work))
+
+    def _report_return(self, work: "Future[Any] | None") -> None:
+        """Finish a cancelled call once its thread has returned, which frees its slot."""
+        connection = self._connection
+        if work and not work.done():
+            connection.loop.call_later(_RETURN_POLL, self._report_return, work)
+        else:
+            connection.write(b'{"id":%d,%b}' % (self._id, _CANCELLED))
 
     def _finish(self, result: bytes) -> None:
         self._result = result

@@ -38,6 +38,7 @@ class Attempts:
         self._retries = Retries(budget, len(self._endpoints))
         self._failures = 0
         self._extended_id = False
+        self._id_extra = 0.0
         self._unknown: CallError | None = None  # the last attempt that may have been executed
         has_own_id = "idempotency-key" in request.params or "durable" in request.params
         if isinstance(request, Call) and not has_own_id:
@@ -46,6 +47,14 @@ class Attempts:
     def next_endpoint(self) -> Endpoint:
         self._index = self._nodes.current
         return self._endpoints[self._index]
+
+    def extend_to(self, retry_until: float) -> None:
+        """Allow retries until a later time, unless an attempt may have been executed."""
+        if self._unknown or min(retry_until, self.deadline) <= self._retry_until:
+            return
+        self._retry_until = min(retry_until, self.deadline)
+        if "call-id" in self.request.params:
+            self._assign_id(self._id_extra)
 
     def set_timeout(self) -> None:
         """Tell the node how much time is left."""
@@ -94,6 +103,7 @@ class Attempts:
 
     def _assign_id(self, extra: float) -> None:
         """A call cannot commit once its id has expired. The store keeps its result until then."""
+        self._id_extra = extra
         end = self.deadline if self.deadline < math.inf else self._retry_until
         now = time.time() + self._endpoints[self._index].clock_offset
         expiry = math.ceil(now + max(end - time.monotonic(), 0) + extra) + 60

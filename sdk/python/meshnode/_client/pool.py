@@ -17,6 +17,9 @@ _MAX_RECONNECT_DELAY = 30.0
 
 # One entity lets 1,000 calls wait, so a burst on a hot key is not rejected.
 _WINDOW_SIZES = {"calls": 1000, "waits": 4096}
+# Beyond _MIN_ROOM calls, a queue may grow only for its first _BURST_TIME.
+_MIN_ROOM = 10_000
+_BURST_TIME = 5.0
 
 
 class Slot:
@@ -72,6 +75,20 @@ class Slot:
 class _Window:
     in_flight: int = 0
     waiting: OrderedDict[asyncio.Future[None], None] = field(default_factory=OrderedDict)
+    moved_at: float | None = None  # when a call first left the queue
+    peak: int = 0  # its greatest length by _BURST_TIME after that
+
+    def check_room(self, method: str) -> None:
+        """Raise if calls keep arriving faster than they complete."""
+        size = len(self.waiting)
+        if not size:
+            self.moved_at = None
+            self.peak = 0
+        if self.moved_at is None or time.monotonic() - self.moved_at < _BURST_TIME:
+            self.peak = max(self.peak, size + 1)
+        elif size >= max(self.peak, _MIN_ROOM):
+            message = f"{size} calls of {method} already wait in this client"
+            raise CallError(message, "not-executed", 429, "ResourceExhausted")
 
 
 class Windows:
@@ -93,6 +110,7 @@ class Windows:
         if window.in_flight < _WINDOW_SIZES[allowance]:
             window.in_flight += 1
             return
+        window.check_room(method)
         admitted = asyncio.get_running_loop().create_future()
         window.waiting[admitted] = None
         try:
@@ -111,6 +129,7 @@ class Windows:
         window = self._windows[method, allowance]
         if window.waiting:
             admitted, _ = window.waiting.popitem(last=False)
+            window.moved_at = window.moved_at or time.monotonic()
             admitted.set_result(None)
             return
         window.in_flight -= 1

@@ -73,18 +73,20 @@ class Requests:
         timeout = self._timeout if timeout is None else timeout
         start = time.monotonic()
         pool = self._nodes.pool()
-        # A handler's call must not queue behind the call that runs the handler.
-        if isinstance(request, Get) or current_run():
-            return await self._reply(self._attempts(request, start, timeout), pool.slots)
-        await pool.windows.enter(request.method, request.allowance, timeout)
-        try:
-            return await self._reply(self._attempts(request, start, timeout), pool.slots)
-        finally:
-            pool.windows.leave(request.method, request.allowance)
+        with self._budget.backlog:
+            # A handler's call must not queue behind the call that runs the handler.
+            if isinstance(request, Get) or current_run():
+                return await self._reply(self._attempts(request, start, timeout), pool.slots)
+            await pool.windows.enter(request.method, request.allowance, timeout)
+            try:
+                return await self._reply(self._attempts(request, start, timeout), pool.slots)
+            finally:
+                pool.windows.leave(request.method, request.allowance)
 
     async def _reply(self, attempts: Attempts, slots: dict[Endpoint, Slot]) -> Any:
         token = await self._nodes.token()
         while True:
+            attempts.extend_to(self._budget.backlog.shrank_at + self._retry_for)
             endpoint = attempts.next_endpoint()
             try:
                 answer = await self._over_socket(attempts, slots.get(endpoint), token)
@@ -131,18 +133,19 @@ class Requests:
         token = await self._nodes.token()
         timeout = self._timeout if timeout is None else timeout
         attempts = self._attempts(call, time.monotonic(), timeout)
-        while True:
-            streamed = False
-            try:
-                async with aclosing(_over_http(attempts, attempts.next_endpoint(), token)) as lines:
-                    async for line in lines:
-                        streamed = True
-                        self._nodes.completed_calls += 1
-                        yield line
-                return
-            except CallError as failure:
-                error = failure
-            await asyncio.sleep(attempts.wait_after(error, streamed))
+        with self._budget.backlog:
+            while True:
+                streamed = False
+                try:
+                    async with aclosing(_over_http(attempts, attempts.next_endpoint(), token)) as lines:
+                        async for line in lines:
+                            streamed = True
+                            self._nodes.completed_calls += 1
+                            yield line
+                    return
+                except CallError as failure:
+                    error = failure
+                await asyncio.sleep(attempts.wait_after(error, streamed))
 
 
 async def _over_http(attempts: Attempts, endpoint: Endpoint, token: str | None) -> Messages:

@@ -2,6 +2,7 @@
 
 import random
 import time
+from typing import Literal
 
 from .._common.errors import CallError
 
@@ -12,6 +13,8 @@ _RESERVE = 10.0  # retries
 # Backoff lets one call retry at most this often, so the reserve never runs out for a lone call.
 _REFILL_INTERVAL = _MAX_BACKOFF / 2
 _SAVED_CALLS = 1000  # whose deposits the budget can hold
+_OVERLOAD_ENDS = 10.0  # after the last rejection that the tokens could not cover
+_BATCH_SLACK = 1.125  # how much a batch's backlog may grow, because of the client's other calls
 
 
 def is_transient(error: CallError, retrying: bool) -> bool:
@@ -37,15 +40,56 @@ def backoff(rounds: int, retry_after: float | None) -> float:
     return max(limit / 2, retry_after or 0) * random.uniform(1, 2)
 
 
+class Backlog:
+    """Tells a finite batch from a lasting overload.
+
+    The unfinished calls of a batch become fewer, so it can wait. In an overload they become more,
+    and the excess must fail.
+    """
+
+    def __init__(self) -> None:
+        self._calls = 0
+        self._state: Literal["calm", "batch", "overload"] = "calm"
+        self._allowed = 0.0  # calls in a batch
+        self._fewest = 0
+        self._rejected_at = 0.0
+        self.shrank_at = float("-inf")  # when the calls were last fewer than ever in this batch
+
+    def __enter__(self) -> None:
+        self._calls += 1
+
+    def __exit__(self, error: object, *_: object) -> None:
+        self._calls -= 1
+        if self._calls < self._fewest and not error and self._state == "batch":
+            self._fewest = self._calls
+            self.shrank_at = time.monotonic()
+        if not self._calls:
+            self._state = "calm"
+
+    def may_wait(self) -> bool:
+        """Report whether a rejected call may wait, although the budget is spent."""
+        now = time.monotonic()
+        if self._state == "calm" or now - self._rejected_at > _OVERLOAD_ENDS:
+            self._state = "batch"
+            self._allowed = self._calls * _BATCH_SLACK
+            self._fewest = self._calls
+        self._rejected_at = now
+        if self._calls > self._allowed:
+            self._state = "overload"
+        return self._state == "batch"
+
+
 class RetryBudget:
     """A token bucket that keeps one client's retries after overload from multiplying its load.
 
-    Invariant: it grants at most ratio retries per call, plus the reserve and its refills.
+    Invariant: it grants at most ratio retries per call, plus the reserve and its refills, and
+    those of a backlog that does not grow.
     """
 
     def __init__(self, ratio: float) -> None:
         if not ratio >= 0:
             raise ValueError(f"retry_budget {ratio}: want 0 or more")
+        self.backlog = Backlog()
         self._ratio = ratio
         self._tokens = _RESERVE
         self._refilled_at = time.monotonic()
@@ -61,7 +105,7 @@ class RetryBudget:
         self._tokens = max(self._tokens, refilled)
         self._refilled_at = now
         if self._tokens < 1:
-            return False
+            return self._ratio > 0 and self.backlog.may_wait()
         self._tokens -= 1
         return True
 

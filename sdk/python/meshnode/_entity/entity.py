@@ -113,6 +113,7 @@ class Entity(Generic[S]):
         participants: Participants | None = None,
         internal: bool = False,
         timeout: Duration | None = None,
+        concurrency: int | Literal["auto"] | None = None,
         attempts: int | None = None,
         backoff: Duration | None = None,
     ) -> Callable[[F], F]:
@@ -128,6 +129,9 @@ class Entity(Generic[S]):
         (`from_` for "from") with a Participant, or a list of them. A field written as "to?" may be
         absent, None or empty, and the argument is then None.
 
+        concurrency caps how many of its handlers run on one node at once, for calls and messages
+        together. Set it to what a dependency can serve, or to "auto" to follow the latency.
+
         A message or timer whose handler fails gets 12 attempts by default, with a backoff that
         starts at 0.1 s and doubles. Unavailable nodes and the status 503 do not count.
 
@@ -142,6 +146,7 @@ class Entity(Generic[S]):
             present(
                 internal=internal or None,
                 timeout=duration(timeout),
+                concurrency=concurrency,
                 attempts=attempts,
                 backoff=duration(backoff),
             ),
@@ -155,6 +160,7 @@ class Entity(Generic[S]):
         internal: bool = False,
         cached_read: bool = False,
         timeout: Duration | None = None,
+        concurrency: int | Literal["auto"] | None = None,
     ) -> Callable[[F], F]:
         """Register a handler that changes nothing.
 
@@ -174,6 +180,7 @@ class Entity(Generic[S]):
             internal=internal or None,
             cached_read=cached_read or None,
             timeout=duration(timeout),
+            concurrency=concurrency,
         )
         if name == "Authorize":
             options["inline"] = True
@@ -220,6 +227,11 @@ class Entity(Generic[S]):
     ) -> Callable[[F], F]:
         if not isinstance(name, str):
             raise TypeError('give the method a name, as in @entity.method("Add")')
+        cap = options.get("concurrency", "auto")
+        if cap != "auto" and not (type(cap) is int and cap >= 1):
+            raise ValueError(
+                f'{self.kind}.{name}: concurrency {cap!r}: want an integer from 1, or "auto"'
+            )
         if name in _RESERVED:
             raise ValueError(f"{self.kind}: the name {name} is reserved")
         hook = _HOOKS.get(name.replace("_", "").lower())

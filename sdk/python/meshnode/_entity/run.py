@@ -78,6 +78,8 @@ class Run:
         self.events: list[tuple[bytes, bytes | None]] = []  # with their audiences
         self.state_at_delete = b""  # empty unless the handler has called delete
         self.cancelled = False
+        # What runs for it in a thread, which a cancellation cannot stop.
+        self.thread_work: Callable[[], concurrent.futures.Future[Any] | None] | None = None
         self.returned = False
         self.used_cache = False
         self.wrote_rows = False

@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import contextvars
+import weakref
 from collections import defaultdict
 from collections.abc import Callable, Generator
 from contextlib import closing
@@ -38,9 +39,11 @@ class Pool:
             raise EntityError(503, detail)
         variables = contextvars.copy_context()
         # The executor's callbacks would otherwise keep the scope alive.
-        return contextvars.Context().run(
-            lambda: run.loop.run_in_executor(self.threads, variables.run, self._work, run, function)
+        work = contextvars.Context().run(
+            self.threads.submit, variables.run, self._work, run, function
         )
+        run.thread_work = weakref.ref(work)
+        return contextvars.Context().run(lambda: asyncio.wrap_future(work, loop=run.loop))
 
     def _work(self, run: "Run", function: Callable[[], Any]) -> Any:
         self.runs.add(run)

@@ -114,6 +114,7 @@ function manifestOf(entity: Entity): unknown {
     cached_read: handler.cachedRead || undefined,
     inline: name === "Authorize" || undefined,
     timeout: handler.timeout,
+    concurrency: handler.concurrency,
     attempts: handler.attempts,
     backoff: handler.backoff,
     participants: handler.participants,

@@ -44,6 +44,8 @@ export class Call implements Host {
   /** Is set once the app has found the handler of an entity. */
   route?: Route;
   onClose?: () => void;
+  /** Settles when an entity's handler has returned. Until then, it keeps its slot in the node. */
+  returned?: Promise<void>;
   finished = false;
   transaction?: string;
   #requests?: Map<number, Request>; // unanswered, by seq; those after #sent are queued
@@ -155,7 +157,9 @@ export class Call implements Host {
   }
 
   cancel() {
-    this.#close(canceled, "the call is canceled");
+    if (this.returned) void this.returned.then(() => this.#writeResult(canceled));
+    else this.#writeResult(canceled);
+    this.#close("the call is canceled");
     this.run?.cancel();
   }
 
@@ -173,13 +177,17 @@ export class Call implements Host {
       if (!request.hasReply) request.resolve();
     }
     if (this.#result && this.#sent === this.#seq && !this.#awaitsCommit) {
-      this.#close(this.#result, "the handler has returned; await all of its work first");
+      this.#writeResult(this.#result);
+      this.#close("the handler has returned; await all of its work first");
     }
   }
 
-  #close(members: string, reason: string) {
-    this.finished = true;
+  #writeResult(members: string) {
     this.output.write(`{"id":${this.id},${members}}\n`);
+  }
+
+  #close(reason: string) {
+    this.finished = true;
     this.output.forget(this.id);
     this.onClose?.();
     this.#requests?.forEach((request) => {

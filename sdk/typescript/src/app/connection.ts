@@ -191,7 +191,9 @@ export class Connection implements Output {
         this.#cache.put(route.entity.kind, key, id, cache, Math.max(call.line.length, text.length));
         call.finish(`"cache":true,"done":${text}`);
       };
-      shared.current!.run(run, () => run.execute()).then(succeed, (error) => call.fail(error));
+      call.returned = shared
+        .current!.run(run, () => run.execute())
+        .then(succeed, (error) => call.fail(error));
     } catch (error) {
       call.fail(error);
     }

@@ -17,6 +17,7 @@ export class Attempts {
   #retries: Retries;
   #failures = 0;
   #extendedId = false;
+  #idExtra = 0;
   #renewedToken = false;
   #unknown: CallError | undefined; // the last attempt that may have been executed
 
@@ -25,7 +26,7 @@ export class Attempts {
     budget: RetryBudget,
     readonly request: Call | Get,
     private readonly deadline: number,
-    private readonly retryUntil: number,
+    private retryUntil: number,
   ) {
     this.#retries = new Retries(budget, nodes.addresses.length);
     const hasOwnId = "idempotency-key" in request.params || "durable" in request.params;
@@ -37,6 +38,13 @@ export class Attempts {
   /** Whether an attempt may have been executed. */
   get unresolved(): boolean {
     return this.#unknown !== undefined;
+  }
+
+  /** Allows retries until a later time, unless an attempt may have been executed. */
+  extendTo(retryUntil: number) {
+    if (this.unresolved || Math.min(retryUntil, this.deadline) <= this.retryUntil) return;
+    this.retryUntil = Math.min(retryUntil, this.deadline);
+    if ("call-id" in this.request.params) this.#assignId(this.#idExtra);
   }
 
   timeLeft(): number {
@@ -86,6 +94,7 @@ export class Attempts {
 
   /** A call cannot commit once its id has expired, and the store keeps its result until then. */
   #assignId(extra: number) {
+    this.#idExtra = extra;
     const end = this.deadline < Infinity ? this.deadline : this.retryUntil;
     const lifetime = Math.max(end - performance.now(), 0) + extra;
     const expiry = Math.ceil((Date.now() + this.nodes.clockOffset + lifetime) / 1000) + 60;

@@ -31,7 +31,8 @@ export interface ClientOptions {
   retryFor?: number;
   /**
    * How many retries per call the client may spend on the rejections of overloaded nodes, beyond a
-   * small reserve. The default is 0.1; Infinity retries them all.
+   * small reserve. The default is 0.1; Infinity retries them all. Unless it is 0, further calls wait
+   * and retry too, as long as the client's unfinished calls do not become more.
    */
   retryBudget?: number;
 }

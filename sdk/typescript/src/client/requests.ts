@@ -89,6 +89,9 @@ export class Requests {
     const deadline = start + (timeout ?? Infinity);
     // A handler's call must not queue behind the call that runs the handler.
     const turn = request instanceof Call && !run ? this.#turnOf(request) : undefined;
+    const { backlog } = this.#budget;
+    let succeeded = false;
+    backlog.enter();
     try {
       if (turn?.ready) await awaitTurn(turn.ready, signal, timeout);
       // Time in the queue counts only while no node answers. So a long queue keeps its retries, but
@@ -98,11 +101,14 @@ export class Requests {
       for (;;) {
         if (this.#nodes.user !== user)
           throw switchedError(attempts.unresolved ? "unknown" : "not-executed");
+        attempts.extendTo(backlog.shrankAt + this.#retryFor);
         const outcome = await this.#attempt(attempts, signal);
+        succeeded = typeof outcome !== "number";
         if (typeof outcome !== "number") return outcome;
         if (outcome > 0) await sleep(outcome, signal);
       }
     } finally {
+      backlog.leave(succeeded);
       turn?.done();
     }
   }

@@ -42,12 +42,58 @@ export async function sleep(time: number, signal: AbortSignal | undefined) {
   signal?.throwIfAborted();
 }
 
+/** After this long without a rejection that the tokens could not cover, an overload is over. */
+const overloadEnds = 10_000;
+/** A batch's backlog may grow by this factor, because the client makes other calls too. */
+const batchSlack = 1.125;
+
+/**
+ * Tells a finite batch from a lasting overload. The unfinished calls of a batch become fewer, so it
+ * can wait. In an overload they become more, and the excess must fail.
+ */
+export class Backlog {
+  #calls = 0;
+  #state: "calm" | "batch" | "overload" = "calm";
+#allowed = 0; // calls in a batch
+  #fewest = 0;
+  #rejectedAt = 0;
+  /** When the unfinished calls were last fewer than ever in this batch. */
+  shrankAt = -Infinity;
+
+  enter() {
+    this.#calls++;
+  }
+
+  leave(succeeded: boolean) {
+    if (--this.#calls < this.#fewest && succeeded && this.#state === "batch") {
+      this.#fewest = this.#calls;
+      this.shrankAt = performance.now();
+    }
+    if (this.#calls === 0) this.#state = "calm";
+  }
+
+  /** Reports whether a rejected call may wait, although the budget is spent. */
+  mayWait(): boolean {
+    const now = performance.now();
+    if (this.#state === "calm" || now - this.#rejectedAt > overloadEnds) {
+this.#state = "batch";
+      this.#allowed = this.#calls * batchSlack;
+      this.#fewest = this.#calls;
+    }
+    this.#rejectedAt = now;
+    if (this.#calls > this.#allowed) this.#state = "overload";
+return this.#state === "batch";
+  }
+}
+
 /**
  * A token bucket that keeps one client's retries after overload from multiplying its load.
  *
- * Invariant: it grants at most `ratio` retries per call, plus the reserve and its refills.
+ * Invariant: it grants at most `ratio` retries per call, plus the reserve and its refills, and
+ * those of a backlog that does not grow.
  */
 export class RetryBudget {
+  readonly backlog = new Backlog();
   #tokens = reserve;
   #refilledAt = performance.now();
 
@@ -66,7 +112,7 @@ export class RetryBudget {
     const refilled = Math.min(this.#tokens + (now - this.#refilledAt) / refillInterval, reserve);
     this.#tokens = Math.max(this.#tokens, refilled);
     this.#refilledAt = now;
-    if (this.#tokens < 1) return false;
+    if (this.#tokens < 1) return this.ratio > 0 && this.backlog.mayWait();
     this.#tokens--;
     return true;
   }

@@ -1,6 +1,11 @@
+import { problemError } from "./failures.js";
+
 /** As many as one entity lets wait, so a burst on a hot key is not rejected. */
 const maxCalls = 1000;
 const maxWaits = 4096;
+/** Beyond `minRoom` calls, a queue may grow only for its first `burstTime` milliseconds. */
+const minRoom = 10_000;
+const burstTime = 5000;
 
 /** A call may be sent once it is `ready`, or at once without that. Always call `done`. */
 export interface Turn {
@@ -13,6 +18,9 @@ interface Window {
   waiting: Set<() => void>;
   /** Yields each of `waiting` once. A new iterator would have to skip the deleted ones again. */
   oldest?: Iterator<() => void>;
+  /** When a call first left the queue, and its greatest length by `burstTime` after that. */
+  movedAt?: number;
+  peak: number;
 }
 
 /**
@@ -26,12 +34,13 @@ export class Windows {
 
   enter(method: string, awaitsRun: boolean): Turn {
     const name = awaitsRun ? `${method} waiting` : method;
-    const window = this.#windows.get(name) ?? { inFlight: 0, waiting: new Set() };
+    const window: Window = this.#windows.get(name) ?? { inFlight: 0, waiting: new Set(), peak: 0 };
     if (window.inFlight === 0) this.#windows.set(name, window);
     if (window.inFlight < (awaitsRun ? maxWaits : maxCalls)) {
       window.inFlight++;
       return { done: () => this.#leave(name, window) };
     }
+    checkRoom(window, method);
     let admit!: () => void;
     const ready = new Promise<void>((resolve) => {
       admit = resolve;
@@ -47,10 +56,32 @@ export class Windows {
     if (window.waiting.size > 0) {
       window.oldest ??= window.waiting.values();
       const admit = window.oldest.next().value;
+      window.movedAt ??= performance.now();
       window.waiting.delete(admit);
       admit();
     } else if (--window.inFlight === 0) {
       this.#windows.delete(name);
     }
+  }
+}
+
+/** Throws if calls keep arriving faster than they complete. */
+function checkRoom(window: Window, method: string) {
+  const { size } = window.waiting;
+  if (size === 0) {
+    window.movedAt = undefined;
+    window.peak = 0;
+  }
+  if (window.movedAt === undefined || performance.now() - window.movedAt < burstTime) {
+    window.peak = Math.max(window.peak, size + 1);
+  } else if (size >= Math.max(window.peak, minRoom)) {
+    throw problemError(
+      {
+        status: 429,
+        code: "ResourceExhausted",
+        detail: `${size} calls of ${method} already wait in this client`,
+      },
+      "not-executed",
+    );
   }
 }

@@ -117,11 +117,11 @@ export interface Definition<
    */
   expire?: Duration;
   /**
-   * Caps how many messages and timers of this kind run on one node at once. Calls do not count.
-   * Without it, the node runs as many as raise the throughput. Set it if a dependency rejects
-   * excess requests, instead of slowing down.
+   * By method or query, caps how many of its handlers run on one node at once, for calls and
+   * messages together. Set it to what a dependency can serve, or to "auto" for a cap that follows
+   * the latency. A single number instead caps the messages and timers of the whole kind.
    */
-  concurrency?: number;
+  concurrency?: number | NoInfer<{ [N in MN | QN]?: number | "auto" }>;
   /** The version of the state's shape. The default is 1. */
   schema?: number;
   /**
@@ -146,7 +146,9 @@ export function entity<
   kind: K,
   definition: Definition<S, M, Q, R, K, MN, QN, I, P>,
 ): Entity<K, S, Signatures<M, R>, Signatures<Q, R>, IndexValues<I>> {
-  const { state, storage = "durable", expire, concurrency, schema = 1, migrate } = definition;
+  const { state, storage = "durable", expire, schema = 1, migrate } = definition;
+  const concurrency =
+    typeof definition.concurrency === "object" ? undefined : definition.concurrency;
   if (storage !== "durable" && storage !== "memory") {
     throw new TypeError(`${kind}: storage ${storage}: want "durable" or "memory"`);
   }
@@ -155,7 +157,9 @@ export function entity<
   }
   if (concurrency !== undefined && !(Number.isInteger(concurrency) && concurrency >= 1)) {
     const value = JSON.stringify(concurrency);
-    throw new RangeError(`${kind}: concurrency ${value}: want an integer from 1`);
+    throw new RangeError(
+      `${kind}: concurrency ${value}: want an integer from 1, or values by method`,
+    );
   }
   if (schema > 1 && !migrate) {
     throw new TypeError(`${kind}: schema ${schema} needs a migrate function`);
@@ -237,6 +241,7 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
     ...unknown
   } = definition;
   rejectOptions(kind, unknown);
+  const caps = typeof concurrency === "object" ? concurrency : {};
   const lists = Object.entries({ internal, cachedReads });
   for (const [option, names] of lists) {
     if (!Array.isArray(names)) throw new TypeError(`${kind}: ${option}: want an array of names`);
@@ -255,6 +260,7 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
       const options = {
         request: requests[name],
         timeout: duration(timeouts[name]),
+        concurrency: concurrencyOf(`${kind}: concurrency.${name}`, caps[name]),
         attempts,
         backoff: duration(backoff),
       };
@@ -272,6 +278,7 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
   for (const [option, byName] of Object.entries({ requests, timeouts, retries, participants })) {
     checkNames(kind, handlers, option, Object.keys(byName));
   }
+  checkNames(kind, handlers, "concurrency", Object.keys(caps));
   for (const [option, names] of lists) checkNames(kind, handlers, option, names);
   const cachedMethod = cachedReads.find((name: string) => !handlers.get(name)!.query);
   if (cachedMethod) throw new TypeError(`${kind}: cachedReads: ${cachedMethod} is not a query`);
@@ -321,4 +328,10 @@ function participantsOf(
       : { field, kind };
   });
   return participants.length > 0 ? participants : undefined;
+}
+
+function concurrencyOf(label: string, value: any): Handler["concurrency"] {
+  if (value === undefined || value === "auto" || (Number.isInteger(value) && value >= 1))
+    return value;
+  throw new RangeError(`${label} ${JSON.stringify(value)}: want an integer from 1, or "auto"`);
 }

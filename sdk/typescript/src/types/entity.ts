@@ -17,6 +17,7 @@ export interface Handler {
   readonly participants?: readonly ParticipantField[];
   readonly request?: Schema;
   readonly timeout?: string;
+  readonly concurrency?: number | "auto";
   readonly attempts?: number;
   readonly backoff?: string;
 }

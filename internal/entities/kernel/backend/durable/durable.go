@@ -8,6 +8,7 @@ import (
 	"container/list"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/membudget"
@@ -29,8 +30,9 @@ type Backend struct {
 	retention time.Duration
 	rows      *rows.Cache
 	// states counts the committed records of all entities, and commits their pipelines.
-	states  *membudget.Cache
-	commits *membudget.Account
+	states       *membudget.Cache
+	commits      *membudget.Account
+	pendingBytes atomic.Int64 // the kind's part of commits
 
 	mu       sync.Mutex
 	entities map[string]*entity

@@ -211,7 +211,7 @@ func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pen
 		events:  effects.Events,
 		bytes:   sizeOfRun(c, &txn),
 	}
-	e.backend.commits.Add(run.bytes)
+	e.backend.countPending(run.bytes)
 	e.followed = effects.Err == nil && c.Followed
 	wasIdle := e.pipeline.Append(run, txn)
 	if wasIdle {
@@ -346,7 +346,7 @@ func (e *entity) confirmLocked(version store.Version) {
 		if run.events != nil {
 			feeds.Publish(e.key, run.events)
 		}
-		e.backend.commits.Release(run.bytes)
+		e.backend.countPending(-run.bytes)
 		close(run.Done)
 	}
 	e.rememberLocked(e.pipeline.Committed())
@@ -372,7 +372,7 @@ func (e *entity) rollBackLocked(cause error) {
 	// Each call must be back in the mailbox before it learns of the failure.
 	e.mailbox.Requeue(tickets...)
 	for _, run := range runs {
-		e.backend.commits.Release(run.bytes)
+		e.backend.countPending(-run.bytes)
 		close(run.Done)
 	}
 }

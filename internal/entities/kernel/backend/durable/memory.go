@@ -74,5 +74,14 @@ func (e *entity) hasRoomLocked() bool {
 	if e.pipeline.Len() > 0 {
 		return commits.Room() > commits.Share()/2
 	}
-	return commits.Room() > 0
+	return commits.Room() > 0 || e.backend.pendingBytes.Load() < guaranteedCommitBytes
+}
+
+// guaranteedCommitBytes of a kind may wait for the store even if other kinds have used up the share.
+const guaranteedCommitBytes = 256 << 10
+
+// countPending counts bytes that wait for the store. Negative ones are given back.
+func (b *Backend) countPending(bytes int) {
+	b.commits.Add(bytes)
+	b.pendingBytes.Add(int64(bytes))
 }

@@ -48,6 +48,7 @@ func (b *Backend) load(c *backend.Call, read store.Read) (store.Value, error) {
 }
 
 func addLoadWait(c *backend.Call, since time.Time) {
+	c.AddLoadWait(time.Since(since))
 	c.Trace.AddLoadWait(since)
 }
 
