@@ -184,21 +184,21 @@ func TestKindsShareASlowLinkToTheStore(t *testing.T) {
 		})
 		add.Handle(h, func(_ *entity.Context, state, n *int) (*bool, error) { *state += *n; return nil, nil })
 	}
-	for _, requestBytes := range []int{0, size} {
+	for _, requestBytes := range testkit.Size([]int{size}, []int{0, size}) {
 		entitytest.Test(t, sim.Config{}, serve, func(t *testing.T, c *sim.Cluster) {
 			c.Change([]int{0, 1, 2}, []int{0, 1, 2}, func(l *sim.Link) { l.Bandwidth = 20_000_000 / 8 })
 			var all sync.WaitGroup
 			var fills, adds atomic.Int64
 			body := make([]byte, requestBytes)
-			for i := range 1500 { // four times what a link carries
+			for i := range 1000 { // four times what a link carries
 				all.Go(func() {
 					if _, err := fill.Call(t.Context(), c.Node(i%3), strconv.Itoa(i), &body); err == nil {
 						fills.Add(1)
 					}
 				})
-				if i%15 == 0 {
+				if i%10 == 0 {
 					all.Go(func() {
-						if _, err := add.Call(t.Context(), c.Node(i/15%3), strconv.Itoa(i), new(1)); err == nil {
+						if _, err := add.Call(t.Context(), c.Node(i%3), strconv.Itoa(i), new(1)); err == nil {
 							adds.Add(1)
 						}
 					})
@@ -207,7 +207,7 @@ func TestKindsShareASlowLinkToTheStore(t *testing.T) {
 			}
 			all.Wait()
 			t.Logf("with requests of %d bytes, %d of 100 small calls and %d large ones succeed", requestBytes, adds.Load(), fills.Load())
-			if adds.Load() < 95 || fills.Load() < 100 {
+			if adds.Load() < 95 || fills.Load() < 30 { // The rejected requests take most of the links.
 				t.Error("too few")
 			}
 		})

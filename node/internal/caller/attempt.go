@@ -124,8 +124,8 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mux.Reply, err
 // connect returns a connection to the attempt's peer, dialing if none is open.
 func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mux.Conn, error) {
 	to := t.peer.ForPartition(t.partition)
-	if spec := cc.call.Spec; cc.sent > 1 && (spec == handoff.Push.Spec() || spec == handoff.Confirm.Spec()) {
-		to = t.peer.Spare() // the first connection may be full of calls that wait for this handoff
+	if cc.needsSpare() {
+		to = t.peer.Spare()
 	}
 	if c := to.Current(); c != nil {
 		return c, nil
@@ -141,6 +141,16 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mux.Conn, error
 		cc.caller.stats.Add(stats.RelayedCalls)
 	}
 	return conn, err
+}
+
+// needsSpare reports whether the peer's first connection may be full of calls that wait for this one. They may use up its
+// number of calls, which concerns a handoff, or its window, which concerns the large messages of critical built-in methods.
+func (cc *clientCall) needsSpare() bool {
+	spec := cc.call.Spec
+	if spec.Priority() == rpc.Critical && spec.Service() == routing.MeshName {
+		return spec.IsStream() || len(cc.body) > wire.MaxInline
+	}
+	return cc.sent > 1 && (spec == handoff.Push.Spec() || spec == handoff.Confirm.Spec())
 }
 
 func (cc *clientCall) effort(t *attempt) mux.Effort {

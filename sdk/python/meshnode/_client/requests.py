@@ -137,7 +137,9 @@ class Requests:
             while True:
                 streamed = False
                 try:
-                    async with aclosing(_over_http(attempts, attempts.next_endpoint(), token)) as lines:
+                    async with aclosing(
+                        _over_http(attempts, attempts.next_endpoint(), token)
+                    ) as lines:
                         async for line in lines:
                             streamed = True
                             self._nodes.completed_calls += 1

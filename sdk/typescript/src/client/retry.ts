@@ -54,7 +54,7 @@ const batchSlack = 1.125;
 export class Backlog {
   #calls = 0;
   #state: "calm" | "batch" | "overload" = "calm";
-#allowed = 0; // calls in a batch
+  #allowed = 0; // calls in a batch
   #fewest = 0;
   #rejectedAt = 0;
   /** When the unfinished calls were last fewer than ever in this batch. */
@@ -76,13 +76,13 @@ export class Backlog {
   mayWait(): boolean {
     const now = performance.now();
     if (this.#state === "calm" || now - this.#rejectedAt > overloadEnds) {
-this.#state = "batch";
+      this.#state = "batch";
       this.#allowed = this.#calls * batchSlack;
       this.#fewest = this.#calls;
     }
     this.#rejectedAt = now;
     if (this.#calls > this.#allowed) this.#state = "overload";
-return this.#state === "batch";
+    return this.#state === "batch";
   }
 }
 
