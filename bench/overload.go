@@ -24,19 +24,20 @@ func overloadLanguages() []string { return []string{"go", "typescript", "python"
 // overloadBench holds the flags of the comparison "overload".
 type overloadBench struct {
 	options
-	scenarios *selection
-	languages *selection
-	shapes    *selection
-	handlers  []time.Duration
-	loads     []float64
-	slots     int
-	recovery  time.Duration
-	patience  time.Duration
-	seed      uint64
-	tree      string
-	binary    string
-	plot      string
-	output    string
+	scenarios   *selection
+	languages   *selection
+	shapes      *selection
+	handlers    []time.Duration
+	loads       []float64
+	slots       int
+	concurrency string
+	recovery    time.Duration
+	patience    time.Duration
+	seed        uint64
+	tree        string
+	binary      string
+	plot        string
+	output      string
 }
 
 // overloadCell is one scenario, which gets a new cluster.
@@ -70,6 +71,7 @@ func overloadCommand() *cobra.Command {
 	flags.DurationSliceVar(&b.handlers, "handlers", []time.Duration{10 * time.Millisecond, 100 * time.Millisecond}, "sweep: the durations of the handlers")
 	flags.Float64SliceVar(&b.loads, "loads", []float64{0.5, 0.9, 1, 2, 5}, "sweep: the offered loads, as multiples of the capacity")
 	flags.IntVar(&b.slots, "slots", 2, "sweep: the size of each node's pool")
+	flags.StringVar(&b.concurrency, "concurrency", "", "declare this concurrency for the method under load: a number, or auto")
 	flags.DurationVar(&b.recovery, "recovery", 12*time.Second, "spike: how long to watch after the spike")
 	flags.DurationVar(&b.patience, "patience", 2*time.Minute, "how long to wait for messages and timers")
 	flags.Uint64Var(&b.seed, "seed", 1, "the seed of the arrivals and their keys")
@@ -190,7 +192,7 @@ func (b *overloadBench) runGroup(ctx context.Context, c *storeCluster, built bui
 		started := sync.OnceFunc(starting.Done)
 		run := withCluster(func(ctx context.Context, c *storeCluster, _ options, _ io.Writer) {
 			defer started()
-			cluster := c.startOverloadCluster(ctx, built, cell.language, b.seed)
+			cluster := c.startOverloadCluster(ctx, built, cell.language, b.concurrency, b.seed)
 			started()
 			starting.Wait()
 			cluster.startProbes(ctx)

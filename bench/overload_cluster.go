@@ -54,7 +54,7 @@ type overloadCluster struct {
 }
 
 // startOverloadCluster returns once the cluster serves calls.
-func (c *storeCluster) startOverloadCluster(ctx context.Context, b build, language string, seed uint64) *overloadCluster {
+func (c *storeCluster) startOverloadCluster(ctx context.Context, b build, language, concurrency string, seed uint64) *overloadCluster {
 	c.makeDir()
 	o := &overloadCluster{storeCluster: c, language: language, log: filepath.Join(c.dir, "apps.log"), seed: seed}
 	urls := c.freeURLs(2 * overloadNodes)
@@ -69,7 +69,7 @@ func (c *storeCluster) startOverloadCluster(ctx context.Context, b build, langua
 			"--http", hostOf(url),
 			"--data-dir", filepath.Join(c.dir, name),
 		})
-		c.startServer([]string{"BENCH_LOG=" + o.log, "PYTHONPATH=" + b.apps}, command[0], command[1:]...)
+		c.startServer([]string{"BENCH_LOG=" + o.log, "BENCH_CONCURRENCY=" + concurrency, "PYTHONPATH=" + b.apps}, command[0], command[1:]...)
 		gateway := &gatewayClient{url: url}
 		c.Cleanup(gateway.closeIdle)
 		o.gateways = append(o.gateways, gateway)

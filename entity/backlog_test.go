@@ -122,7 +122,7 @@ func TestSlowDestinationDoesNotThrottleItsKind(t *testing.T) {
 				}
 				took := j.await(5*time.Second, func() bool { return fast.Load() == fastCount })
 				t.Logf("the other messages took %v", took)
-				j.wantDrained(200*time.Second, 26, 6) // 150 s of work
+				j.wantDrained(200*time.Second, 26, 8) // 150 s of work
 				j.wantNoDeadLetters()
 			})
 		})

@@ -99,7 +99,7 @@ func Idle(d time.Duration) Option { return func(k *kind) { k.cfg.Idle = d } }
 
 // Concurrency caps how many messages and timers of the kind run on one node at once. The others wait, which uses
 // neither an attempt nor their timeout. Calls do not count. Without it, the node runs as many as raise the throughput.
-// Set it if a dependency rejects excess requests, instead of slowing down.
+// To cap one method, including its calls, use rpc.Concurrency.
 func Concurrency(handlers int) Option { return func(k *kind) { k.cfg.Concurrency = handlers } }
 
 // Mailbox sets how many calls may be queued for one entity. Further calls fail with

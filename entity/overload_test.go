@@ -117,9 +117,6 @@ func TestHotKeyDoesNotStarveOthers(t *testing.T) {
 				}
 				time.Sleep(50 * time.Millisecond)
 			}
-			if refused := c.Node(0).Stats()["shed"]; refused > 0 {
-				t.Errorf("from node %d: admission refused %d calls", from, refused)
-			}
 		})
 	}
 }

@@ -44,7 +44,6 @@ type tree struct {
 	Index       map[string]*branch
 	Extra       map[string]any
 	Keys        map[any]bool
-	Shape       fmt.Stringer
 	Err         error
 	When        time.Time
 	Ratio       float64
@@ -73,7 +72,6 @@ var treeChanges = map[string]struct {
 	"struct in any":        {func(s *tree) { s.Extra = map[string]any{"a": Account{}} }, `tree.Extra["a"] holds entity_test.Account, which comes back as map[string]interface {}`},
 	"int in any":           {func(s *tree) { s.Extra = map[string]any{"n": []any{1}} }, `tree.Extra["n"][0] holds int, which comes back as int64`},
 	"int as key":           {func(s *tree) { s.Keys = map[any]bool{1: true} }, `tree.Keys[1] comes back under a different key`},
-	"unregistered":         {func(s *tree) { s.Shape = time.Second }, "cannot be decoded: Shape"},
 	"shared pointer":       {func(s *tree) { s.Root = &branch{}; s.Index = map[string]*branch{"r": s.Root} }, `tree.Index["r"] shares a entity_test.branch`},
 	"wrapped error":        {func(s *tree) { s.Err = fmt.Errorf("a: %w", io.EOF) }, "tree.Err holds *fmt.wrapError"},
 	"time as key":          {func(s *tree) { s.ByTime = map[time.Time]int{time.Unix(1, 0).In(time.FixedZone("", 60)): 1} }, "under a different key"},

@@ -62,15 +62,16 @@ func rejection[T any]() (why string) {
 func TestStatesThatWouldLoseData(t *testing.T) {
 	t.Parallel()
 	for i, c := range []struct{ got, want string }{
-		{rejection[atomic.Int64](), "a.F.v is not exported"},
-		{rejection[stamp](), "a.F.wall is not exported"},
-		{rejection[map[stamp]int](), "a.F[key].wall is not exported"},
+		{rejection[atomic.Int64](), "field F: atomic.Int64 has only unexported fields"},
+		{rejection[stamp](), "field F: entity_test.stamp has only unexported fields"},
+		{rejection[map[stamp]int](), "field F[key]: entity_test.stamp has only unexported fields"},
 		{rejection[struct{ *base }](), "a.F.base is not exported"},
 		{rejection[[]event](), "embedded time.Time"},
 		{rejection[endpoint](), "embedded netip.Addr"},
 		{rejection[struct{ *big.Int }](), "embedded *big.Int"},
 		{rejection[shadowed](), "a.F.base.N and a.F.N have one name"},
-		{rejection[tagged](), "a.F.S.wall is not exported"},
+		{rejection[tagged](), "field F.S: entity_test.stamp has only unexported fields"},
+		{rejection[fmt.Stringer](), "field F: "},
 		{rejection[level](), "no method that decodes it"},
 		{rejection[locked](), ""},
 		{rejection[labeled[string]](), ""},

@@ -1,11 +1,11 @@
 // The app of "bench overload" without an SDK. main.go describes it.
 import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
-import { perform } from "./work.mjs";
+import { concurrency, perform } from "./work.mjs";
 
 const manifest = {
   kinds: [
-    { name: "busy", methods: [{ name: "Work" }, { name: "Arm" }, { name: "Count" }] },
+    { name: "busy", methods: [{ name: "Work", concurrency }, { name: "Arm" }, { name: "Count" }] },
     { name: "other", methods: [{ name: "Add" }] },
   ],
 };

@@ -8,6 +8,7 @@
 //   - other.Add increments the count at once.
 //
 // They append "start PID" to the file $BENCH_LOG when they start, and "run" when logged work starts.
+// $BENCH_CONCURRENCY is the concurrency of busy.Work: a number, "auto", or empty.
 package main
 
 import (
@@ -20,12 +21,14 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin"
 )
 
@@ -48,12 +51,24 @@ type armRequest struct {
 
 var (
 	busy     = entity.New[state]("busy")
-	doWork   = entity.NewMethod[work, int](busy, "Work")
+	doWork   = entity.NewMethod[work, int](busy, "Work", workOptions()...)
 	arm      = entity.NewMethod[armRequest, struct{}](busy, "Arm")
 	getCount = entity.NewMethod[struct{}, int](busy, "Count")
 	other    = entity.New[state]("other")
 	add      = entity.NewMethod[struct{}, int](other, "Add")
 )
+
+func workOptions() []entity.MethodOption {
+	text := os.Getenv("BENCH_CONCURRENCY")
+	if text == "" {
+		return nil
+	}
+	slots, err := strconv.Atoi(text)
+	if err != nil {
+		slots = rpc.Auto
+	}
+	return []entity.MethodOption{rpc.Concurrency(slots)}
+}
 
 func main() {
 	var cfg node.Config

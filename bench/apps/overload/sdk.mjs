@@ -1,10 +1,11 @@
 // The app of "bench overload" with the TypeScript SDK. main.go describes it.
 import { entity } from "meshnode";
 import { serve } from "meshnode/node";
-import { perform } from "./work.mjs";
+import { concurrency, perform } from "./work.mjs";
 
 const busy = entity("busy", {
   state: { count: 0 },
+  concurrency: concurrency && { Work: concurrency },
   methods: {
     async Work(ctx, work) {
       await perform(work);

@@ -10,6 +10,7 @@ from meshnode import Entity, serve
 busy = Entity("busy", state={"count": 0})
 other = Entity("other", state={"count": 0})
 slots_free_at = []
+concurrency = os.environ["BENCH_CONCURRENCY"]
 
 
 def log(line):
@@ -26,7 +27,7 @@ def book_slot(seconds, slots):
     return slots_free_at[slot] - now
 
 
-@busy.method("Work")
+@busy.method("Work", concurrency=int(concurrency) if concurrency.isdigit() else concurrency or None)
 async def perform(ctx, work):
     seconds = work["ms"] / 1000
     if work["logged"]:

@@ -23,3 +23,7 @@ export async function perform(work) {
   if (work.shape === "pool") await sleep(bookSlot(work));
   if (work.shape === "sleep") await sleep(work.ms);
 }
+
+/** The concurrency of busy.Work: a number, "auto", or undefined. */
+export const concurrency =
+  Number(process.env.BENCH_CONCURRENCY) || process.env.BENCH_CONCURRENCY || undefined;

@@ -158,9 +158,10 @@ func TestBatchesInFlightAreBounded(t *testing.T) {
 	withClient(t, "commits", func(t *testing.T, c *Client, s *slowStore) {
 		state := make([]byte, 1<<20)
 		var wg sync.WaitGroup
-		for range 200 {
-			wg.Go(func() { commitSlow(c, store.Change{State: state}) })
-			wg.Go(func() { commitSlow(c, store.Change{State: state[:largeBytes/2]}) })
+		for i := range 200 {
+			id := store.EntityID{Kind: fmt.Sprint(i)} // One kind would be held back by its share.
+			wg.Go(func() { commitSlow(c, store.Change{Entity: id, State: state}) })
+			wg.Go(func() { commitSlow(c, store.Change{Entity: id, State: state[:largeBytes/2]}) })
 			time.Sleep(roundTrip)
 		}
 		if wg.Wait(); s.peak != 8 || s.largest > batchBytes+len(state) || c.stats.committed.Load() != 400 {

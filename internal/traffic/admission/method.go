@@ -23,13 +23,14 @@ type Method struct {
 func NewMethod(memory Memory, timeout time.Duration, log zerolog.Logger) *Method {
 	m := &Method{Handlers: newQueue(new(safetyNet), memory), Processors: NewProcessors(memory), Background: NewBackgroundQueue(memory, 0)}
 	m.Handlers.log = log
-	m.Handlers.timeout.Store(int64(timeout))
+	m.Declare(0, timeout)
 	return m
 }
 
 // Declare applies the method's options. concurrency is a number of slots, Auto, or 0 for the safety net.
 func (m *Method) Declare(concurrency int, timeout time.Duration) {
 	m.Handlers.timeout.Store(int64(timeout))
+	m.Background.timeout.Store(int64(timeout))
 	if m.concurrency.Swap(int64(concurrency)) == int64(concurrency) {
 		return
 	}

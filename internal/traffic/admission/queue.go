@@ -45,7 +45,7 @@ type Work struct {
 // Queue hands out a limited number of slots. Work that finds none waits, unless it would then miss its deadline.
 // Create it with NewMethod, NewBackgroundQueue or NewWindow. It is safe for concurrent use.
 //
-// Invariant: work waits only while all slots are taken , and no work gets a slot ahead of work that waits.
+// Invariant: work waits only while all slots are taken, and no work gets a slot ahead of work that waits.
 type Queue struct {
 	// These three let work pass without mu while nothing waits. Only running changes without it.
 	running atomic.Int64
@@ -56,7 +56,7 @@ type Queue struct {
 	memory  Memory // nil: unbounded
 	log     zerolog.Logger
 
-	timeout      atomic.Int64 // of its method, or the longest Work.Timeout so far
+	timeout      atomic.Int64 // of its method, or of its longest step so far
 	latestCohort atomic.Pointer[cohort]
 	leaked       atomic.Uint64
 
@@ -213,7 +213,9 @@ func (q *Queue) Enqueue(work Work) *Waiter {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.timeout.Store(max(q.timeout.Load(), int64(work.Timeout)))
+	if work.Deadline.IsZero() { // A step, whose timeout no method declares.
+		q.timeout.Store(max(q.timeout.Load(), int64(work.Timeout)))
+	}
 	q.dispatchLocked(w.arrived) // The limit may have expired.
 	if q.waiting.Load() == 0 && q.grantLocked(w, w.arrived) {
 		close(w.ready)

@@ -14,7 +14,6 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // serviceLoads has the queues of each service that this node serves.
@@ -70,11 +69,15 @@ func (l *serviceLoads) of(service string) *serviceLoad {
 	return l.all[service]
 }
 
-func (l *serviceLoad) backgroundQueueOf(spec *rpc.Spec) *admission.Queue {
-	if l.maxBackground.Load() > 0 {
-		return l.capped
+func (h *handler) backgroundQueue() *admission.Queue {
+	if h.load.maxBackground.Load() > 0 {
+		return h.load.capped
 	}
-	return l.methods.Of(spec.Name()).Background
+	limits := h.load.methods.Of(h.Spec.Name())
+	if timeout := h.Spec.Policy().Timeout; timeout > 0 && !h.TakesSlots { // A kind declares its own.
+		limits.Declare(h.Spec.Concurrency(), timeout)
+	}
+	return limits.Background
 }
 
 // stats returns the sums over all methods. background is zero unless the service has had such work.

@@ -33,7 +33,7 @@ func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, re
 		background := work
 		background.MaxWait = admission.BackgroundWait
 		background.Timeout = max(time.Until(work.Deadline)-admission.BackgroundWait, time.Millisecond)
-		slot, rejected := s.awaitSlot(ctx, h, h.load.backgroundQueueOf(h.Spec), background)
+		slot, rejected := s.awaitSlot(ctx, h, h.backgroundQueue(), background)
 		if rejected != nil {
 			return nil, rejected
 		}

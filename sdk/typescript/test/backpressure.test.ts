@@ -1,0 +1,56 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { entity, workflow } from "meshnode";
+import { start } from "./mesh.js";
+
+const times = <T>(length: number, make: (i: number) => T) =>
+  Array.from({ length }, (_, i) => make(i));
+
+test("handlers that become slow, or are slow at times, fail no call", async (t) => {
+  const wait = (_: unknown, ms: number) => sleep(ms);
+  const model = entity("model", { state: {}, methods: { Slower: wait, Mixed: wait } });
+  const mesh = await start(t, [model]);
+  await Promise.all([
+    ...times(80, (i) =>
+      sleep(100 * i).then(() => mesh.entity(model, `s${i}`).Slower(i < 30 ? 300 : 3000)),
+    ),
+    ...times(240, (i) =>
+      sleep(33 * i).then(() => mesh.entity(model, `m${i}`).Mixed(i % 10 < 7 ? 5 : 3000)),
+    ),
+  ]);
+});
+
+test("100 slow steps run at once", async (t) => {
+  const waiting: (() => void)[] = [];
+  const meet = () =>
+    new Promise<void>((resolve) => {
+      if (waiting.push(resolve) === 100) for (const release of waiting) release();
+    });
+  const job = workflow("job", (run) => run.step("meet", meet));
+  const mesh = await start(t, [job]);
+  const runs = times(100, (i) => mesh.workflow(job, `r${i}`));
+  await Promise.all(runs.map((run) => run.start()));
+  await Promise.all(runs.map((run) => run.result()));
+});
+
+test("a batch of 5,000 calls completes", async (t) => {
+  const counter = entity("counter", { state: { n: 0 }, methods: { Add: (ctx) => ++ctx.state.n } });
+  const mesh = await start(t, [counter]);
+  await Promise.all(times(5000, (i) => mesh.entity(counter, `k${i}`).Add()));
+});
+
+test("a method's concurrency caps its handlers, also after their timeouts", async (t) => {
+  let running = 0;
+  let peak = 0;
+  async function Send(_: unknown, ms: number) {
+    peak = Math.max(peak, ++running);
+    await sleep(ms);
+    running--;
+  }
+  const mail = entity("mail", { state: {}, concurrency: { Send: 3 }, methods: { Send } });
+  const mesh = await start(t, [mail]);
+  await assert.rejects(mesh.entity(mail, "late").Send(1000, { timeout: 300 }));
+  await Promise.all(times(30, (i) => mesh.entity(mail, `k${i}`).Send(50)));
+  assert.equal(peak, 3);
+});
