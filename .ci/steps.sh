@@ -43,6 +43,7 @@ step mongodb-store      -     yes  'postgres mongodb'                   'the sto
 step mongodb            -     yes  'network mongodb'                    'entities on MongoDB under every fault, and with a new shard'
 step mistakes           -     yes  'network postgres mongodb'           'wrong stores, wrong clocks, replaced machines and full disks'
 step backups            -     yes  seaweedfs                            'a restore from S3 after the loss of all nodes'
+step recovery           -     yes  network                              'the runbooks for a lost cluster or majority, full disks and damage'
 step metrics            -     yes  prometheus                           'the alerts and the dashboard against Prometheus'
 step traces             -     yes  ''                                   'export to the OpenTelemetry Collector'
 step browser            -     yes  'node chromium'                      'the console in Chromium'

@@ -33,7 +33,8 @@ type (
 		Leader string `json:"leader,omitempty"` // the node's name; empty if there is none
 		Term   uint64 `json:"term"`
 		// Problem says why the store rejects writes, and what to do. It is empty if it accepts them.
-		Problem string `json:"problem,omitempty"`
+		Problem string      `json:"problem,omitempty"`
+		Cause   WarningType `json:"cause,omitempty"` // of Problem; empty if it is unknown
 		// Warnings name what puts data at risk although the store may accept writes, such as a member with
 		// the wrong store, a missing copy or a full disk.
 		Warnings []Warning `json:"warnings,omitempty"`
@@ -53,7 +54,7 @@ type (
 		// many have failed.
 		Tolerates int         `json:"tolerates"`
 		Nodes     []StoreNode `json:"nodes"` // the replicas, then the other nodes with a data directory
-		// Backups is nil if no member runs with --backup-to, or if there is a Problem.
+		// Backups is nil if no member runs with --backup-to, or if the store cannot be read.
 		Backups *BackupStatus `json:"backups,omitempty"`
 	}
 	// BackupStatus describes the scheduled backups. They are overdue while Age exceeds MaxAge.
@@ -61,7 +62,7 @@ type (
 		To        string `json:"to"`
 		Schedule  string `json:"schedule"`
 		Keep      int    `json:"keep"`
-		Encrypted bool   `json:"encrypted"`
+		Encrypted bool   `json:"encrypted"`      // Last is encrypted
 		Last      string `json:"last,omitempty"` // the file name of the last verified backup
 		Bytes     int64  `json:"bytes"`          // of Last
 		// Age is the time since Last began, or without it, since the store first needed a backup, in seconds.
@@ -80,5 +81,9 @@ type (
 		Lag     uint64 `json:"lag"`               // log entries behind the leader, or without one, the longest log
 		Bytes   int64  `json:"bytes"`             // of its database and log
 		Free    int64  `json:"free,omitempty"`    // bytes on its volume
+		// Damaged means that its file has lost data. It can still be Healthy, which means that it counts towards the quorum.
+		Damaged bool `json:"damaged,omitempty"`
+		// ScrubAge is the time since its last complete scrub began, in seconds.
+		ScrubAge float64 `json:"scrub_age_seconds,omitempty"`
 	}
 )

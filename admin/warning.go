@@ -7,7 +7,7 @@ type Warning struct {
 	Text string      `json:"text"`           // for an operator
 }
 
-// WarningType is the cause of a Warning. Later versions may add types.
+// WarningType is the cause of a Warning, or of StoreStatusReply.Problem. Later versions may add types.
 type WarningType string
 
 // The types of warnings.
@@ -22,8 +22,28 @@ const (
 	ClocksUnconfirmed WarningType = "clocks_unconfirmed"
 	// CommitsLost means that the store lacks commits that a member had seen.
 	CommitsLost WarningType = "commits_lost"
-	// ReplicaAtRisk means that a voter of the built-in store has a problem, such as a full disk.
+	// ReplicaAtRisk means that a voter of the built-in store is down or behind.
 	ReplicaAtRisk WarningType = "replica_at_risk"
 	// VotersMissing means that the built-in store has fewer voters than requested.
 	VotersMissing WarningType = "voters_missing"
+	// MajorityLost means that too few voters of the built-in store run to elect a leader.
+	MajorityLost WarningType = "majority_lost"
+	// TwoHistories means that the built-in store was recovered by force while its voters were running.
+	TwoHistories WarningType = "two_histories"
+	// ReplicaDamaged means that a voter's copy is damaged, and that another is whole.
+	ReplicaDamaged WarningType = "replica_damaged"
+	// NoWholeCopy means that all recent copies of the built-in store are damaged.
+	NoWholeCopy WarningType = "no_whole_copy"
+	// Salvaged means that an operator has stopped the damaged replicas, to merge them into a backup.
+	Salvaged WarningType = "salvaged"
+	// ScrubOverdue means that a copy has not been verified for two days, or could not be on request.
+	ScrubOverdue WarningType = "scrub_overdue"
+	// DiskFull means that a voter or the database lacks space.
+	DiskFull WarningType = "disk_full"
+	// ReadOnly means that the database rejects writes, as a standby does.
+	ReadOnly WarningType = "read_only"
+	// NotInitialized means that no member knows a store.
+	NotInitialized WarningType = "not_initialized"
+	// Restoring means that a restore is in progress, or was interrupted.
+	Restoring WarningType = "restoring"
 )

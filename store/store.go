@@ -98,6 +98,12 @@ type Info struct {
 	Lost string
 }
 
+// Forked is implemented by a store whose history can fork, so that commits may be lost.
+type Forked interface {
+	// Timeline identifies the history. It changes before the first result from another one, and does not block.
+	Timeline() uint64
+}
+
 // Errors in Outcome.Err. A transaction that fails with one of them has changed nothing.
 var (
 	// ErrConflict means that a precondition of the transaction does not hold.
@@ -128,6 +134,9 @@ var (
 	// ErrFull means that the store is out of space.
 	// It may also be the error of one transaction that would add data.
 	ErrFull = errors.New("store is full")
+	// ErrDamaged means that the store cannot read one of the records. Other records are not affected, so repeat a failed
+	// Load in parts. It may also be the error of one transaction.
+	ErrDamaged = errors.New("a record is damaged in the store")
 )
 
 // EntityID identifies an entity. For a message to a plain method, Kind is the method's service.

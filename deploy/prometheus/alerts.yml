@@ -213,14 +213,22 @@ groups:
           description: 'If one more voter fails, the store stops.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestoreatrisk
       - alert: MeshnodeStoreReplicaBroken
-        expr: meshnode_raft_directory{condition=~"failing|damaged|copied|superseded|outdated"} == 1
+        expr: meshnode_raft_directory{condition=~"failing|salvaging|damaged|copied|superseded|outdated"} == 1
         for: 2m
         labels:
           severity: warning
         annotations:
           summary: 'The store directory of {{ $labels.instance }} is {{ $labels.condition }}.'
-          description: 'The node cannot vote until its disk works and its copy is rebuilt.'
+          description: 'The store lacks this copy until its disk works and it is rebuilt.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorereplicabroken
+      - alert: MeshnodeStoreScrubOverdue
+        expr: meshnode_raft_scrub_age_seconds > 2 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The copy of the store on {{ $labels.instance }} has not been verified for two days.'
+          description: 'Damage to its file could go unnoticed.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorescruboverdue
       - alert: MeshnodeStoreDiskLow
         expr: meshnode_raft_disk_low == 1
         for: 2m

@@ -98,6 +98,8 @@ tests:
         values: 0+0x50 1+0x20
       - series: 'meshnode_reload_failing{job="meshnode", instance="b", flag="http-token"}'
         values: 0+0x50 1+0x20
+      - series: 'meshnode_raft_scrub_age_seconds{job="meshnode", instance="b"}'
+        values: 0+0x50 200000+0x20
       - series: 'meshnode_raft_disk_low{job="meshnode", instance="b"}'
         values: 0+0x50 1+0x20
       - series: 'meshnode_storage_mismatch{job="meshnode", instance="b"}'
@@ -285,8 +287,16 @@ tests:
           - exp_labels: {job: meshnode, instance: b, condition: superseded, severity: warning}
             exp_annotations:
               summary: 'The store directory of b is superseded.'
-              description: 'The node cannot vote until its disk works and its copy is rebuilt.'
+              description: 'The store lacks this copy until its disk works and it is rebuilt.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorereplicabroken
+      - eval_time: 1h
+        alertname: MeshnodeStoreScrubOverdue
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'The copy of the store on b has not been verified for two days.'
+              description: 'Damage to its file could go unnoticed.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorescruboverdue
       - eval_time: 1h
         alertname: MeshnodeStoreDiskLow
         exp_alerts:

@@ -31,7 +31,7 @@ const sections = [
   [
     "How to operate",
     "how-to",
-    "three-machines deploy choose-store run-builtin-store use-postgres use-mongodb back-up export-import " +
+    "three-machines deploy choose-store run-builtin-store use-postgres use-mongodb back-up recover export-import " +
       "secure restrict-access authorize-users rotate-keys upgrade drain balance-load overload pause fix-mistakes erase-data",
   ],
   [

@@ -101,7 +101,7 @@ func (s *Shop) restore(ctx context.Context, _ *rand.Rand, d time.Duration) {
 	s.history.begin(&s.history.discarded, period{from: b.began})
 	defer s.history.end(&s.history.discarded)
 	s.command(ctx, "restore the backup", func(c rpc.Caller) error {
-		_, err := backup.Upload(ctx, c, bytes.NewReader(b.data.Bytes()), b.summary, true)
+		_, err := backup.Upload(ctx, c, bytes.NewReader(b.data.Bytes()), b.summary, backup.Options{Replace: true, Foreign: true})
 		return err
 	})
 }

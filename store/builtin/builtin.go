@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/agreement"
+	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
@@ -95,6 +96,10 @@ type Store struct {
 	// directory.supersede. manage clears it.
 	peerConflicts atomic.Bool
 	caughtUp      atomic.Bool // this node's replica has caught up since Open, or it had none
+	needsDamaged  atomic.Bool // see survey.needsDamaged; as of this node's latest round as the leader
+	repairing     atomic.Bool // containDamage waits for a release
+	salvageLock   chan struct{}
+	scrubInterval time.Duration
 
 	stats             replica.Stats
 	denied, malformed metrics.Counter
@@ -124,9 +129,13 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 		log:     n.Logger(),
 		wake:    make(chan struct{}, 1),
 		format:  state.Format,
+
+		salvageLock:   make(chan struct{}, 1),
+		scrubInterval: replica.ScrubInterval,
 	}
 	if inside.Hooks != nil {
 		s.format = cmp.Or(inside.Hooks.StoreFormat, s.format)
+		s.scrubInterval = cmp.Or(inside.Hooks.ScrubInterval, s.scrubInterval)
 	}
 	s.ctx, s.cancel = context.WithCancel(inside.Lifetime)
 	workers := new(workerpool.Pool)
@@ -159,7 +168,7 @@ func (s *Store) openDirectory(hooks *simhook.Hooks, memory *membudget.Account) e
 		FS: hooks.FileSystem(), Dir: s.cfg.Dir, Node: s.node.Name(), Zone: s.zone, Network: s.mesh,
 		Replicas: s.cfg.Replicas, ElectionTimeout: s.cfg.ElectionTimeout, Changed: s.replicaChanged,
 		Clock: &s.clock, Format: s.format, RealLimits: hooks != nil && hooks.StoreRealLimits, Stats: &s.stats, Log: s.log,
-		Memory: memory,
+		Memory: memory, ScrubInterval: s.scrubInterval,
 	})
 	if err != nil {
 		return err
@@ -174,15 +183,21 @@ func (s *Store) register() {
 	handleForMembers(s, probeMethod, s.serveProbe)
 	handleForMembers(s, bootstrapMethod, s.serveBootstrap)
 	handleForMembers(s, retireMethod, s.serveRetire)
-	handleForMembers(s, compactMethod, s.serveCompactReplica)
+	handleForMembers(s, compactMethod, s.onReplica((*replica.Replica).Compact))
+	handleForMembers(s, scrubMethod, s.onReplica((*replica.Replica).Scrub))
+	handleForMembers(s, releaseMethod, s.serveRelease)
+	handleForMembers(s, remainsMethod, s.serveRemains)
 	handleForMembers(s, raftMethod, s.serveRaft)
 	handleForMembers(s, callMethod, s.serveCall)
 	handleStreamForMembers(s, largeRaftStream, s.serveLargeRaft)
 	handleStreamForMembers(s, largeCallStream, s.serveLargeCall)
 	handleStreamForMembers(s, snapshotStream, s.serveSnapshot)
 	handleStreamForMembers(s, exportStream, s.serveExport)
+	handleStreamForMembers(s, walkStream, s.serveWalk)
 	admin.StoreStatus.Handle(s.node, s.serveStatus)
-	admin.StoreInit.Handle(s.node, s.serveInit)
+	monitor.HandleInit(s.node, s.serveInit)
+	adminrpc.StoreVerify.Handle(s.node, s.serveVerify)
+	backup.ServeSalvage(s.node, s.salvage)
 	adminrpc.StoreRecover.Handle(s.node, s.serveRecover)
 	adminrpc.StoreCompact.Handle(s.node, s.serveCompact)
 }

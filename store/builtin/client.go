@@ -72,11 +72,16 @@ func (s *Store) commitBatch(ctx context.Context, txns []store.Txn, full bool) ([
 		}
 	}
 	reply, err := s.commitInPieces(ctx, &req)
-	if errors.Is(err, replica.ErrFull) && !full {
+	switch {
+	case errors.Is(err, replica.ErrFull) && !full:
 		return s.commitBatch(ctx, txns, true)
-	} else if err != nil {
+	case len(txns) > 1 && (errors.Is(err, replica.ErrSplit) || errors.Is(err, replica.ErrDamaged)):
+		return s.commitHalves(ctx, txns, full)
+	case len(txns) == 1 && errors.Is(err, replica.ErrDamaged):
+		return []store.Outcome{{Err: err}}, nil
+	case err != nil:
 		return nil, err
-	} else if len(reply.Outcomes) != len(txns) {
+	case len(reply.Outcomes) != len(txns):
 		return nil, state.ErrMalformed
 	}
 	for i := range outcomes {
@@ -84,6 +89,17 @@ func (s *Store) commitBatch(ctx context.Context, txns []store.Txn, full bool) ([
 			outcomes[i] = reply.Outcomes[i]
 		}
 		outcomes[i].Now = reply.Now
+	}
+	return outcomes, nil
+}
+
+func (s *Store) commitHalves(ctx context.Context, txns []store.Txn, full bool) (outcomes []store.Outcome, _ error) {
+	for half := range slices.Chunk(txns, (len(txns)+1)/2) {
+		more, err := s.commitBatch(ctx, half, full)
+		if err != nil {
+			return nil, err
+		}
+		outcomes = append(outcomes, more...)
 	}
 	return outcomes, nil
 }
@@ -144,6 +160,12 @@ func (s *Store) Info(ctx context.Context) (store.Info, error) {
 	}
 	s.clock.Observe(reply.Now.UnixMicro(), !reply.Resumed)
 	return store.Info{ID: known.Store, Now: reply.Now, Resumed: reply.Resumed, Degraded: s.whyBehind(ctx)}, nil
+}
+
+// Timeline implements store.Forked. It changes with each forced recovery.
+func (s *Store) Timeline() uint64 {
+	known, _ := s.locator.known()
+	return known.Epoch
 }
 
 // Advance implements store.Store.
@@ -253,7 +275,7 @@ func (s *Store) retry(ctx context.Context, repeatable bool, f attemptFunc) error
 			err := s.attempt(ctx, to, f)
 			if reason, refused := errors.AsType[refusal](err); refused {
 				return fmt.Errorf("%w: %s", store.ErrUnavailable, reason)
-			} else if err == nil || errors.Is(err, replica.ErrFull) {
+			} else if err == nil || errors.Is(err, replica.ErrFull) || errors.Is(err, replica.ErrSplit) || errors.Is(err, replica.ErrDamaged) {
 				s.locator.confirm(to)
 				return err
 			}

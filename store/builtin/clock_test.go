@@ -251,7 +251,7 @@ func TestBackupOfStoreThatIsAheadIsRestored(t *testing.T) {
 		clear(c.acked)
 		c.create("d", "e", "f")
 		a.addTo("kept", 5, rpc.IdempotencyKey("too early"))
-		if _, err := backup.Upload(t.Context(), c.Node("d"), &file, summary, true); err != nil {
+		if _, err := backup.Upload(t.Context(), c.Node("d"), &file, summary, backup.Options{Replace: true, Foreign: true}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Until(due) - 2*time.Second)

@@ -7,12 +7,15 @@ import (
 	"errors"
 	"io"
 	"path/filepath"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/storage/disk"
+	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
@@ -26,8 +29,9 @@ const (
 	opening    condition = "opening"
 	empty      condition = "empty"
 	running    condition = "running"
-	failing    condition = "failing"  // the disk has returned an error; the replica is opened again later
-	outdated   condition = "outdated" // the replica needs a newer version of meshnode
+	failing    condition = "failing"   // the disk has returned an error, or there is a bug; the replica is opened again later
+	outdated   condition = "outdated"  // the replica needs a newer version of meshnode
+	salvaging  condition = "salvaging" // an operator has stopped the replica, until the node restarts
 	damaged    condition = "damaged"
 	copied     condition = "copied"
 	superseded condition = "superseded" // by a forced recovery
@@ -47,8 +51,9 @@ const (
 // Invariant: only supervise touches the files. replica is set exactly while the condition is running.
 // A replica id is used at most once: each join and each restart sets next to a new random id.
 type directory struct {
-	cfg  *replica.Config
-	lock io.Closer
+	cfg      *replica.Config
+	lock     io.Closer
+	salvaged atomic.Pointer[replica.Remains] // see remains
 
 	mu            sync.Mutex
 	condition     condition
@@ -60,6 +65,7 @@ type directory struct {
 	conflictEpoch uint64             // the epoch of the recovery that the replica conflicts with, or 0
 	initializing  bool               // Init is checking that no store exists
 	failed        time.Time          // when the disk last failed
+	released      time.Time          // when release was last called for the present files
 	pending       func() error       // changes the files before they are opened again
 	interrupt     context.CancelFunc // stops the replica, or the wait before supervise opens it again
 }
@@ -93,6 +99,11 @@ func openDirectory(cfg *replica.Config) (*directory, replica.Group, error) {
 // supervise runs replicas until ctx is done, and then unlocks the directory.
 func (d *directory) supervise(ctx context.Context) {
 	defer d.lock.Close()
+	defer func() {
+		if remains := d.salvaged.Load(); remains != nil {
+			_ = remains.Close() // only read
+		}
+	}()
 	for retry := minRetry; ctx.Err() == nil; {
 		attempt, interrupt := context.WithCancel(ctx)
 		d.mu.Lock()
@@ -154,6 +165,9 @@ func (d *directory) recordExit(status *replica.Status, err error) condition {
 	switch log := d.cfg.Log; {
 	case err == nil: // the store is closed
 		d.condition = opening
+	case errors.Is(err, errSalvaging):
+		d.condition = salvaging
+		log.Warn().Msg("stopped the store's replica for a salvage")
 	case errors.Is(err, replica.ErrEmpty):
 		d.condition = empty
 		d.problem = nil
@@ -186,6 +200,7 @@ func (d *directory) replaceLocked(prepare func() error) {
 	d.stopped = nil
 	d.pending = prepare
 	d.joining = 0
+	d.released = time.Time{}
 	d.conflictEpoch = 0
 	d.interrupt()
 }
@@ -208,7 +223,8 @@ func (d *directory) statusLocked() *replica.Status {
 }
 
 func (d *directory) canJoinLocked() bool {
-	return d.condition != opening && d.condition != failing && d.condition != outdated && d.conflictEpoch == 0 && !d.initializing && time.Since(d.failed) > failureWindow
+	isBusy := slices.Contains([]condition{opening, failing, outdated, salvaging}, d.condition)
+	return !isBusy && d.conflictEpoch == 0 && !d.initializing && time.Since(d.failed) > failureWindow
 }
 
 // describe sets the fields of r that concern the directory.
@@ -219,6 +235,7 @@ func (d *directory) describe(r *report) {
 	r.Bootstrapping = d.initializing
 	r.Conflicts = d.conflictEpoch != 0
 	r.Status = d.statusLocked()
+	r.Released = time.Since(d.released) < releaseFor
 	if d.condition == opening {
 		r.Joining = d.joining
 	}
@@ -231,6 +248,17 @@ func (d *directory) describe(r *report) {
 	} else if d.canJoinLocked() {
 		r.Next = d.next
 	}
+}
+
+// release offers the directory for a rebuild, if it can join with the id next.
+func (d *directory) release(next uint64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if next != d.next || !d.canJoinLocked() {
+		return false
+	}
+	d.released = time.Now()
+	return true
 }
 
 // join makes the directory a new learner, if id is the one that it has proposed. A packet for that
@@ -294,15 +322,20 @@ func (d *directory) setInitializing(initializing bool) (changed bool) {
 
 // bootstrap makes the directory the only voter of a new group. It must hold the replica with the id
 // source, or be empty if source is 0. bootstrap returns when the replica runs or has failed.
-func (d *directory) bootstrap(ctx context.Context, group replica.Group, source uint64) error {
+func (d *directory) bootstrap(ctx context.Context, group replica.Group, source uint64, first ...store.Txn) error {
 	d.mu.Lock()
 	status := d.statusLocked()
 	if source == 0 && d.condition != empty || source != 0 && (status == nil || status.ID != source) {
 		d.mu.Unlock()
 		return errors.New("the directory has changed meanwhile; try again")
 	}
-	d.replaceLocked(func() error { return replica.Bootstrap(d.cfg, replica.Identity{Group: group, ID: newID()}) })
+	d.replaceLocked(func() error { return replica.Bootstrap(d.cfg, replica.Identity{Group: group, ID: newID()}, first...) })
 	d.mu.Unlock()
+	return d.awaitOpen(ctx)
+}
+
+// awaitOpen returns why the replica does not run, once that is known.
+func (d *directory) awaitOpen(ctx context.Context) error {
 	for pause.For(ctx, 5*time.Millisecond) {
 		d.mu.Lock()
 		current := d.condition

@@ -23,5 +23,5 @@
 //     different times, so that a majority stays fast. replica/rotation.go shortens a long log.
 //
 // Large states and deletions are split, so that other commits pass between their steps (large.go). state/state.go lists
-// the tables.
+// the tables. repair.go rebuilds a damaged replica, and salvage.go merges them if none is whole.
 package builtin

@@ -49,8 +49,9 @@ type cluster struct {
 	serve func(*node.Node, store.Store)
 	keys  atomic.Int64
 
-	realLimits bool  // see simhook.Hooks.StoreRealLimits
-	memory     int64 // node.Limits.Memory
+	realLimits bool          // see simhook.Hooks.StoreRealLimits
+	day        time.Duration // see simhook.Hooks.ScrubInterval
+	memory     int64         // node.Limits.Memory
 
 	mu     sync.Mutex
 	disks  map[string]*faulty.FS
@@ -88,7 +89,7 @@ func subScenario(t *testing.T, name any, f func(t *testing.T, c *cluster)) {
 func (c *cluster) nodeConfig(h testcluster.Host) node.Config {
 	fsys, network := c.disk(h.Name).Kill(), h.Network.(simhook.Network)
 	c.setDisk(h.Name, fsys)
-	network.Hooks = &simhook.Hooks{Disk: fsys, StoreRealLimits: c.realLimits, Skew: func() time.Duration {
+	network.Hooks = &simhook.Hooks{Disk: fsys, StoreRealLimits: c.realLimits, ScrubInterval: c.day, Skew: func() time.Duration {
 		skew, _ := c.skews.LoadOrStore(h.Name, time.Duration(0))
 		return skew.(time.Duration)
 	}}

@@ -19,8 +19,8 @@ var errNotReplaced = errors.New("no spare has taken over this node's copy of the
 const leaveElections = 8
 
 // leave delays the exit of a voter's node until the leadership is handed off. If the other voters could
-// not lose another, it also waits until a spare has replaced it. It fails if there is a spare, but time
-// runs out or the store has no leader. Without a spare it only warns, because waiting cannot help.
+// not lose another, it also waits until a spare has replaced it. It fails if there is a spare, but the
+// store has no majority without this node. Without a spare it only warns, because waiting cannot help.
 func (s *Store) leave(ctx context.Context) error {
 	if deadline, ok := ctx.Deadline(); ok { // reserve a quarter of the time for the node's own shutdown
 		var cancel context.CancelFunc
@@ -57,9 +57,18 @@ func (s *Store) leave(ctx context.Context) error {
 			return nil
 		}
 		if expired {
-			return errNotReplaced
+			return s.leaveEarly(v)
 		}
 	}
+}
+
+// leaveEarly fails unless the remaining voters can complete the spare's copy without this node.
+func (s *Store) leaveEarly(v *survey) error {
+	if v.config.Slack(v.isWhole) < 0 {
+		return errNotReplaced
+	}
+	s.log.Warn().Msg("leaving while a spare still copies the store from the other voters; keep this data directory until 'meshnode store status' succeeds")
+	return nil
 }
 
 func (v *survey) isVoter(r *report) bool {

@@ -2,6 +2,7 @@ package builtin
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -38,6 +39,7 @@ func (s *Store) manage() {
 			wait = s.manageOnce(r, &nextFull)
 		} else {
 			s.peerConflicts.Store(false)
+			s.needsDamaged.Store(false)
 			if r != nil && r.Status().Leader == 0 {
 				pause.Wake(s.locator.wanted) // the replica may have been removed or superseded
 			}
@@ -81,12 +83,13 @@ func (s *Store) manageOnce(r *replica.Replica, nextFull *time.Time) (wait time.D
 		*nextFull = time.Time{}
 		return idleRound
 	}
+	s.containDamage(r, v)
 	if change := situation.Plan(); !change.IsZero() {
 		r.Reconfigure(s.ctx, leader, change)
 		*nextFull = time.Time{}
 		return busyRound
 	}
-	if situation.IsSettled() {
+	if situation.IsSettled() && !v.any((*report).isDamaged) {
 		s.upgradeFormat(r, v, leader)
 		return min(settledInterval, time.Until(*nextFull))
 	}
@@ -132,17 +135,19 @@ func (s *Store) situation(v *survey) (*roster.Situation, *replica.Status) {
 	situation := &roster.Situation{Leader: status.ID, Target: v.replicas(), ReplaceAfter: s.cfg.ReplaceAfter}
 	for _, m := range status.Config.Members {
 		progress := status.Progress[m.ID]
+		unwanted := s.isCordoned(m.Node)
 		if r := v.reports[m.Node]; r != nil {
 			m.Zone = r.Zone
+			unwanted = unwanted || r.runs(m.ID) && (r.isDamaged() || r.Released)
 		} else if m.Voter && progress.Silent < s.cfg.ElectionTimeout { // it runs, but its Config.Replicas is unknown
 			situation.Target = max(situation.Target, status.Config.Voters())
 		}
 		situation.Replicas = append(situation.Replicas, roster.Replica{
-			Member: m, Presence: v.presence(m), Silent: progress.Silent, CaughtUp: progress.CaughtUp, Cordoned: s.isCordoned(m.Node),
+			Member: m, Presence: v.presence(m), Silent: progress.Silent, CaughtUp: progress.CaughtUp, Cordoned: unwanted,
 		})
 	}
-	for _, name := range v.nodes(func(r *report) bool { return isSpare(r, status) }) {
-		if !s.isCordoned(name) {
+	for _, name := range slices.Sorted(maps.Keys(v.reports)) {
+		if !s.isCordoned(name) && !leader.isDamaged() && v.isSpare(name, status) { // A damaged leader cannot send a snapshot.
 			situation.Spares = append(situation.Spares, roster.Member{ID: v.reports[name].Next, Node: name, Zone: v.reports[name].Zone})
 		}
 	}
@@ -155,10 +160,14 @@ func (s *Store) isCordoned(name string) bool {
 }
 
 // isSpare reports whether the leader may add a node as a learner, which empties its directory.
-func isSpare(r *report, leader *replica.Status) bool {
+func (v *survey) isSpare(name string, leader *replica.Status) bool {
+	r := v.reports[name]
 	_, invited := leader.Config.Member(r.Next)
-	member := slices.ContainsFunc(leader.Config.Members, func(m roster.Member) bool { return r.runs(m.ID) && !r.Status.NoRoom })
-	return r.Next != 0 && !invited && !member && !r.Leaving && r.Format >= leader.Format && (r.Route.Store == 0 || r.Route.Group == leader.Group)
+	hasData := slices.ContainsFunc(leader.Config.Members, func(m roster.Member) bool { return r.runs(m.ID) || m.Node == name && m.Votes() && r.needsRebuild() })
+	if hasData && (!r.Released || r.Status.Leads() || !v.canSpare(name)) {
+		return false
+	}
+	return r.Next != 0 && !invited && !r.Leaving && r.Format >= leader.Format && (r.Route.Store == 0 || r.Route.Group == leader.Group)
 }
 
 // replicas returns the requested number of voters: the highest among the voters' nodes, so that one

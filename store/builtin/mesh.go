@@ -21,6 +21,9 @@ var (
 	bootstrapMethod = rpc.NewMethod[bootstrapRequest, struct{}]("mesh.StoreBootstrap", rpc.Requires(rpc.RoleAdmin))
 	retireMethod    = rpc.NewMethod[replica.Group, struct{}]("mesh.StoreRetire", rpc.Requires(rpc.RoleAdmin))
 	compactMethod   = rpc.NewMethod[struct{}, struct{}]("mesh.StoreCompactReplica", rpc.Requires(rpc.RoleAdmin))
+	scrubMethod     = rpc.NewMethod[struct{}, struct{}]("mesh.StoreScrub", rpc.Requires(rpc.RoleAdmin))
+	releaseMethod   = rpc.NewMethod[uint64, struct{}]("mesh.StoreRelease", rpc.Requires(rpc.RoleAdmin))
+	remainsMethod   = rpc.NewMethod[struct{}, replica.Position]("mesh.StoreRemains", rpc.Requires(rpc.RoleAdmin))
 	raftMethod      = rpc.NewMethod[[]byte, struct{}](wire.RaftMethod, rpc.Inline(), rpc.Requires(rpc.RoleAdmin), rpc.MethodPriority(rpc.Critical))
 	callMethod      = rpc.NewMethod[[]byte, []byte]("mesh.StoreCall", rpc.Requires(rpc.RoleAdmin), rpc.MethodPriority(rpc.Critical))
 
@@ -28,6 +31,7 @@ var (
 	largeCallStream = rpc.NewStream[[]byte, []byte]("mesh.StoreCallLarge", rpc.Requires(rpc.RoleAdmin), rpc.MethodPriority(rpc.Critical))
 	snapshotStream  = rpc.NewStream[[]byte, []byte]("mesh.StoreSnapshot", rpc.Requires(rpc.RoleAdmin))
 	exportStream    = rpc.NewStream[[]byte, []byte]("mesh.StoreExport", rpc.Requires(rpc.RoleAdmin))
+	walkStream      = rpc.NewStream[[]byte, []byte]("mesh.StoreWalk", rpc.Requires(rpc.RoleAdmin))
 )
 
 // checkMember returns the name of the calling member, or an error for any other caller.

@@ -15,9 +15,9 @@ func gauge(on bool) float64 {
 
 func (s *Store) collect(out *metrics.Sink) {
 	r := s.report()
-	out.Family("meshnode_raft_directory", "1 for the condition of this node's directory of the built-in store. Alert on any but opening, empty and running.", "condition")
-	for _, c := range []condition{opening, empty, running, failing, outdated, damaged, copied, superseded} {
-		out.Gauge(gauge(r.Condition == c), string(c))
+	out.Family("meshnode_raft_directory", "1 for the condition of this node's directory of the built-in store. A copy can be both running and damaged. Alert on any but opening, empty and running.", "condition")
+	for _, c := range []condition{opening, empty, running, failing, outdated, salvaging, damaged, copied, superseded} {
+		out.Gauge(gauge(r.Condition == c || c == damaged && r.isDamaged()), string(c))
 	}
 	status := r.Status
 	if r.Condition != running {
@@ -59,6 +59,10 @@ func collectReplica(out *metrics.Sink, status *replica.Status) {
 	out.Family("meshnode_raft_disk_free_bytes", "Free space on the replica's volume, including the space that it has reserved. Alert if its trend reaches zero.")
 	if status != nil && status.Free > 0 {
 		out.Gauge(float64(status.Free))
+	}
+	out.Family("meshnode_raft_scrub_age_seconds", "Time since the last complete scrub of this node's replica began. There is one each day.")
+	if status != nil {
+		out.Gauge(status.ScrubAge.Seconds())
 	}
 	out.Family("meshnode_raft_size_bytes", "Size of the replica's database and redo log.")
 	if status != nil {

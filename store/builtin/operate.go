@@ -11,8 +11,11 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 )
 
@@ -28,14 +31,17 @@ const initTimeout = 5 * time.Second
 // Call Init once in the life of a cluster, and not at every start: it can only ask the members that
 // it knows, so on a node that is cut off from the rest it would create a second store. It fails with
 // ErrInitialized if a member knows a store, and with another error if one does not answer.
-func (s *Store) Init(ctx context.Context) error {
+func (s *Store) Init(ctx context.Context) error { return s.create(ctx, false) }
+
+// create is Init. With forRestore, the store serves nothing until a backup is restored into it.
+func (s *Store) create(ctx context.Context, forRestore bool) error {
 	for ready, why := s.node.Ready(); !ready; ready, why = s.node.Ready() {
 		if s.isLeaving() || !pause.For(ctx, 10*time.Millisecond) {
 			return rpc.Errorf(rpc.Unavailable, "the node is not ready: %s", why)
 		}
 	}
 	for began := time.Now(); ; { // the jitter separates concurrent attempts
-		again, err := s.tryInit(ctx)
+		again, err := s.tryInit(ctx, forRestore)
 		if !again || time.Since(began) > initTimeout || !pause.For(ctx, 10*time.Millisecond+time.Duration(newID()%uint64(200*time.Millisecond))) {
 			return err
 		}
@@ -45,7 +51,7 @@ func (s *Store) Init(ctx context.Context) error {
 // tryInit makes this node the first voter, or asks another if this one has no directory. Each node
 // that tries sets a flag before it probes the others, so of two that know each other, at least one
 // sees the other's flag or store.
-func (s *Store) tryInit(ctx context.Context) (again bool, err error) {
+func (s *Store) tryInit(ctx context.Context, forRestore bool) (again bool, err error) {
 	if s.dir != nil {
 		if !s.dir.setInitializing(true) {
 			return true, rpc.Errorf(rpc.Unavailable, "the store is being initialized already")
@@ -54,7 +60,7 @@ func (s *Store) tryInit(ctx context.Context) (again bool, err error) {
 	}
 	v := s.surveyAll(ctx)
 	if known := v.nodes(func(r *report) bool {
-		return r.Route.Store != 0 || r.Status != nil || r.Condition == damaged || r.Condition == superseded
+		return r.Route.Store != 0 || r.Status != nil || r.isDamaged() || r.Condition == superseded
 	}); len(known) > 0 {
 		return false, fmt.Errorf("%w: it is known to %s", ErrInitialized, strings.Join(known, ", "))
 	}
@@ -71,15 +77,21 @@ func (s *Store) tryInit(ctx context.Context) (again bool, err error) {
 	if err := monitor.CheckUnbound(ctx, s.node); err != nil {
 		return false, err
 	}
+	method := admin.StoreInit
+	var first []store.Txn
+	if forRestore {
+		method = adminrpc.StoreInitForRestore
+		first = append(first, sysrecord.RestoreMarker.Put(0, nil))
+	}
 	if s.dir != nil {
 		s.clock.Observe(v.medianWall(), true)
-		return false, s.dir.bootstrap(ctx, replica.Group{Store: newID()}, 0)
+		return false, s.dir.bootstrap(ctx, replica.Group{Store: newID()}, 0, first...)
 	}
 	candidates := v.nodes(func(r *report) bool { return r.Condition == empty })
 	if len(candidates) == 0 {
 		return false, rpc.Errorf(rpc.FailedPrecondition, "no member can hold the store; start nodes with a data directory (--data-dir)")
 	}
-	if _, err = admin.StoreInit.Call(ctx, s.mesh.caller, nil, rpc.Peer(candidates[0])); errors.Is(err, rpc.AlreadyExists) {
+	if _, err = method.Call(ctx, s.mesh.caller, nil, rpc.Peer(candidates[0])); errors.Is(err, rpc.AlreadyExists) {
 		return false, ErrInitialized
 	}
 	return false, err
@@ -95,40 +107,11 @@ func (v *survey) medianWall() int64 {
 	return walls[(len(walls)-1)/2]
 }
 
-func (s *Store) serveInit(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
-	if err := s.Init(ctx); errors.Is(err, ErrInitialized) {
+func (s *Store) serveInit(ctx context.Context, forRestore bool) (*admin.StoreStatusReply, error) {
+	if err := s.create(ctx, forRestore); errors.Is(err, ErrInitialized) {
 		return nil, rpc.Errorf(rpc.AlreadyExists, "%v", err)
 	} else if err != nil {
 		return nil, err
 	}
 	return s.serveStatus(ctx, nil)
-}
-
-// serveCompact compacts one replica after the other, so that at most one is slowed down.
-func (s *Store) serveCompact(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
-	v := s.surveyAll(ctx)
-	if len(v.config.Members) == 0 {
-		return nil, rpc.Errorf(rpc.Unavailable, "%v", v.outage())
-	}
-	var failed []string
-	for _, m := range v.config.Members {
-		if _, err := compactMethod.Call(ctx, s.mesh.caller, nil, rpc.Peer(m.Node), rpc.Timeout(time.Hour)); err != nil {
-			failed = append(failed, fmt.Sprintf("%s (%s)", m.Node, rpc.AsError(err).Message))
-		}
-	}
-	if len(failed) > 0 {
-		return nil, rpc.Errorf(rpc.Unavailable, "cannot compact the copy on %s", strings.Join(failed, ", "))
-	}
-	return s.serveStatus(ctx, nil)
-}
-
-func (s *Store) serveCompactReplica(ctx context.Context, _ string, _ *struct{}) (*struct{}, error) {
-	r := s.dir.current()
-	if r == nil {
-		return nil, rpc.Errorf(rpc.Unavailable, "its replica does not run")
-	}
-	if err := r.Compact(ctx); err != nil {
-		return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
-	}
-	return nil, nil
 }

@@ -68,6 +68,9 @@ func (s *Store) serveRetire(_ context.Context, _ string, group *replica.Group) (
 
 func (s *Store) serveRecover(ctx context.Context, req *adminrpc.StoreRecoverRequest) (*adminrpc.StoreRecoverReply, error) {
 	v := s.surveyAll(ctx)
+	if leader := v.leader(); req.Force && req.Keep == "" && leader != nil && v.route.Epoch != 0 && !leader.Status.Writable && v.describeSplitBrain() == "" {
+		return &adminrpc.StoreRecoverReply{Node: v.route.Leader, Index: leader.Status.Last, Lost: []string{}}, nil // A repeat has nothing left to do.
+	}
 	name, err := v.recoverySource(req.Keep)
 	if err != nil {
 		return nil, err
@@ -120,7 +123,7 @@ func (v *survey) recoverySource(keep string) (name string, err error) {
 		return "", rpc.Errorf(rpc.Unavailable, "%s is still opening its copy; try again", busy[0])
 	}
 	copies := v.nodes(func(r *report) bool {
-		return r.Status != nil && r.Status.Store == v.route.Store && r.Status.Applied > 0
+		return r.Status != nil && r.Status.Store == v.route.Store && r.Status.Applied > 0 && r.Status.Damage == ""
 	})
 	switch split := v.describeSplitBrain(); {
 	case keep == "":
@@ -151,6 +154,8 @@ func (v *survey) whyNotRecover(copies int) string {
 		return v.isUp(m) || r != nil && (r.Full || r.Condition == outdated)
 	}
 	switch {
+	case v.needsSalvage():
+		return salvageAdvice
 	case hasLeader || v.outage() == nil:
 		return "the store has a leader or a majority of its voters, and needs no recovery; if they have just failed, try again in a few seconds"
 	case len(v.config.Members) > 0 && v.config.Slack(repairable) >= 0:
@@ -158,9 +163,9 @@ func (v *survey) whyNotRecover(copies int) string {
 	case v.route.Store == 0 && !v.any(func(r *report) bool { return r.Problem != "" }):
 		return fmt.Sprintf("there is nothing to recover: %v", v.outage())
 	case copies == 0 && v.any(func(r *report) bool { return r.Condition == superseded }):
-		return "the reachable copies predate an earlier recovery; start the nodes that it has moved the store to, or see docs/how-to/run-builtin-store.md"
+		return "the reachable copies predate an earlier recovery; start the nodes that it has moved the store to, or see docs/how-to/recover.md"
 	case copies == 0:
-		return "no reachable node has a usable copy of the store; start a new cluster with empty directories, and restore a backup"
+		return "no reachable node has a usable copy of the store; start a new cluster with empty directories, and run 'meshnode store init --from BACKUP'"
 	}
 	return ""
 }

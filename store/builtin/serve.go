@@ -63,6 +63,8 @@ const (
 	replyRefused          // the reason
 	replyTooLarge         // nothing; the request is a read that must use a stream
 	replyFull             // nothing
+	replySplit            // nothing
+	replyDamaged          // nothing
 )
 
 var errTooLarge = errors.New("the reply needs a stream")
@@ -81,6 +83,10 @@ func encodeReply(reply []byte, err error) ([]byte, error) {
 		return []byte{replyNotLeader}, nil
 	case errors.Is(err, replica.ErrFull):
 		return []byte{replyFull}, nil
+	case errors.Is(err, replica.ErrSplit):
+		return []byte{replySplit}, nil
+	case errors.Is(err, replica.ErrDamaged):
+		return []byte{replyDamaged}, nil
 	case err != nil:
 		return nil, err
 	}
@@ -101,6 +107,10 @@ func decodeReply(reply []byte, err error) ([]byte, error) {
 			return nil, refusal(reply[:last])
 		case replyFull:
 			return nil, replica.ErrFull
+		case replySplit:
+			return nil, replica.ErrSplit
+		case replyDamaged:
+			return nil, replica.ErrDamaged
 		case replyTooLarge:
 			return nil, errTooLarge
 		}
@@ -118,6 +128,9 @@ func (s *Store) execute(ctx context.Context, group replica.Group, request []byte
 		return nil, errSplitBrain
 	}
 	reply, err := r.Execute(ctx, request, w)
+	if errors.Is(err, replica.ErrDamaged) && !s.needsDamaged.Load() {
+		return nil, replica.ErrNotLeader // A whole voter is about to lead.
+	}
 	if errors.Is(err, replica.ErrTooFewVoters) {
 		return nil, refusal(tooFewVoters(r.Status(), s.cfg.Replicas))
 	}
@@ -198,7 +211,9 @@ func (s *Store) serveExport(ctx context.Context, _ string, b blobs) error {
 	if err := b.send([]byte{replyOK}); err != nil {
 		return err
 	}
-	return state.Export(snapshot, b.send)
+	err = state.Export(snapshot, b.send)
+	r.ReportDamage(err)
+	return err
 }
 
 // acceptPacket parses a packet, and returns the replica that it is for, or nil if that does not run

@@ -3,12 +3,14 @@ package builtin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
+	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
 )
 
@@ -27,11 +29,18 @@ func (s *Store) serveStatus(ctx context.Context, _ *struct{}) (*admin.StoreStatu
 		reply.Problem = "no leader is reachable; the voters may be electing one"
 	}
 	reply.Problem = cmp.Or(v.describeSplitBrain(), reply.Problem)
+	if reply.Problem != "" {
+		reply.Cause = v.cause()
+	}
 	for _, m := range v.config.Members {
 		n := v.describeReplica(m)
 		if reply.Nodes = append(reply.Nodes, n); n.Problem != "" && m.Votes() {
 			text := fmt.Sprintf("the copy on %s is at risk: %s", n.Node, n.Problem)
-			reply.Warnings = append(reply.Warnings, admin.Warning{Type: admin.ReplicaAtRisk, Node: n.Node, Text: text})
+			reply.Warnings = append(reply.Warnings, admin.Warning{Type: v.riskOf(m), Node: n.Node, Text: text})
+		}
+		if n.ScrubAge > 2*s.scrubInterval.Seconds() {
+			text := fmt.Sprintf("the copy on %s has not been verified for %.0f hours", n.Node, n.ScrubAge/time.Hour.Seconds())
+			reply.Warnings = append(reply.Warnings, admin.Warning{Type: admin.ScrubOverdue, Node: n.Node, Text: text})
 		}
 	}
 	if voters := v.config.Voters(); reply.Problem == "" && voters < reply.Replicas {
@@ -58,6 +67,40 @@ func (s *Store) serveStatus(ctx context.Context, _ *struct{}) (*admin.StoreStatu
 	return reply, nil
 }
 
+// cause returns why the store rejects writes.
+func (v *survey) cause() admin.WarningType {
+	switch leader := v.leader(); {
+	case v.describeSplitBrain() != "":
+		return admin.TwoHistories
+	case v.any(func(r *report) bool { return r.Condition == salvaging }):
+		return admin.Salvaged
+	case v.needsSalvage():
+		return admin.NoWholeCopy
+	case leader != nil && leader.Status.Full, errors.Is(v.outage(), store.ErrFull):
+		return admin.DiskFull
+	case leader != nil:
+		return admin.VotersMissing
+	case v.route.Store == 0:
+		return admin.NotInitialized
+	}
+	return admin.MajorityLost
+}
+
+// riskOf returns the cause of a voter's problem.
+func (v *survey) riskOf(m roster.Member) admin.WarningType {
+	switch r := v.reports[m.Node]; {
+	case r != nil && r.Condition == salvaging:
+		return admin.Salvaged
+	case r.isDamaged() && v.needsSalvage():
+		return admin.NoWholeCopy
+	case r.isDamaged():
+		return admin.ReplicaDamaged
+	case r != nil && r.Full, r.runs(m.ID) && r.Status.LowSpace:
+		return admin.DiskFull
+	}
+	return admin.ReplicaAtRisk
+}
+
 func (v *survey) describeReplica(m roster.Member) admin.StoreNode {
 	n := admin.StoreNode{Node: m.Node, Zone: m.Zone, Replica: fmt.Sprintf("%016x", m.ID), Role: "learner"}
 	if m.Votes() {
@@ -69,6 +112,7 @@ func (v *survey) describeReplica(m roster.Member) admin.StoreNode {
 		n.Zone = r.Zone
 		n.Bytes = r.Status.Bytes
 		n.Free = r.Status.Free
+		n.ScrubAge = r.Status.ScrubAge.Seconds()
 		for _, other := range v.reports {
 			if other.Status != nil && other.Status.Group == r.Status.Group && other.Status.Last > r.Status.Last {
 				n.Lag = max(n.Lag, other.Status.Last-r.Status.Last)
@@ -92,6 +136,9 @@ func (v *survey) describeReplica(m roster.Member) admin.StoreNode {
 	case r.runs(m.ID) && r.Status.Deleted:
 		n.Healthy = false
 		n.Problem = "its files were deleted; it is writing them again"
+	case r.runs(m.ID) && r.isDamaged():
+		n.Damaged = true
+		n.Problem = r.Status.Damage
 	case n.Healthy && r.runs(m.ID) && r.Status.LowSpace:
 		n.Problem = "its disk is nearly full"
 	case n.Healthy:

@@ -22,7 +22,7 @@ import (
 // probe asks a node for its report, and carries the sender's latest route.
 type probe struct {
 	Route  route
-	Urgent bool // the sender is shutting down or conflicts with a recovery, so the leader should act now
+	Urgent bool // the sender is shutting down, is released, or conflicts with a recovery, so the leader should act now
 }
 
 // report describes a node's part in the store.
@@ -43,6 +43,7 @@ type report struct {
 	Joining       uint64 // the id of the new learner that it is opening, or 0
 	Bootstrapping bool   // Init is in progress
 	Conflicts     bool   // see directory.supersede
+	Released      bool   // the leader may rebuild its replica in place; see repair.go
 }
 
 // runs reports whether the node runs the replica with the given id. r may be nil.
@@ -103,7 +104,8 @@ func (s *Store) survey(ctx context.Context, nodes ...string) *survey {
 	}
 	slices.Sort(nodes)
 	result := &survey{reports: make(map[string]*report)}
-	req := &probe{Route: known, Urgent: s.isLeaving() || s.dir.conflicts()}
+	own := s.report()
+	req := &probe{Route: known, Urgent: own.Leaving || own.Conflicts || own.Released}
 	var mu sync.Mutex
 	var probes sync.WaitGroup
 	slots := make(chan struct{}, maxProbes)
@@ -183,7 +185,7 @@ func (v *survey) leader() *report {
 // presence classifies a replica by its node's report.
 func (v *survey) presence(m roster.Member) roster.Presence {
 	switch r := v.reports[m.Node]; {
-	case r == nil || r.Condition == "" || r.Condition == failing || r.Condition == outdated:
+	case r == nil || r.Condition == "" || r.Condition == failing || r.Condition == outdated || r.Condition == salvaging:
 		return roster.Absent
 	case r.Condition != opening && !r.runs(m.ID) && r.Next != m.ID, r.Joining != 0 && r.Joining != m.ID, r.runs(m.ID) && r.Status.NoRoom:
 		return roster.Disowned

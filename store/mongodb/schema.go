@@ -86,15 +86,24 @@ func indexes() []mongo.IndexModel {
 
 // Init creates the store unless it exists, and shards it if the URL leads to routers. Call it once in the life of a
 // cluster, and not at every start: a mistyped database would then be an empty store instead of an error.
-func (s *Store) Init(ctx context.Context) error { return s.run(ctx, s.create) }
+func (s *Store) Init(ctx context.Context) error {
+	return s.run(ctx, func(ctx context.Context) error { return s.create(ctx, nil) })
+}
 
-func (s *Store) create(ctx context.Context) error {
+// InitWith is Init for a store that has one empty entity from its first instant. It is unstable: only a restore needs it.
+func (s *Store) InitWith(ctx context.Context, id store.EntityID) error {
+	head := &document{ID: headID(id), Type: typeHead, Version: 1, Last: 1, Coverage: entityKey(id.Kind, "")}
+	return s.run(ctx, func(ctx context.Context) error { return s.create(ctx, head) })
+}
+
+func (s *Store) create(ctx context.Context, first *document) error {
 	sharded, err := s.checkServers(ctx)
 	if err != nil {
 		return err
 	}
 	_, _, err = s.identify(ctx)
-	if err != nil && !errors.Is(err, store.ErrNotInitialized) {
+	isNew := errors.Is(err, store.ErrNotInitialized)
+	if err != nil && !isNew {
 		return err
 	}
 
@@ -122,6 +131,11 @@ func (s *Store) create(ctx context.Context) error {
 	now, err := s.serverTime(ctx)
 	if err != nil {
 		return err
+	}
+	if isNew && first != nil {
+		if _, err := s.records.InsertOne(ctx, first); err != nil && !mongo.IsDuplicateKeyError(err) {
+			return err
+		}
 	}
 	// This comes last, so that an interrupted Init leaves no store.
 	insert := bson.M{"$setOnInsert": metadata{ID: random(1 << 62), Format: format, Confirmed: now}}

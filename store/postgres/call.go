@@ -98,7 +98,7 @@ func (s *Store) run(ctx context.Context, verb, routine string, a *args, read fun
 	err := s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 	needsMigration := hasCode(err, codeOtherVersion, codeNoSchema, codeNoRoutine)
 	if needsMigration {
-		err = s.migrate(ctx, false)
+		err = s.migrate(ctx, false, "")
 		if err == nil {
 			err = s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 		}

@@ -186,6 +186,13 @@ func (f *failover) hasPositions() bool {
 	return f.timeline != 0
 }
 
+// Timeline implements store.Forked. It is 0 until the first promotion. Behind a pooler, it follows with the next Info.
+func (s *Store) Timeline() uint64 {
+	s.failover.mu.Lock()
+	defer s.failover.mu.Unlock()
+	return uint64(max(s.failover.timeline, 1) - 1)
+}
+
 // findLoss returns store.Info.Lost. It asks the server, because a connection to a pooler outlives a failover.
 func (s *Store) findLoss(ctx context.Context) (lost string, err error) {
 	if s.failover.hasPositions() {

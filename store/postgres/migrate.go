@@ -63,7 +63,15 @@ END $script$`
 
 // Init creates the store unless it exists. Call it once in the life of a cluster, and not at every start:
 // a mistyped schema would then be an empty store instead of an error.
-func (s *Store) Init(ctx context.Context) error { return classify(s.migrate(ctx, true)) }
+func (s *Store) Init(ctx context.Context) error { return classify(s.migrate(ctx, true, "")) }
+
+// InitWith is Init for a store that has one empty entity from its first instant. It is unstable: only a restore needs it.
+func (s *Store) InitWith(ctx context.Context, id store.EntityID) error {
+	const insert = `IF installed = 0 THEN
+    INSERT INTO %s.entities (version, schema, kind, key, state) VALUES (1, 0, decode('%x', 'hex'), decode('%x', 'hex'), '');
+  END IF;`
+	return classify(s.migrate(ctx, true, fmt.Sprintf(insert, s.schema, id.Kind, id.Key)))
+}
 
 // checkName fails if the routines were installed under another name of the schema. They refer to their tables by that
 // name, so they would fail, or use the tables of a store that has the name now.
@@ -84,13 +92,14 @@ func (s *Store) checkName(ctx context.Context) error {
 
 // migrate brings the schema to schemaVersion, and creates it if create is set. Nodes that do so at once wait for each
 // other's lock on the table migrations. Before that table exists, all but one fail to create it, and try again.
-func (s *Store) migrate(ctx context.Context, create bool) error {
+// lastStep is PL/pgSQL for the same transaction.
+func (s *Store) migrate(ctx context.Context, create bool, lastStep string) error {
 	const (
 		codeDuplicateSchema = "42P06"
 		codeDuplicateTable  = "42P07"
 		codeDuplicateType   = "42710"
 	)
-	script := fmt.Sprintf(migrationScript, schemaVersion, s.migrationSteps(), s.schema, create, firstVersion)
+	script := fmt.Sprintf(migrationScript, schemaVersion, s.migrationSteps()+lastStep, s.schema, create, firstVersion)
 	run := func(ctx context.Context, conn *pgx.Conn) error { return conn.PgConn().Exec(ctx, script).Close() }
 	return s.retry(ctx, run, codeUnique, codeDeadlock, codeDuplicateSchema, codeDuplicateTable, codeDuplicateType)
 }

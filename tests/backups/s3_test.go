@@ -211,10 +211,10 @@ func TestS3BackupSurvivesTheLossOfAllNodes(t *testing.T) {
 	testkit.Eventually(t, testkit.Timeout, "a timer fires", b.hasMailed)
 
 	b.expect(restore+" --force", 1, "several stores")
-	b.expect(restore+" --dry-run --store-id "+first.ID, 0, "would restore 8 entities")
+	b.expect(restore+" --force --dry-run --store-id "+first.ID, 0, "would restore 8 entities")
 	manual := "store backup s3://acme-backups/manual.backup"
 	b.expect(manual+" --encrypt-to "+publicKey, 0, "wrote 8 entities")
 	b.expect(manual, 1, "it is unchanged")
-	b.expect("store restore s3://acme-backups/manual.backup --dry-run --identity "+keyFile, 0, "would restore 8 entities")
-	b.expect(`store backup - | "$0" store restore - --dry-run`, 0, "would restore 8 entities")
+	b.expect("store restore s3://acme-backups/manual.backup --force --dry-run --identity "+keyFile, 0, "would restore 8 entities")
+	b.expect(`store backup - | "$0" store restore - --force --dry-run`, 0, "would restore 8 entities")
 }

@@ -20,6 +20,8 @@ app:
 store:
   # builtin (a StatefulSet with volumes), or postgres or mongodb (a Deployment).
   type: builtin
+  # Create an empty store. Turn this off to create it with "meshnode store init --from BACKUP".
+  init: true
   builtin:
     replicas: 3
     size: 10Gi

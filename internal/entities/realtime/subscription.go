@@ -46,6 +46,7 @@ type subscription struct {
 	open       bool             // the subscriber has had a message, here or on another node
 	events     *feed.Subscriber
 	cursor     entityrpc.Cursor // after the latest event
+	rewinds    uint64           // see withRewinds
 
 	// These are nil without presence.
 	presence    *presence.Member
@@ -79,6 +80,12 @@ func (rt *Kind) subscribe(ctx context.Context, stream *rpc.ServerStream[entityrp
 		return err
 	} else if req.OnlySet {
 		return stream.Send(&entityrpc.Event{Type: entityrpc.TypePresence, Reset: true, Set: rt.rosters.Get(c.Key)})
+	}
+	if rt.kind.Durable() {
+		s.rewinds = rt.kind.Store().Rewinds()
+	}
+	if req.After != nil {
+		*req.After = s.withRewinds(*req.After)
 	}
 	for retries := 0; !rt.kind.Backend().SyncFeed(c, s.events) && !s.events.HasReached(req.After); retries++ {
 		if retries == maxFeedRetries || !durable.BackOff(ctx, retries) {
@@ -217,11 +224,21 @@ func (s *subscription) send(e *entityrpc.Event) error {
 }
 
 func (s *subscription) sendEvent(e *entityrpc.Event) error {
+	e.Cursor = s.withRewinds(e.Cursor)
 	data, addressed := entityrpc.Deliver(e.Data, &s.subscriber)
 	if e.Data, s.cursor = data, e.Cursor; !addressed { // move its cursor, or the next owner would report a gap
 		*e = entityrpc.Event{Type: entityrpc.TypeOpen, Cursor: e.Cursor}
 	}
 	return s.send(e)
+}
+
+// withRewinds converts a cursor of the feed to one for the subscriber, and back. A store that has gone back in time uses
+// positions again, so a cursor from before must match none of them, which gives a gap.
+func (s *subscription) withRewinds(c entityrpc.Cursor) entityrpc.Cursor {
+	if c.Position.Seq != 0 {
+		c.Position.Epoch ^= s.rewinds
+	}
+	return c
 }
 
 // sendPresence sends a presence notice if one is due.

@@ -16,6 +16,10 @@ var (
 	// StoreCompact makes each replica of the built-in store rewrite its database without the free space.
 	// It returns when all are done. Calls continue meanwhile.
 	StoreCompact = rpc.NewMethod[struct{}, admin.StoreStatusReply]("mesh.StoreCompact", rpc.MethodTimeout(time.Hour), rpc.Requires(rpc.RoleAdmin))
+	// StoreVerify scrubs all replicas of the built-in store, and returns the status afterwards.
+	StoreVerify = rpc.NewMethod[struct{}, admin.StoreStatusReply]("mesh.StoreVerify", rpc.MethodTimeout(12*time.Hour), rpc.Requires(rpc.RoleAdmin))
+	// StoreInitForRestore is admin.StoreInit for a store that serves nothing until a backup is restored into it.
+	StoreInitForRestore = rpc.NewMethod[struct{}, admin.StoreStatusReply]("mesh.StoreInitForRestore", rpc.MethodTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
 )
 
 type (

@@ -25,6 +25,8 @@ type Hooks struct {
 	StoreFormat int
 	// StoreRealLimits gives the built-in store the memtable and the log that it has on a real disk.
 	StoreRealLimits bool
+	// ScrubInterval, if not 0, replaces the day between the scrubs of the built-in store.
+	ScrubInterval time.Duration
 	// Faults gives the node's entity hosts the option entity.Faults.
 	Faults bool
 }

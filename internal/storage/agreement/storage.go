@@ -30,10 +30,11 @@ const (
 
 // StoreState is what a node knows about its store.
 type StoreState struct {
-	ID      uint64 // of the store that the node is bound to; 0 until it is known, and then constant
-	Down    string // why the node cannot use the store now; empty if it can
-	Refusal string // why it must not use the store until an operator acts
-	Slow    bool   // see Attributes.Slow
+	ID        uint64 // of the store that the node is bound to; 0 until it is known, and then constant
+	Down      string // why the node cannot use the store now; empty if it can
+	Refusal   string // why it must not use the store until an operator acts
+	Slow      bool   // see Attributes.Slow
+	Restoring bool   // the store holds an incomplete restore
 }
 
 // Storage is where one node keeps state, and how that compares to the other members. It implements extension.Layer, and is
@@ -130,6 +131,9 @@ func (s *Storage) Problem() string {
 			return v.store
 		}
 		return v.services[slices.Min(slices.Collect(maps.Keys(v.services)))]
+	}
+	if s.state != nil && s.state.Restoring {
+		return "a restore is in progress; if it was interrupted, run it again"
 	}
 	if !s.unusableSince.IsZero() && (!s.wasReady || time.Since(s.unusableSince) >= storeGrace) {
 		return "other members can use the store, but this one cannot: " + s.state.Down

@@ -52,6 +52,11 @@ type Summary struct {
 	Shift      time.Duration `json:"shift_ns"`        // its store time minus Shift is data time
 	// Taken is the latest store time that had certainly passed, in Unix microseconds.
 	Taken int64 `json:"taken_us"`
+	// Line is the store id in the names of its store's scheduled backups, if that is not Store; see Ancestry.
+	Line string `json:"line,omitempty"`
+	// DataBytes is the size of its records, and Footprint about the space that they need in a B-tree.
+	DataBytes int64 `json:"data_bytes"`
+	Footprint int64 `json:"footprint_bytes"`
 }
 
 // isData reports whether an item holds data of the app.
@@ -92,15 +97,21 @@ func HasData(ctx context.Context, s store.Store) (bool, error) {
 	return false, err
 }
 
+// Exporter is the part of store.Store that a backup reads.
+type Exporter interface {
+	Info(context.Context) (store.Info, error)
+	Export(context.Context, func(store.Item) error) error
+}
+
 // Write writes a backup of s to w. If w blocks for stallTimeout, Write releases the store's snapshot at once, and
 // fails with ErrStalled when w returns.
-func Write(ctx context.Context, s store.Store, w io.Writer) error {
+func Write(ctx context.Context, s Exporter, w io.Writer) error {
 	timed := &timedWriter{w: w}
 	defer timed.writing.Wait()
 	return writeItems(ctx, s, timed)
 }
 
-func writeItems(ctx context.Context, s store.Store, w io.Writer) error {
+func writeItems(ctx context.Context, s Exporter, w io.Writer) error {
 	info, err := s.Info(ctx)
 	if err != nil {
 		return err
@@ -238,7 +249,18 @@ func (d *decoder) next() (item store.Item, more bool, err error) {
 		return item, false, err
 	}
 	d.sum.Write(data)
-	item, err = parseItem(data)
+	if item, err = parseItem(data); err == nil {
+		d.count(item, len(data))
+	}
+	return item, true, err
+}
+
+// count adds an item to the summary.
+func (d *decoder) count(item store.Item, size int) {
+	if isData(&item) {
+		d.summary.DataBytes += int64(size)
+		d.summary.Footprint += footprint(&item, size)
+	}
 	if item.Record != nil {
 		d.summary.Taken = max(d.summary.Taken, int64(item.Record.Version))
 	} else if item.Message != nil {
@@ -252,6 +274,8 @@ func (d *decoder) next() (item store.Item, more bool, err error) {
 		clock := storeclient.ParseClock(item.Record)
 		d.summary.Offset = clock.Offset
 		d.summary.Shift = clock.Shift
+	case item.Record != nil && item.Entity == sysrecord.Ancestry.ID:
+		d.summary.Line = ParseAncestry(item.Record).Line
 	case !isData(&item):
 	case item.Record != nil:
 		d.summary.Entities++
@@ -263,5 +287,4 @@ func (d *decoder) next() (item store.Item, more bool, err error) {
 	default:
 		d.summary.Messages++
 	}
-	return item, true, err
 }

@@ -10,16 +10,10 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// UploadOption configures Upload.
-type UploadOption func(first *Chunk)
-
-// Paused makes the restore pause all kinds, if on is set.
-func Paused(on bool) UploadOption { return func(first *Chunk) { first.Paused = on } }
-
 // pauseAll pauses all kinds, if that was requested. Nodes read the pauses together with the marker, so a node that sees
 // the end of the restore also sees the pause.
 func (re *restorer) pauseAll(ctx context.Context) error {
-	if !re.pauses {
+	if !re.Paused {
 		return nil
 	}
 	for range maxRounds {

@@ -21,7 +21,7 @@ var errClockConflict = errors.New("the restore keeps conflicting with changes of
 // inside opaque bytes are in data time, so the Clock shifts them all at once.
 func (re *restorer) prepare(ctx context.Context) (err error) {
 	var resultsExpire time.Time
-	if re.replace {
+	if re.Replace {
 		if resultsExpire, err = re.empty(ctx); err != nil {
 			return err
 		}
@@ -69,7 +69,7 @@ func (re *restorer) planClock(clock storeclient.Clock, now, resultsExpire time.T
 	next.Offset -= target.Sub(now)
 	next.Shift = re.report.Shift + target.Sub(backupNow)
 	next.Late = re.report.Late
-	if next != clock {
+	if next != clock || re.Replace { // Viewers and subscribers must learn that the data has gone back.
 		next.Restored = target
 		next.LateBefore = target
 	}

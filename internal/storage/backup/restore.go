@@ -29,11 +29,13 @@ type Report struct {
 	Late time.Duration `json:"late_ns"`
 	// Paused means that the restore has paused all kinds.
 	Paused bool `json:"paused,omitempty"`
+	// Capacity is the room in the store, in bytes. It is 0 if the store does not tell, so that the space was not checked.
+	Capacity int64 `json:"capacity_bytes,omitempty"`
 }
 
 // marker is the state of sysrecord.RestoreMarker, in JSON.
 type marker struct {
-	Checksum string `json:"checksum"` // of the backup
+	Checksum string `json:"checksum"` // of the backup; empty in a new store that awaits any
 	Replace  bool   `json:"replace"`  // a repeat must also empty the store first
 }
 
@@ -55,11 +57,11 @@ func errIncomplete() error {
 // backup's checksum and has this restorer's version. The marker keeps nodes from using the store.
 // A later restore rewrites it, which stops this one.
 type restorer struct {
+	Options
 	store       store.Store
 	version     store.Version
 	report      Report
-	replace     bool          // it first deletes what the store holds
-	pauses      bool          // it pauses all kinds
+	awaited     bool          // the store had a marker: it was created for a restore, or one was interrupted
 	shift       time.Duration // from the store time of the backup to that of the store
 	announces   bool          // it must call announceClock
 	maxDowntime time.Duration // how much of the backup's age may count toward its delays
@@ -76,12 +78,15 @@ type restorer struct {
 // Entities get new, greater versions. Messages get a new Created, and their Attempts become 0.
 // Expired results and replies are skipped. At most storeclient.DefaultMaxDowntime of the backup's age counts as passed.
 func Restore(ctx context.Context, s store.Store, r io.Reader, want Summary, replace bool) (Report, error) {
-	re := &restorer{store: s, replace: replace, maxDowntime: storeclient.DefaultMaxDowntime}
+	re := &restorer{store: s, Options: Options{Replace: replace, Foreign: true}, maxDowntime: storeclient.DefaultMaxDowntime}
 	return re.run(ctx, r, want)
 }
 
 func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report, error) {
 	re.report.Summary = want
+	if err := re.check(ctx); err != nil || re.DryRun {
+		return re.report, err
+	}
 	if err := re.begin(ctx); err != nil {
 		return Report{}, err
 	}
@@ -97,6 +102,9 @@ func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report,
 	}
 	if err == nil {
 		err = re.flush(ctx)
+	}
+	if err == nil {
+		err = re.recordAncestry(ctx)
 	}
 	if err == nil && re.announces {
 		err = re.announceClock(ctx)
@@ -117,20 +125,6 @@ func (re *restorer) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	old := values[0].Record
-	re.version = old.Version
-	re.report.Resumed = old.Version != 0
-	interrupted := parseMarker(old.State)
-	if re.report.Resumed && interrupted.Checksum != re.report.Checksum && !re.replace {
-		return errIncomplete()
-	}
-	re.replace = re.replace || interrupted.Replace
-	if err := re.requireEmpty(ctx); err != nil {
-		return err
-	}
-	if values, err = re.load(ctx, nil); err != nil {
-		return err
-	}
 	// The store rejects a transaction with an expired store.Result. Attach one as a deadline, so that a
 	// delayed commit cannot recreate the marker after a later restore has completed.
 	now := values[0].Now
@@ -143,14 +137,14 @@ func (re *restorer) begin(ctx context.Context) error {
 	} else {
 		err = re.requireEmpty(ctx) // a call may have preceded the marker
 	}
-	if err != nil && !re.report.Resumed { // nothing is restored yet, so the store can serve again
+	if err != nil && !re.awaited { // nothing is restored yet, so the store can serve again
 		_ = re.setMarker(context.WithoutCancel(ctx), store.Delete)
 	}
 	return err
 }
 
 func (re *restorer) requireEmpty(ctx context.Context) error {
-	if re.report.Resumed || re.replace {
+	if re.awaited || re.Replace {
 		return nil
 	}
 	return re.store.Export(ctx, func(item store.Item) error {
@@ -162,7 +156,7 @@ func (re *restorer) requireEmpty(ctx context.Context) error {
 }
 
 func (re *restorer) setMarker(ctx context.Context, op store.Op, results ...store.Result) error {
-	state, _ := json.Marshal(marker{Checksum: re.report.Checksum, Replace: re.replace}) // It cannot fail.
+	state, _ := json.Marshal(marker{Checksum: re.report.Checksum, Replace: re.Replace}) // It cannot fail.
 	change := store.Change{Entity: sysrecord.RestoreMarker.ID, Version: re.version, Op: op, State: state, Results: results}
 	outcomes, err := re.commit(ctx, []store.Txn{{Changes: []store.Change{change}}})
 	if err != nil {
@@ -191,6 +185,16 @@ func (re *restorer) commit(ctx context.Context, txns []store.Txn) ([]store.Outco
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	outcomes, err := re.store.Commit(ctx, txns)
+	for i := range outcomes {
+		// The store frees the space of the deleted data in the background.
+		for re.Replace && errors.Is(outcomes[i].Err, store.ErrFull) && pause.For(ctx, time.Second/4) {
+			again, err := re.store.Commit(ctx, txns[i:i+1])
+			if err != nil {
+				return nil, err
+			}
+			outcomes[i] = again[0]
+		}
+	}
 	for _, o := range outcomes {
 		if !errors.Is(o.Err, store.ErrConflict) {
 			err = cmp.Or(err, o.Err)

@@ -74,6 +74,9 @@ func populated(t *testing.T, n int) *store.Memory {
 // contents describes everything that a restore preserves.
 func contents(t *testing.T, s store.Store) (lines []string) {
 	must(t, s.Export(t.Context(), func(item store.Item) error {
+		if item.Entity == sysrecord.Ancestry.ID || item.Entity == sysrecord.Clock.ID {
+			return nil
+		}
 		if item.Record != nil {
 			item.Record.Version, item.Record.State = 0, fmt.Append(nil, crc32.ChecksumIEEE(item.Record.State))
 		}

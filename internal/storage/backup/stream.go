@@ -18,14 +18,15 @@ import (
 var (
 	backupStream  = rpc.NewStream[struct{}, Chunk]("mesh.StoreBackup", rpc.Requires(rpc.RoleAdmin))
 	restoreStream = rpc.NewStream[Chunk, Report]("mesh.StoreRestore", rpc.Requires(rpc.RoleAdmin))
+	salvageStream = rpc.NewStream[struct{}, Chunk]("mesh.StoreSalvage", rpc.Requires(rpc.RoleAdmin))
 )
 
 // Chunk is a part of a backup. The first chunk of a restore has no Data.
 type Chunk struct {
 	Data    []byte  `json:"data,omitempty"`
 	Summary Summary `json:"summary"`
-	Replace bool    `json:"replace,omitempty"`
-	Paused  bool    `json:"paused,omitempty"`
+	Options Options `json:"options,omitzero"`
+	Missing string  `json:"missing,omitempty"` // instead of Data: something that a salvage has lost
 }
 
 // chunkSize limits Chunk.Data, because a record may exceed the limit on a message. It fits
@@ -43,8 +44,8 @@ func Serve(r rpc.Registrar, s store.Store, maxDowntime time.Duration, log zerolo
 		if err != nil {
 			return err
 		}
-		log.Info().Str("caller", Requester(ctx)).Bool("force", first.Replace).Int("entities", first.Summary.Entities).Msg("restore requested")
-		re := &restorer{store: s, replace: first.Replace, pauses: first.Paused, maxDowntime: maxDowntime}
+		log.Info().Str("caller", Requester(ctx)).Bool("force", first.Options.Replace).Bool("dry_run", first.Options.DryRun).Int("entities", first.Summary.Entities).Msg("restore requested")
+		re := &restorer{store: s, Options: first.Options, maxDowntime: maxDowntime}
 		report, err := re.run(ctx, NewChunkReader(stream.Recv), first.Summary)
 		if err != nil {
 			return toRPC(err)
@@ -87,21 +88,51 @@ func Download(ctx context.Context, c rpc.Caller, w io.Writer) (Summary, error) {
 	return Verify(io.TeeReader(NewChunkReader(stream.Recv), w))
 }
 
+// SalvageFunc writes a backup of what is left of a damaged store, and describes each loss to missing.
+type SalvageFunc func(ctx context.Context, w io.Writer, missing func(string)) error
+
+// ServeSalvage lets admins call Salvage.
+func ServeSalvage(r rpc.Registrar, salvage SalvageFunc) {
+	salvageStream.Handle(r, func(ctx context.Context, stream *rpc.ServerStream[struct{}, Chunk]) error {
+		var losses []string
+		err := salvage(ctx, ChunkWriter(stream.Send), func(what string) { losses = append(losses, what) })
+		for _, what := range losses {
+			if err == nil {
+				err = stream.Send(&Chunk{Missing: what})
+			}
+		}
+		return toRPC(err)
+	})
+}
+
+// Salvage is Download for a built-in store without a whole copy. It stops that store's replicas.
+func Salvage(ctx context.Context, c rpc.Caller, w io.Writer, opts ...rpc.CallOption) (_ Summary, missing []string, _ error) {
+	stream, err := salvageStream.Open(ctx, c, opts...)
+	if err != nil {
+		return Summary{}, nil, err
+	}
+	defer stream.Close()
+	summary, err := Verify(io.TeeReader(NewChunkReader(func() (*Chunk, error) {
+		chunk, err := stream.Recv()
+		if err == nil && chunk.Missing != "" {
+			missing = append(missing, chunk.Missing)
+		}
+		return chunk, err
+	}), w))
+	return summary, missing, err
+}
+
 // Verify reads a whole backup, checks its checksum, and returns its summary.
 func Verify(r io.Reader) (Summary, error) { return Read(r, func(store.Item) error { return nil }) }
 
 // Upload runs Restore on a node. It fails with Unimplemented if the node has no store.
-func Upload(ctx context.Context, c rpc.Caller, r io.Reader, want Summary, replace bool, opts ...UploadOption) (*Report, error) {
-	first := &Chunk{Summary: want, Replace: replace}
-	for _, opt := range opts {
-		opt(first)
-	}
+func Upload(ctx context.Context, c rpc.Caller, r io.Reader, want Summary, o Options) (*Report, error) {
 	stream, err := restoreStream.Open(ctx, c)
 	if err != nil {
 		return nil, err
 	}
 	defer stream.Close()
-	if err = stream.Send(first); err == nil {
+	if err = stream.Send(&Chunk{Summary: want, Options: o}); err == nil && !o.DryRun {
 		_, err = io.Copy(ChunkWriter(stream.Send), r)
 	}
 	if err == nil {

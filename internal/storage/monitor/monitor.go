@@ -226,6 +226,9 @@ func (m *monitor) checkLocked(ctx context.Context) error {
 	if err == nil && !info.Wall.IsZero() {
 		err = m.excludeClone(ctx, clock)
 	}
+	if err == nil { // before the gate first opens
+		m.state.Restoring, err = m.client.DetectRestore(ctx)
+	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

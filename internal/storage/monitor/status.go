@@ -27,6 +27,7 @@ import (
 func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store, status *admin.StoreStatusReply, database time.Time) {
 	if status.Problem == "" && isRestoring(ctx, s) {
 		status.Problem = "a restore is in progress; if it was interrupted, run it again"
+		status.Cause = admin.Restoring
 	}
 	describeDowntime(ctx, s, status)
 	var r readings
@@ -36,15 +37,17 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 	for _, reply := range ping(ctx, n) {
 		r = append(r, time.UnixMicro(reply.Time).Sub(now))
 		names = append(names, reply.Node)
-		if reply.Problem != "" {
+		if reply.Problem != "" && status.Cause != admin.Restoring {
 			status.Warnings = append(status.Warnings, notReady(reply))
 		}
 	}
 	status.Warnings = append(status.Warnings, silentMembers(ctx, n, members, names)...)
 	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (agreement.Of(self).Store != 0 || !slices.ContainsFunc(n.Members().Members, canUseStore)) {
-		status.Problem = storage.Refusal("")
+		if status.Problem = storage.Refusal(""); status.Problem != "" {
+			status.Cause = admin.StoreMismatch
+		}
 	}
-	if status.Problem == "" {
+	if status.Problem == "" || status.Cause == admin.DiskFull {
 		status.Backups = describeBackups(ctx, n, s, names)
 	}
 	median, _, ok := r.bounds(0)
@@ -118,6 +121,38 @@ type initializer interface {
 	Init(context.Context) error
 }
 
+// HandleInit serves admin.StoreInit and adminrpc.StoreInitForRestore.
+func HandleInit(r rpc.Registrar, create func(ctx context.Context, forRestore bool) (*admin.StoreStatusReply, error)) {
+	admin.StoreInit.Handle(r, func(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) { return create(ctx, false) })
+	adminrpc.StoreInitForRestore.Handle(r, func(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) { return create(ctx, true) })
+}
+
+func initialize(ctx context.Context, s initializer, forRestore bool) error {
+	if !forRestore {
+		return s.Init(ctx)
+	}
+	if seeded, ok := s.(interface {
+		InitWith(context.Context, store.EntityID) error
+	}); ok {
+		return seeded.InitWith(ctx, sysrecord.RestoreMarker.ID)
+	}
+	return errors.New("this store cannot be created for a restore; run 'meshnode store init', and then 'meshnode store restore'")
+}
+
+func causeOf(err error) admin.WarningType {
+	switch {
+	case errors.Is(err, store.ErrNotInitialized):
+		return admin.NotInitialized
+	case errors.Is(err, store.ErrFull):
+		return admin.DiskFull
+	case errors.Is(err, store.ErrReadOnly):
+		return admin.ReadOnly
+	case errors.Is(err, store.ErrIncompatible):
+		return admin.StoreMismatch
+	}
+	return ""
+}
+
 // serveAdmin serves admin.StoreStatus and admin.StoreInit, unless n has handlers for them.
 func serveAdmin(n *node.Node, storage Storage, c *storeclient.Client, backend store.Store) {
 	status := func(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
@@ -127,6 +162,7 @@ func serveAdmin(n *node.Node, storage Storage, c *storeclient.Client, backend st
 		info, _, err := c.Inspect(limited)
 		if reply.Problem = info.Degraded; err != nil {
 			reply.Problem = err.Error()
+			reply.Cause = causeOf(err)
 		}
 		if info.ID != 0 {
 			reply.ID = fmt.Sprintf("%016x", info.ID)
@@ -138,7 +174,7 @@ func serveAdmin(n *node.Node, storage Storage, c *storeclient.Client, backend st
 	readStoreID.Handle(n, func(context.Context, *struct{}) (*uint64, error) { return new(storage.StoreID()), nil })
 	readLoss.Handle(n, func(context.Context, *struct{}) (*string, error) { return new(c.Lost()), nil })
 	admin.StoreStatus.Handle(unlessServed{n}, status)
-	admin.StoreInit.Handle(unlessServed{n}, func(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
+	HandleInit(unlessServed{n}, func(ctx context.Context, forRestore bool) (*admin.StoreStatusReply, error) {
 		s, ok := backend.(initializer)
 		if _, err := backend.Info(ctx); err == nil || !ok {
 			return nil, rpc.Errorf(rpc.AlreadyExists, "the store is initialized already")
@@ -148,7 +184,7 @@ func serveAdmin(n *node.Node, storage Storage, c *storeclient.Client, backend st
 		if err := CheckUnbound(ctx, n); err != nil {
 			return nil, err
 		}
-		if err := s.Init(ctx); err != nil {
+		if err := initialize(ctx, s, forRestore); err != nil {
 			return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
 		}
 		return status(ctx, nil)

@@ -47,12 +47,13 @@ type Client struct {
 	largeReads            largeReads
 	shares                shares
 
-	start     time.Time
-	clock     atomic.Int64 // the store's time at start, in Unix nanoseconds
-	storeID   atomic.Uint64
-	wallClock atomic.Pointer[Clock]  // the one with the highest version
-	lastError atomic.Pointer[error]  // of the latest operation; nil if it succeeded
-	lost      atomic.Pointer[string] // see Lost
+	start       time.Time
+	clock       atomic.Int64 // the store's time at start, in Unix nanoseconds
+	storeID     atomic.Uint64
+	wallClock   atomic.Pointer[Clock]  // the one with the highest version
+	lastError   atomic.Pointer[error]  // of the latest operation; nil if it succeeded
+	lost        atomic.Pointer[string] // see Lost
+	regressions atomic.Uint64          // how often an entity has gone back to an earlier version
 
 	restore atomic.Pointer[restoreCheck] // the latest; nil before the first
 	pauses  atomic.Pointer[pausetable.Table]
@@ -141,7 +142,7 @@ func flatten(err error) error {
 		return errors.New(panics.UnboundedText(err))
 	}
 	cause := causes[causeOf(err)].err
-	for _, detail := range []error{store.ErrNoQuorum, store.ErrIncompatible} {
+	for _, detail := range []error{store.ErrNoQuorum, store.ErrIncompatible, store.ErrNotInitialized} {
 		if errors.Is(err, detail) {
 			cause = errors.Join(cause, detail)
 		}
@@ -224,6 +225,11 @@ func (c *Client) flushLoads(loads []*load) (sent bool) {
 		values, err := c.store.Load(ctx, reads)
 		return checkLength(values, err, len(reads))
 	})
+	if errors.Is(err, store.ErrDamaged) && len(live) > 1 {
+		c.flushLoads(live[:len(live)/2])
+		c.flushLoads(live[len(live)/2:])
+		return true
+	}
 	if err == nil {
 		c.observeClock(values[0].Now)
 	}

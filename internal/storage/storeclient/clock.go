@@ -159,11 +159,16 @@ func (c *Client) Advance(ctx context.Context, t time.Time) error {
 	return err
 }
 
-// Lineage changes when the data may have gone back in time: with a restore, or with another store.
-func (c *Client) Lineage() uint64 {
-	lineage := c.storeID.Load()
-	if clock := c.wallClock.Load(); clock != nil && !clock.Restored.IsZero() {
-		lineage += uint64(clock.Restored.UnixMicro())
+// Lineage changes when the data may have gone back in time: with another store, or with Rewinds.
+func (c *Client) Lineage() uint64 { return c.storeID.Load() + c.Rewinds() + c.regressions.Load() }
+
+// Rewinds changes with each restore, forced recovery and promotion. It is equal on all nodes, and 0 before the first.
+func (c *Client) Rewinds() (sum uint64) {
+	if forked, ok := c.store.(store.Forked); ok {
+		sum = forked.Timeline()
 	}
-	return lineage
+	if clock := c.wallClock.Load(); clock != nil && !clock.Restored.IsZero() {
+		sum += uint64(clock.Restored.UnixMicro())
+	}
+	return sum
 }

@@ -24,6 +24,7 @@ func (c *Client) reportLoss(evidence string) {
 // checkVersion reports an entity that is older than the node knew before the read. An absent one may have been deleted.
 func (c *Client) checkVersion(read *store.Read, found store.Version) {
 	if read.Type == store.ReadEntity && found != 0 && found < read.Known {
+		c.regressions.Add(1)
 		c.reportLoss(fmt.Sprintf("an entity of the kind %s went back from version %d to %d", read.Entity.Kind, read.Known, found))
 	}
 }

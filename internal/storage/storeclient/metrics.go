@@ -24,7 +24,7 @@ var operations = [...]string{"load", "commit", "claim", "list", "check"}
 var causes = [...]struct {
 	label string
 	err   error
-}{{"unavailable", store.ErrUnavailable}, {"read_only", store.ErrReadOnly}, {"full", store.ErrFull}, {"other", nil}}
+}{{"unavailable", store.ErrUnavailable}, {"read_only", store.ErrReadOnly}, {"full", store.ErrFull}, {"damaged", store.ErrDamaged}, {"other", nil}}
 
 // causeOf returns the index of an error's cause in causes.
 func causeOf(err error) int {

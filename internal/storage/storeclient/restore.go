@@ -37,31 +37,51 @@ func (c *Client) checkRestore(ctx context.Context, maxAge time.Duration) error {
 	if c.extendRestoreCheck() {
 		return nil
 	}
-	_, err := do(ctx, c, opLoad, func(ctx context.Context) (any, error) {
-		check := &restoreCheck{began: time.Now()}
-		reads := []store.Read{sysrecord.RestoreMarker.Read()}
-		if c.checkShard(sysrecord.Pauses.ID) == nil || c.Pauses() == nil { // The pauses cannot change while their shard is down.
-			reads = append(reads, sysrecord.Pauses.Read())
+	_, err := do(ctx, c, opLoad, func(ctx context.Context) (bool, error) {
+		restoring, err := c.loadMarker(ctx)
+		if restoring {
+			err = errRestoring
 		}
-		values, err := c.store.Load(ctx, reads)
-		if _, err = checkLength(values, err, len(reads)); err != nil {
-			return nil, err
-		}
-		if len(values) > 1 {
-			c.adoptPauses(&values[1].Record)
-		}
-		if values[0].Record.Version != 0 {
-			check.err = errRestoring
-		}
-		if last := c.restore.Load(); check.err == nil && last != nil && last.err != nil {
-			if _, _, err := c.Inspect(ctx); err != nil { // The restored data needs its Clock.
-				return nil, err
-			}
-		}
-		c.restore.Store(check)
-		return nil, check.err
+		return restoring, err
 	})
 	return err
+}
+
+func (c *Client) loadMarker(ctx context.Context) (restoring bool, _ error) {
+	check := &restoreCheck{began: time.Now()}
+	reads := []store.Read{sysrecord.RestoreMarker.Read()}
+	if c.checkShard(sysrecord.Pauses.ID) == nil || c.Pauses() == nil { // The pauses cannot change while their shard is down.
+		reads = append(reads, sysrecord.Pauses.Read())
+	}
+	values, err := c.store.Load(ctx, reads)
+	if _, err = checkLength(values, err, len(reads)); err != nil {
+		return false, err
+	}
+	if len(values) > 1 {
+		c.adoptPauses(&values[1].Record)
+	}
+	if values[0].Record.Version != 0 {
+		check.err = errRestoring
+	}
+	if last := c.restore.Load(); check.err == nil && last != nil && last.err != nil {
+		if _, _, err := c.Inspect(ctx); err != nil { // The restored data needs its Clock.
+			return false, err
+		}
+	}
+	c.restore.Store(check)
+	return check.err != nil, nil
+}
+
+// DetectRestore reports whether a restore is in progress. From then on, loads and commits fail until it is complete. It
+// bypasses the gate.
+func (c *Client) DetectRestore(ctx context.Context) (restoring bool, err error) {
+	if last := c.restore.Load(); last != nil && time.Since(last.began) < maxCheckAge {
+		return last.err != nil, nil
+	}
+	if c.checkShard(sysrecord.RestoreMarker.ID) != nil {
+		return false, nil
+	}
+	return run(ctx, c, opCheck, c.loadMarker)
 }
 
 // extendRestoreCheck renews a check that has passed, if the marker's shard is down: no restore can begin without it.

@@ -49,6 +49,10 @@ var (
 	LastBackup = Record{store.EntityID{Kind: jobKind, Key: "mesh.backup"}, Omit, Delete}
 	// BackupFiles lists the files that the scheduled backups have written. Those outlast a restore.
 	BackupFiles = Record{store.EntityID{Kind: jobKind, Key: "mesh.backup.files"}, Omit, Keep}
+	// BackupWriter says which cluster has written those files, because a copy of a database has the same records.
+	BackupWriter = Record{store.EntityID{Kind: jobKind, Key: "mesh.backup.writer"}, Omit, Keep}
+	// Ancestry is a backup.Ancestry. Each restore writes it.
+	Ancestry = Record{store.EntityID{Kind: jobKind, Key: "mesh.ancestry"}, Include, Keep}
 )
 
 // Migration returns the record with the progress of a kind's migration. A restore may be meant to undo that very migration.
@@ -58,7 +62,7 @@ func Migration(kind string) Record {
 
 // Of returns the record with an id, or false if the id is one of the application's.
 func Of(id store.EntityID) (Record, bool) {
-	for _, r := range []Record{Origin, Clock, RestoreMarker, Pauses, LastBackup, BackupFiles} {
+	for _, r := range []Record{Origin, Clock, RestoreMarker, Pauses, LastBackup, BackupFiles, BackupWriter, Ancestry} {
 		if r.ID == id {
 			return r, true
 		}

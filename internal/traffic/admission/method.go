@@ -52,7 +52,7 @@ func (m *Method) Exempts(lane Lane) bool { return lane == NestedLane && m.concur
 // Stats describes the method's handlers, and those that wait for a slot or a processor.
 func (m *Method) Stats() Stats {
 	stats := m.Handlers.Stats()
-	forCPU := m.Processors.starts.Stats().Waiting
+	forCPU := m.Processors.starts.Stats().Waiting + m.Processors.background.Stats().Waiting
 	stats.Waiting += forCPU
 	stats.Running = max(stats.Running-forCPU, 0)
 	return stats

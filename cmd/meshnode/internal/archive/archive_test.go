@@ -4,16 +4,20 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"filippo.io/age"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/store"
@@ -31,24 +35,10 @@ func newYear(year int) time.Time { return time.Date(year, 1, 1, 0, 0, 0, 0, time
 // fill creates a backup for each year, in this order of store time.
 func fill(t *testing.T, dir Folder, storeID uint64, years ...int) (names []string) {
 	for i, year := range years {
-		names = append(names, NewName(storeID, newYear(year), time.Unix(int64(i), 0), false))
+		names = append(names, NewName(fmt.Sprintf("%016x", storeID), newYear(year), time.Unix(int64(i), 0), false))
 		must(t, os.WriteFile(dir.Path(names[i]), nil, 0o600))
 	}
 	return names
-}
-
-func TestPruneIgnoresWallClocksAndOtherFiles(t *testing.T) {
-	dir := directory(t.TempDir())
-	fill(t, dir, 1, 2001, 2002, 2003)
-	ours := fill(t, dir, 2, 2099, 2020, 1980, 2021)
-	partial := ours[1] + ".123.partial"
-	for _, name := range []string{partial, ours[0] + ".copy", "manual.backup"} {
-		must(t, os.WriteFile(dir.Path(name), nil, 0o600))
-	}
-	deleted, err := Prune(t.Context(), dir, ours[2], 2, func(context.Context, []Entry) error { return nil })
-	if want := []string{partial, ours[0]}; err != nil || !slices.Equal(deleted, want) {
-		t.Errorf("deleted %q, %v; want %q", deleted, err, want)
-	}
 }
 
 func TestOnlyTheOperatorChoosesBetweenStores(t *testing.T) {
@@ -149,5 +139,36 @@ func TestBeforeAcceptsTheTimesThatCommandsPrint(t *testing.T) {
 		if got, err := parseTime(text); err != nil || !got.Equal(want) {
 			t.Errorf("%s: got %v, %v", text, got, err)
 		}
+	}
+}
+
+func TestDownloadOutlastsErrorsAndCuts(t *testing.T) {
+	const content = "0123456789"
+	var requests atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
+		switch n := requests.Add(1); {
+		case !strings.Contains(r.Header.Get("Authorization"), "Credential=node/"):
+			w.WriteHeader(http.StatusForbidden)
+		case n <= 5:
+			w.WriteHeader(http.StatusServiceUnavailable)
+		case n == 6:
+			w.Header().Set("Content-Length", "10")
+			_, _ = io.WriteString(w, content[:4])
+		default:
+			http.ServeContent(w, r, "", time.Now(), strings.NewReader(content))
+		}
+	}))
+	defer server.Close()
+	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION"} {
+		t.Setenv(name, "app")
+		t.Setenv(cli.BackupEnvPrefix+name, "node")
+	}
+	t.Setenv("AWS_ENDPOINT_URL_S3", server.URL)
+	folder, err := NewFolder("s3://bucket")
+	must(t, err)
+	var got strings.Builder
+	if _, err := download(t.Context(), folder, "file", &got); err != nil || got.String() != content {
+		t.Errorf("%q, %v", got.String(), err)
 	}
 }

@@ -18,10 +18,10 @@ import (
 //
 // Invariant: a file appears under its name completely or not at all.
 type Folder interface {
-	// Put stores all of r. If r fails, an existing file is unchanged.
+	// Put stores all of r. If r fails, an existing file is unchanged. Without room, it fails with disk.ErrFull.
 	Put(ctx context.Context, name string, r io.Reader) error
-	// Get fails with os.ErrNotExist if there is no such file.
-	Get(ctx context.Context, name string) (io.ReadCloser, error)
+	// Get reads a file from an offset on. It fails with os.ErrNotExist if there is no such file.
+	Get(ctx context.Context, name string, offset int64) (io.ReadCloser, error)
 	// List reports the files, without those of subfolders. It stops at an error of yield.
 	List(ctx context.Context, yield func(name string, size int64) error) error
 	// Rename moves a file, and replaces any file at the destination.
@@ -67,14 +67,14 @@ func (d directory) Path(name string) string { return filepath.Join(string(d), na
 func (d directory) Put(ctx context.Context, name string, r io.Reader) error {
 	f, err := os.CreateTemp(string(d), name+".*.partial") // with the mode 0600
 	if err != nil {
-		return err
+		return disk.Classify(err)
 	}
 	defer os.Remove(f.Name())
 	if _, err = io.Copy(f, r); err == nil {
 		err = f.Sync()
 	}
 	if err := cmp.Or(err, f.Close()); err != nil {
-		return err
+		return disk.Classify(err)
 	}
 	return d.Rename(ctx, filepath.Base(f.Name()), name)
 }
@@ -86,8 +86,15 @@ func (d directory) Rename(_ context.Context, from, to string) error {
 	return disk.System().SyncDir(string(d))
 }
 
-func (d directory) Get(_ context.Context, name string) (io.ReadCloser, error) {
-	return os.Open(d.Path(name))
+func (d directory) Get(_ context.Context, name string, offset int64) (io.ReadCloser, error) {
+	f, err := os.Open(d.Path(name))
+	if err != nil {
+		return nil, err
+	}
+	if _, err := f.Seek(offset, io.SeekStart); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
 }
 
 func (d directory) List(_ context.Context, yield func(string, int64) error) error {

@@ -28,26 +28,21 @@ type Entry struct {
 	Bytes     int64     `json:"bytes"`
 	Tag       uint32    `json:"-"` // the random part of Name
 
-	storeTime int64 // orders the backups of one store, whatever the wall clocks say
-	partial   bool  // its writer is still running, or was killed
+	StoreTime int64 `json:"-"` // in Unix microseconds; orders the backups of one store, whatever the wall clocks say
+	Partial   bool  `json:"-"` // its writer is still running, or was killed
 }
 
 // NewName returns a unique name for a scheduled backup.
-func NewName(storeID uint64, wall, storeTime time.Time, encrypted bool) string {
-	name := fmt.Sprintf("%s-%016x-%d-%08x.backup", wall.UTC().Format(timeLayout), storeID, storeTime.UnixMicro(), rand.Uint32()) //nolint:forbidigo // no simulation runs it
+func NewName(storeID string, wall, storeTime time.Time, encrypted bool) string {
+	name := fmt.Sprintf("%s-%s-%d-%08x.backup", wall.UTC().Format(timeLayout), storeID, storeTime.UnixMicro(), rand.Uint32()) //nolint:forbidigo // no simulation runs it
 	if encrypted {
 		name += ".age"
 	}
 	return name
 }
 
-// TagOf returns the Tag of a name from NewName.
-func TagOf(name string) uint32 {
-	e, _ := parseName(name)
-	return e.Tag
-}
-
-func parseName(name string) (Entry, bool) {
+// ParseName returns the entry of a name from NewName, without its Bytes.
+func ParseName(name string) (Entry, bool) {
 	parts := namePattern.FindStringSubmatch(name)
 	if parts == nil {
 		return Entry{}, false
@@ -61,25 +56,26 @@ func parseName(name string) (Entry, bool) {
 		Time:      wall,
 		Tag:       uint32(tag),
 		Encrypted: parts[5] != "",
-		storeTime: storeTime,
-		partial:   parts[6] != "",
+		StoreTime: storeTime,
+		Partial:   parts[6] != "",
 	}, err == nil
 }
 
 // List returns the scheduled backups in a folder: by store, and then oldest first.
 func List(ctx context.Context, folder Folder) ([]Entry, error) {
-	entries, err := listWithPartial(ctx, folder)
-	return slices.DeleteFunc(entries, func(e Entry) bool { return e.partial }), err
+	entries, err := ListWithPartial(ctx, folder)
+	return slices.DeleteFunc(entries, func(e Entry) bool { return e.Partial }), err
 }
 
-func listWithPartial(ctx context.Context, folder Folder) ([]Entry, error) {
+// ListWithPartial is List with the incomplete files.
+func ListWithPartial(ctx context.Context, folder Folder) ([]Entry, error) {
 	entries := []Entry{}
 	err := unlessStalled(ctx, func(ctx context.Context, _ io.Writer) error {
 		return folder.List(ctx, func(name string, size int64) error {
 			if len(entries) == maxEntries {
 				return fmt.Errorf("%s has over %d backups; delete some", folder.Path(""), maxEntries)
 			}
-			if e, ok := parseName(name); ok {
+			if e, ok := ParseName(name); ok {
 				e.Bytes = size
 				entries = append(entries, e)
 			}
@@ -87,36 +83,7 @@ func listWithPartial(ctx context.Context, folder Folder) ([]Entry, error) {
 		})
 	})
 	slices.SortFunc(entries, func(a, b Entry) int {
-		return cmp.Or(cmp.Compare(a.Store, b.Store), cmp.Compare(a.storeTime, b.storeTime))
+		return cmp.Or(cmp.Compare(a.Store, b.Store), cmp.Compare(a.StoreTime, b.StoreTime))
 	})
 	return entries, err
-}
-
-// Prune keeps the backup that the caller has just verified and its keep-1 predecessors, and deletes the older ones of the
-// same store. It reads no clock, and neither counts nor deletes newer files. So concurrent calls leave a verified backup.
-// It first passes the store's complete backups to check, and deletes nothing if that fails.
-func Prune(ctx context.Context, folder Folder, verified string, keep int, check func(context.Context, []Entry) error) (deleted []string, err error) {
-	entries, err := listWithPartial(ctx, folder)
-	if err != nil {
-		return nil, err
-	}
-	newest, _ := parseName(verified) // another name matches no store
-	complete := slices.DeleteFunc(slices.Clone(entries), func(e Entry) bool { return e.Store != newest.Store || e.partial })
-	if err := check(ctx, complete); err != nil {
-		return nil, err
-	}
-	kept := 1
-	for _, e := range slices.Backward(entries) {
-		switch {
-		case e.Store != newest.Store || e.storeTime >= newest.storeTime:
-		case !e.partial && kept < keep:
-			kept++
-		default:
-			if err := Delete(ctx, folder, e.Name); err != nil {
-				return deleted, err
-			}
-			deleted = append(deleted, e.Name)
-		}
-	}
-	return deleted, nil
 }

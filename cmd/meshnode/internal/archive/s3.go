@@ -15,12 +15,17 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/internal/storage/disk"
 )
 
 const (
 	// partSize is the buffer of an upload. S3 allows 10,000 parts, so a backup can have 156 GiB.
-	partSize           = 16 << 20
-	requestAttempts    = 4
+	partSize = 16 << 20
+	// The library waits up to a second between attempts, so these outlast about 20 s of errors. After 30 s, the store would
+	// release its snapshot.
+	requestAttempts    = 45
 	credentialsTimeout = 10 * time.Second
 )
 
@@ -36,6 +41,9 @@ type bucket struct {
 	prefix string
 }
 
+// getenv prefers the variable that is only for backups.
+func getenv(name string) string { return cmp.Or(os.Getenv(cli.BackupEnvPrefix+name), os.Getenv(name)) }
+
 func newBucket(location string) (Folder, error) {
 	rest, isS3 := strings.CutPrefix(location, "s3://")
 	name, prefix, _ := strings.Cut(rest, "/")
@@ -45,18 +53,24 @@ func newBucket(location string) (Folder, error) {
 	if prefix = strings.Trim(prefix, "/"); prefix != "" {
 		prefix += "/"
 	}
-	endpoint, err := url.Parse(cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com"))
+	endpoint, err := url.Parse(cmp.Or(getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com"))
 	if err != nil || endpoint.Scheme != "https" && endpoint.Scheme != "http" || len(endpoint.Path) > 1 {
 		return nil, errors.New("AWS_ENDPOINT_URL: want a URL without a path, such as https://s3.example.com")
 	}
 	client, err := minio.New(endpoint.Host, &minio.Options{
 		Creds: credentials.NewChainCredentials([]credentials.Provider{
+			&credentials.Static{Value: credentials.Value{
+				AccessKeyID:     os.Getenv(cli.BackupEnvPrefix + "AWS_ACCESS_KEY_ID"),
+				SecretAccessKey: os.Getenv(cli.BackupEnvPrefix + "AWS_SECRET_ACCESS_KEY"),
+				SessionToken:    os.Getenv(cli.BackupEnvPrefix + "AWS_SESSION_TOKEN"),
+				SignerType:      credentials.SignatureV4,
+			}},
 			&credentials.EnvAWS{},
 			&credentials.FileAWSCredentials{},
 			&credentials.IAM{Client: &http.Client{Timeout: credentialsTimeout}},
 		}),
 		Secure:     endpoint.Scheme == "https",
-		Region:     cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
+		Region:     cmp.Or(getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION")),
 		MaxRetries: requestAttempts,
 	})
 	if err != nil {
@@ -72,8 +86,12 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader) error {
 	return b.explain(name, err)
 }
 
-func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	body, _, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
+func (b *bucket) Get(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
+	var options minio.GetObjectOptions
+	if offset > 0 {
+		_ = options.SetRange(offset, 0) // That is a valid range.
+	}
+	body, _, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name, options)
 	return body, b.explain(name, err)
 }
 
@@ -120,6 +138,8 @@ func (b *bucket) explain(name string, err error) error {
 		err = os.ErrNotExist
 	case response.Code == "NoSuchBucket":
 		err = fmt.Errorf("%w at %s; create it, or check AWS_ENDPOINT_URL", errNoBucket, b.client.EndpointURL())
+	case response.StatusCode == http.StatusInsufficientStorage, strings.HasSuffix(response.Code, "QuotaExceeded"):
+		err = fmt.Errorf("%w: %w", disk.ErrFull, err)
 	case response.StatusCode == http.StatusForbidden:
 		err = fmt.Errorf("%w (%.64s); check the AWS credentials, their permissions and the clock", errDenied, response.Code)
 	}

@@ -136,8 +136,8 @@ func (s *Source) open(ctx context.Context, location string, stdin io.Reader) (*B
 		return s.openNewest(ctx, location)
 	case isURL(location):
 		return s.openKeyOrPrefix(ctx, folder, name)
-	case s.isFiltered():
-		return nil, cli.Usagef("--before and --store-id choose among the backups in a directory or prefix, but %s is none", location)
+	case !s.Before.IsZero():
+		return nil, cli.Usagef("--before chooses among the backups in a directory or prefix, but %s is none", location)
 	case location == "-":
 		return s.spool("standard input", func(w io.Writer) (int64, error) { return io.Copy(w, stdin) })
 	default:
@@ -145,11 +145,9 @@ func (s *Source) open(ctx context.Context, location string, stdin io.Reader) (*B
 	}
 }
 
-func (s *Source) isFiltered() bool { return s.Filter != Filter{} }
-
-// openKeyOrPrefix takes name for a prefix if there is a filter, or no such object.
+// openKeyOrPrefix takes name for a prefix with --before, or if there is no such object.
 func (s *Source) openKeyOrPrefix(ctx context.Context, parent Folder, name string) (*Backup, error) {
-	if !s.isFiltered() {
+	if s.Before.IsZero() {
 		b, err := s.fetch(ctx, parent, name)
 		if err == nil && b.Size == 0 { // Some servers answer for a prefix with an empty object.
 			b.Close()

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"filippo.io/age"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
 )
 
 // idleTimeout is how long a transfer may make no progress.
@@ -114,19 +116,46 @@ func upload(ctx context.Context, folder Folder, name string, write WriteFunc) er
 	return context.Cause(writing)
 }
 
+// download continues a transfer that was cut, unless maxFutileCuts in a row have brought no data. If the file has changed
+// meanwhile, its checksum fails.
 func download(ctx context.Context, folder Folder, name string, w io.Writer) (size int64, err error) {
-	err = unlessStalled(ctx, func(ctx context.Context, progress io.Writer) error {
-		r, err := folder.Get(ctx, name)
-		if err != nil {
+	const maxFutileCuts = 3
+	for futile := 0; ; {
+		var n int64
+		var body cutReader
+		err = unlessStalled(ctx, func(ctx context.Context, progress io.Writer) error {
+			r, err := folder.Get(ctx, name, size)
+			if err != nil {
+				return err
+			}
+			defer r.Close()
+			body.r = r
+			n, err = io.Copy(io.MultiWriter(w, progress), &body)
 			return err
+		})
+		size += n
+		if futile++; n > 0 {
+			futile = 0
 		}
-		defer r.Close()
-		if size, err = io.Copy(io.MultiWriter(w, progress), r); err != nil {
-			return fmt.Errorf("the download of %s is incomplete: %w", folder.Path(name), err)
+		if !body.cut {
+			return size, err
 		}
-		return nil
-	})
-	return size, err
+		if futile == maxFutileCuts || !pause.For(ctx, time.Duration(futile)*time.Second) {
+			return size, fmt.Errorf("the download of %s is incomplete: %w", folder.Path(name), err)
+		}
+	}
+}
+
+// cutReader tells the errors of a download's source from those of its destination.
+type cutReader struct {
+	r   io.Reader
+	cut bool
+}
+
+func (c *cutReader) Read(p []byte) (int, error) {
+	n, err := c.r.Read(p)
+	c.cut = err != nil && err != io.EOF
+	return n, err
 }
 
 // Delete deletes a file, within a time limit.

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/archive"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
@@ -48,7 +47,8 @@ func (o *ownFiles) announce(ctx context.Context, name string, existing []archive
 	if err != nil {
 		return err
 	}
-	tags = append(tags, archive.TagOf(name))
+	next, _ := archive.ParseName(name)
+	tags = append(tags, next.Tag)
 	exists := map[uint32]bool{}
 	for _, e := range existing {
 		exists[e.Tag] = true
@@ -65,22 +65,7 @@ func (o *ownFiles) announce(ctx context.Context, name string, existing []archive
 	case errors.Is(err, store.ErrConflict):
 		return fmt.Errorf("another node has begun a backup: %w", err)
 	default:
-		o.unsaved = append(o.unsaved, archive.TagOf(name))
-	}
-	return nil
-}
-
-// check fails with errSharedLocation unless all entries were announced.
-func (o *ownFiles) check(ctx context.Context, entries []archive.Entry) error {
-	tags, _, err := o.load(ctx)
-	if err != nil {
-		return err
-	}
-	slices.Sort(tags)
-	for _, e := range entries {
-		if _, isOwn := slices.BinarySearch(tags, e.Tag); !isOwn {
-			return fmt.Errorf("%w: this store has no record of writing %s; give each cluster a new --backup-to", errSharedLocation, e.Name)
-		}
+		o.unsaved = append(o.unsaved, next.Tag)
 	}
 	return nil
 }

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/archive"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
+	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
@@ -46,13 +48,14 @@ type state struct {
 	version   store.Version
 	now       instant
 	restoring bool
+	ancestry  backup.Ancestry
 	read      time.Time // on this node's monotonic clock
 }
 
 func load(ctx context.Context, s store.Store) (*state, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	values, err := sysrecord.Load(ctx, s, sysrecord.LastBackup, sysrecord.Clock, sysrecord.RestoreMarker)
+	values, err := sysrecord.Load(ctx, s, sysrecord.LastBackup, sysrecord.Clock, sysrecord.RestoreMarker, sysrecord.Ancestry)
 	if err != nil {
 		return nil, err
 	}
@@ -61,6 +64,7 @@ func load(ctx context.Context, s store.Store) (*state, error) {
 		version:   values[0].Record.Version,
 		now:       instant{Store: now, Wall: now.Add(storeclient.ParseClock(&values[1].Record).Offset)},
 		restoring: values[2].Record.Version != 0,
+		ancestry:  backup.ParseAncestry(&values[3].Record),
 		read:      time.Now(),
 	}
 	if json.Unmarshal(values[0].Record.State, &st.record) != nil {
@@ -103,11 +107,12 @@ func (st *state) ageAtTick(periodic string, n int) time.Duration {
 }
 
 func (st *state) status(cfg *Config) *admin.BackupStatus {
+	last, _ := archive.ParseName(st.Last)
 	return &admin.BackupStatus{
 		To:        cfg.Folder.Path(""),
 		Schedule:  cfg.Schedule.text,
 		Keep:      cfg.Keep,
-		Encrypted: len(cfg.Recipients) > 0,
+		Encrypted: last.Encrypted,
 		Last:      st.Last,
 		Bytes:     st.Bytes,
 		Age:       st.age().Round(time.Millisecond).Seconds(),

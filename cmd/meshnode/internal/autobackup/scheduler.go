@@ -1,10 +1,11 @@
 // Package autobackup backs up the store on a schedule.
 //
 // Every node with a schedule polls one record in the store. When a backup is due, the assignee of a singleton.Job
-// takes it. Nothing excludes a second uploader: names are unique, and archive.Prune is safe beside another.
+// takes it. Nothing excludes a second uploader: names are unique, and pruning is safe beside another.
 package autobackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,7 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/backup"
+	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -79,16 +81,17 @@ type job interface {
 
 // scheduler takes one node's backups.
 //
-// Invariant: it prunes only after it has verified a new backup, and has then found neither a restore in progress
+// Invariant: it prunes only the predecessors of a verified backup, and only if it finds neither a restore in progress
 // nor a backup from a copy of the store.
 type scheduler struct {
-	cfg    Config
-	store  store.Store
-	files  ownFiles
-	name   string
-	log    zerolog.Logger
-	job    job
-	latest atomic.Pointer[state] // never nil, and immutable
+	cfg       Config
+	store     store.Store
+	files     ownFiles
+	name      string
+	log       zerolog.Logger
+	job       job
+	registers singleton.Registers
+	latest    atomic.Pointer[state] // never nil, and immutable
 
 	// unsaved is an outcome that the store has not accepted yet. Without it, a full store would be backed up
 	// continuously, and the copies would displace all older backups.
@@ -100,7 +103,7 @@ type scheduler struct {
 
 // Start backs up s until stop is called. n must not have started.
 func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.Registry, registers singleton.Registers, cfg Config) (stop func()) {
-	sch := &scheduler{cfg: cfg, store: s, files: ownFiles{store: s}, name: n.Name(), log: n.Logger()}
+	sch := &scheduler{cfg: cfg, store: s, files: ownFiles{store: s}, registers: registers, name: n.Name(), log: n.Logger()}
 	now := instant{Wall: time.Now()}
 	sch.latest.Store(&state{record: record{Began: now}, now: now, read: now.Wall})
 	registry.Add(sch.collect)
@@ -237,7 +240,7 @@ func (s *scheduler) attempt(ctx context.Context, st *state) {
 	}
 	s.log.Error().Err(err).Msg("scheduled backup failed")
 	st.Error = s.errorText(err)
-	if errors.Is(err, errSharedLocation) {
+	if errors.Is(err, errSharedLocation) && !errors.Is(err, disk.ErrFull) {
 		return // the backup itself has succeeded, so the schedule holds
 	}
 	s.backoff = backoff.Next(s.backoff, retryInterval, maxRetryInterval)
@@ -261,6 +264,7 @@ func (s *scheduler) backUp(ctx context.Context, st *state) error {
 			return nil
 		}
 	}
+	_ = s.prune(ctx, st, false) // Keep may have been lowered to make room. The next call reports an error.
 	name, err := s.newName(ctx, st)
 	if err != nil {
 		return err
@@ -272,6 +276,9 @@ func (s *scheduler) backUp(ctx context.Context, st *state) error {
 	size, err := archive.Save(ctx, s.cfg.Folder, name, s.cfg.Recipients, func(ctx context.Context, w io.Writer) error {
 		return backup.Write(ctx, s.store, w)
 	})
+	if errors.Is(err, disk.ErrFull) {
+		return errors.Join(fmt.Errorf("%w; grow the destination, or lower --backup-keep", err), s.prune(ctx, st, true))
+	}
 	if errors.Is(err, archive.ErrUnverified) {
 		return errors.Join(err, archive.Delete(ctx, s.cfg.Folder, name))
 	}
@@ -280,7 +287,7 @@ func (s *scheduler) backUp(ctx context.Context, st *state) error {
 	}
 	st.record = record{Began: st.now, Last: name, Bytes: size, To: s.cfg.Folder.Path("")}
 	s.log.Info().Str("file", name).Int64("bytes", size).Dur("took_ms", time.Since(st.read)).Msg("scheduled backup verified")
-	if err := s.prune(ctx, st); err != nil {
+	if err := s.prune(ctx, st, false); err != nil {
 		return fmt.Errorf("the backup is verified, but older ones cannot be deleted: %w", err)
 	}
 	return nil
@@ -295,17 +302,5 @@ func (s *scheduler) newName(ctx context.Context, st *state) (string, error) {
 	}
 	// If the clocks differ, the later time keeps --before from choosing a backup that is too new.
 	wall := slices.MaxFunc([]time.Time{time.Now(), st.now.Wall.Add(time.Since(st.read))}, time.Time.Compare)
-	return archive.NewName(info.ID, wall, info.Now, len(s.cfg.Recipients) > 0), nil
-}
-
-func (s *scheduler) prune(ctx context.Context, st *state) error {
-	current, err := load(ctx, s.store)
-	if err != nil || current.restoring {
-		return err
-	}
-	deleted, err := archive.Prune(ctx, s.cfg.Folder, st.Last, s.cfg.Keep, s.files.check)
-	for _, name := range deleted {
-		s.log.Info().Str("file", name).Msg("deleted an old backup")
-	}
-	return err
+	return archive.NewName(cmp.Or(st.ancestry.Line, fmt.Sprintf("%016x", info.ID)), wall, info.Now, len(s.cfg.Recipients) > 0), nil
 }

@@ -55,7 +55,7 @@ func withScheduler(t *testing.T, test func(*testing.T, *fixture)) {
 }
 
 func newScheduler(cfg Config, s store.Store) *scheduler {
-	return &scheduler{cfg: cfg, store: s, files: ownFiles{store: s}, log: zerolog.Nop(), job: onlyNode{}}
+	return &scheduler{cfg: cfg, store: s, files: ownFiles{store: s}, log: zerolog.Nop(), job: onlyNode{}, registers: gossip{}}
 }
 
 type onlyNode struct{}
@@ -238,8 +238,8 @@ func TestPruningContinuesAfterARestore(t *testing.T) {
 		f.run(time.Hour)
 		_, err = backup.Restore(t.Context(), f.store, &file, summary, true)
 		must(t, err)
-		f.run(time.Hour)
-		f.wantBackups("0101", "0201")
+		f.run(3 * time.Hour)
+		f.wantBackups("0001", "0101", "0301", "0401") // The first two can undo the restore.
 	})
 }
 

@@ -155,6 +155,9 @@ func StripEnv(environ []string) []string {
 	return slices.DeleteFunc(slices.Clone(environ), func(pair string) bool { return strings.HasPrefix(pair, EnvPrefix) })
 }
 
+// BackupEnvPrefix precedes the AWS_ variables that are only for backups. The app does not inherit them.
+const BackupEnvPrefix = EnvPrefix + "BACKUP_"
+
 // serviceLink matches the variables that Kubernetes sets for a service whose name starts with meshnode.
 var serviceLink = regexp.MustCompile(`_SERVICE_(HOST|PORT)|_PORT$|_PORT_\d+_`)
 
@@ -164,7 +167,9 @@ func UnknownEnv(cmd *cobra.Command, environ []string) (unknown []string) {
 	known := append(envNames(cmd.Root()), EnvPrefix+"APP_TOKEN", EnvPrefix+"APP_WORKER") // a node passes these variables to its app
 	known = append(known, EnvPrefix+"BINARY")                                            // the SDKs' harnesses read it
 	for _, pair := range environ {
-		if name, _, _ := strings.Cut(pair, "="); strings.HasPrefix(name, EnvPrefix) && !slices.Contains(known, name) && !serviceLink.MatchString(name) {
+		name, _, _ := strings.Cut(pair, "=")
+		isKnown := slices.Contains(known, name) || serviceLink.MatchString(name) || strings.HasPrefix(name, BackupEnvPrefix+"AWS_")
+		if strings.HasPrefix(name, EnvPrefix) && !isKnown {
 			unknown = append(unknown, name+Suggestion(name, envNames(cmd)))
 		}
 	}

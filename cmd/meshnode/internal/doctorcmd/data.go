@@ -16,26 +16,25 @@ import (
 const repairFirst = "repair the members and the store first"
 
 func (f *facts) isStoreDown() bool {
-	return f.store.err != nil || f.store.reply != nil && f.store.reply.Problem != ""
+	return f.store.err != nil || f.store.reply != nil && f.store.reply.Problem != "" && f.store.reply.Cause != admin.DiskFull
 }
 
 func (f *facts) checkStore(c *check) {
-	const restart = "start the nodes or the database that are down; 'meshnode store status' has the details"
 	s := f.store.reply
 	switch {
 	case f.store.err != nil:
-		c.add(unknown, "cannot read the store's status: "+f.store.err.Error(), restart)
+		c.add(unknown, "cannot read the store's status: "+f.store.err.Error(), storeFix(""))
 		return
 	case s == nil:
 		return
-	case s.Problem != "" && s.ID == "":
-		c.add(failed, s.Problem, "in a new cluster, run 'meshnode store init'; if it has had data, first bring back its disks or its database")
+	case s.Cause == admin.NotInitialized:
+		c.add(failed, s.Problem, storeFix(s.Cause))
 	case s.Problem != "":
-		c.add(failed, "the store rejects writes: "+s.Problem, restart)
+		c.add(failed, "the store rejects writes: "+s.Problem, storeFix(s.Cause))
 	case s.Replicas == 1:
 		c.add(failed, "the store has one copy, so the loss of one disk loses the data", "run three nodes, each with a data-dir and store-replicas 3")
 	case s.Replicas > 1 && s.Tolerates < 1:
-		c.add(failed, "the store has too few healthy copies to survive another failure", "start the nodes that are down, or add one with a data-dir")
+		c.add(failed, "the store has too few healthy copies to survive another failure", "repair the copies at risk, or add a node with a data-dir")
 	}
 	for _, w := range s.Warnings {
 		if w.Type != admin.MemberSilent { // checkMembers reports that
@@ -46,6 +45,32 @@ func (f *facts) checkStore(c *check) {
 
 func storeFix(warning admin.WarningType) string {
 	switch warning {
+	case "":
+		return "start the nodes or the database that are down; 'meshnode store status' has the details"
+	case admin.NotInitialized:
+		return "in a new cluster, run 'meshnode store init'; if it has had data, bring back its disks or its database, or run 'meshnode store init --from BACKUP'"
+	case admin.MajorityLost:
+		return "start the voters that are down; if their disks are lost, run 'meshnode store recover'"
+	case admin.TwoHistories:
+		return "choose one with 'meshnode store recover --keep NODE'"
+	case admin.VotersMissing:
+		return "start more nodes with a data-dir"
+	case admin.DiskFull:
+		return "grow the volumes, or delete entities; for the built-in store, then run 'meshnode store compact'"
+	case admin.ReadOnly:
+		return "promote the standby, or add the primary to the store's URL"
+	case admin.Restoring:
+		return "wait for the restore, or repeat its command"
+	case admin.ReplicaDamaged:
+		return "check that disk; the leader rebuilds the copy while the others form a whole majority; otherwise start one more node with an empty data-dir"
+	case admin.NoWholeCopy:
+		return "keep all data directories, and run 'meshnode store recover --force --to salvaged.backup', which stops the store"
+	case admin.Salvaged:
+		return "once the salvage has written its file, restart all nodes with new data directories, and run 'meshnode store init --from FILE --continue-backups'"
+	case admin.ScrubOverdue:
+		return "run 'meshnode store verify'"
+	case admin.StoreMismatch:
+		return "correct the settings or the version of that node, and restart it"
 	case admin.ClocksUnconfirmed:
 		return "correct the clocks, or if they are right, run 'meshnode store confirm-time'"
 	case admin.CommitsLost:

@@ -18,7 +18,8 @@ import (
 
 const exportLong = `Writes the entities of a durable kind to standard output as JSON lines, sorted by key, and
 as of one instant. An entity's line has its key, schema, state and timers. One line for each
-of its rows follows. No app needs to declare the kind.
+of its rows follows. A first and a last line enclose them, so that an import notices an export
+that was cut off. No app needs to declare the kind.
 
 With --from, it reads a backup, and needs no cluster. It needs room for the output in the
 temporary directory.
@@ -92,7 +93,13 @@ func export(ctx context.Context, a *cli.App, from io.Reader, s stored.Selection)
 	if render.IsTerminal(a.Stdout) { // The output would continue the line of the progress.
 		progress = func(transfer.Counts) {}
 	}
+	if err := transfer.Begin.Write(a.Stdout); err != nil {
+		return transfer.Counts{}, err
+	}
 	counts, err := transfer.Export(ctx, from, s, a.Stdout, progress)
+	if err == nil {
+		err = transfer.End.Write(a.Stdout)
+	}
 	render.Progress(a.Stderr, "")
 	if err == nil {
 		fmt.Fprintln(a.Stderr, "exported", countsText(counts))

@@ -41,10 +41,10 @@ func TestUndeclaredKindIsListedRenamedAndDropped(t *testing.T) {
 		t.Errorf("from a backup: %+v", r)
 	}
 	r := meshnode.Run(t, file.String()[:file.Len()-9], "entity", "export", "cart", "--from", "-")
-	if !strings.HasPrefix(r.Stdout, "\n{\"error\":") || !strings.Contains(r.Stderr, "damaged") {
+	if !strings.Contains(r.Stdout, "\n{\"error\":") || !strings.Contains(r.Stderr, "damaged") {
 		t.Errorf("from a truncated backup: %+v", r)
 	}
-	for input, want := range map[string]string{"": "has no entity", lines + r.Stdout: "the export has failed"} {
+	for input, want := range map[string]string{"": "has no entity", strings.TrimSuffix(lines, `{"export":"end"}`+"\n"): "was cut off", lines + r.Stdout: "the export has failed"} {
 		if r := meshnode.Run(t, input, f.args("entity import basket -")...); !strings.Contains(r.Stderr, want) {
 			t.Errorf("the import of %q: %+v", input, r)
 		}

@@ -37,8 +37,9 @@ var oneBackup = cli.ArgCount(1, 1, "want one file, s3:// URL or -")
 // backupResult is the JSON output about a verified backup.
 type backupResult struct {
 	backup.Summary
-	Path  string `json:"path"`
-	Bytes int64  `json:"bytes"`
+	Path    string   `json:"path"`
+	Bytes   int64    `json:"bytes"`
+	Missing []string `json:"missing,omitempty"` // what a salvage has lost
 }
 
 func addBackup(a *cli.App, add addFunc) {
@@ -66,7 +67,7 @@ func addBackup(a *cli.App, add addFunc) {
 
 // checkReplace fails if the existing file may hold data that the new backup lacks.
 func checkReplace(ctx context.Context, folder archive.Folder, name string, next backup.Summary) error {
-	f, err := folder.Get(ctx, name)
+	f, err := folder.Get(ctx, name, 0)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -115,7 +116,7 @@ func writeBackup(ctx context.Context, a *cli.App, c rpc.Caller, path string, rec
 	if err != nil {
 		return err
 	}
-	return a.Print(backupResult{summary, path, size}, fmt.Sprintf("wrote %s to %s (%s)", counts(summary), path, render.Bytes(size)))
+	return a.Print(backupResult{Summary: summary, Path: path, Bytes: size}, fmt.Sprintf("wrote %s to %s (%s)", counts(summary), path, render.Bytes(size)))
 }
 
 func printBackup(ctx context.Context, a *cli.App, c rpc.Caller, recipients []age.Recipient) error {

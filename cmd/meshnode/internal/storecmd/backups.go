@@ -63,11 +63,11 @@ func describeBackups(t *render.Table, b *admin.BackupStatus) {
 	if b.Encrypted {
 		encryption = "encrypted"
 	}
-	t.Add("backups", render.OneLine(fmt.Sprintf("to %s, %s, keeping %d, %s", b.To, b.Schedule, b.Keep, encryption)))
+	t.Add("backups", render.OneLine(fmt.Sprintf("to %s, %s, keeping %d", b.To, b.Schedule, b.Keep)))
 	if b.Last == "" {
 		t.Add("last backup", "none yet")
 	} else {
-		t.Add("last backup", fmt.Sprintf("%s ago (%s)", render.Age(b.Age), render.Bytes(b.Bytes)))
+		t.Add("last backup", fmt.Sprintf("%s ago (%s, %s)", render.Age(b.Age), render.Bytes(b.Bytes), encryption))
 	}
 	if b.Error != "" {
 		t.Add("backup error", render.OneLine(b.Error))

@@ -105,6 +105,9 @@ func checkQuorum(s *admin.StoreStatusReply, names []string, tolerate int) error 
 			continue
 		}
 		voters++
+		if n.Damaged && n.Healthy && len(names) > 0 {
+			return cli.Failf(rpc.FailedPrecondition, "the copy on %s is damaged; wait until it is rebuilt, or see 'meshnode doctor'", n.Node)
+		}
 		if !n.Healthy {
 			unhealthy = append(unhealthy, fmt.Sprintf("%s (%s)", n.Node, n.Problem))
 		} else if slices.Contains(names, n.Node) {

@@ -18,12 +18,14 @@ import (
 )
 
 const restoreLong = `Verifies BACKUP, and then copies it into the cluster's store, which must be empty unless
-you give --force. The backup may come from another kind of store.
+you give --force. The backup may come from another kind of store. For a new cluster, use 'meshnode
+store init --from'. --force deletes nothing if the backup would not fit, or if it is from
+another store and you have not named that with --store-id.
 
 BACKUP is a file, an s3:// URL, or - for standard input. For the location of scheduled backups,
 it is the newest one there; if they come from several stores, choose one with --store-id.
 
-Until the restore is complete, the nodes reject calls to durable entities and deliver no messages. If
+Until the restore is complete, the nodes are not ready, reject calls to durable entities and deliver no messages. If
 it is interrupted, run it again with the same file.`
 
 const restoreExample = `  meshnode store restore mesh.backup
@@ -32,9 +34,15 @@ const restoreExample = `  meshnode store restore mesh.backup
 // restoreFlags are the flags of restore.
 type restoreFlags struct {
 	source archive.Source
-	force  bool
-	paused bool
-	dryRun bool
+	backup.Options
+}
+
+// addShared adds the flags that 'init --from' has too.
+func (f *restoreFlags) addShared(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.Paused, "paused", false, "hold all messages, timers and steps until 'meshnode resume --all'")
+	cmd.Flags().BoolVar(&f.Continue, "continue-backups", false, "continue the scheduled backups of the backup's store, which must be gone for good")
+	cli.IgnoreEnv(cmd, "continue-backups")
+	f.source.AddFlags(cmd)
 }
 
 func addRestore(a *cli.App, add addFunc) {
@@ -46,15 +54,15 @@ func addRestore(a *cli.App, add addFunc) {
 		Args:    oneBackup,
 		Example: restoreExample,
 	}, func(ctx context.Context, c *client.Client, args []string) error {
-		return f.run(ctx, a, c, args[0])
+		return f.run(ctx, a, c, args[0], nil)
 	})
-	cmd.Flags().BoolVar(&f.force, "force", false, "first delete all that the store holds")
-	cmd.Flags().BoolVar(&f.paused, "paused", false, "hold all messages, timers and steps until 'meshnode resume --all'")
-	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "only choose, verify and describe the backup")
-	f.source.AddFlags(cmd)
+	cmd.Flags().BoolVar(&f.Replace, "force", false, "first delete all that the store holds")
+	cmd.Flags().BoolVar(&f.DryRun, "dry-run", false, "make all checks, and change nothing")
+	f.addShared(cmd)
 }
 
-func (f *restoreFlags) run(ctx context.Context, a *cli.App, c rpc.Caller, location string) error {
+// run restores a backup. If create is not nil, it calls that once the backup is verified.
+func (f *restoreFlags) run(ctx context.Context, a *cli.App, c rpc.Caller, location string, create func() error) error {
 	p := newProgress(ctx, a, "downloading", 0)
 	f.source.Progress = p
 	b, err := f.source.Open(ctx, location, a.Stdin)
@@ -67,22 +75,50 @@ func (f *restoreFlags) run(ctx context.Context, a *cli.App, c rpc.Caller, locati
 	if err != nil {
 		return cli.Failf(rpc.InvalidArgument, "%s: %w; nothing was restored", b.Path, err)
 	}
+	if id := f.source.Store; id != "" && id != summary.Store && id != summary.Line {
+		return cli.Failf(rpc.FailedPrecondition, "%s is from the store %s, not from %s; nothing was restored", b.Path, summary.Store, id)
+	}
+	f.Foreign = f.source.Store != ""
+	if create != nil {
+		if err := create(); err != nil {
+			return err
+		}
+	}
+	checks := f.Options
+	checks.DryRun = true
+	checked, err := backup.Upload(ctx, c, nil, summary, checks)
+	if err != nil {
+		return err
+	}
+
 	plan := fmt.Sprintf("%s from %s", counts(summary), b.Path)
-	if f.force {
+	if f.Replace {
 		plan += ", in place of all that the store holds"
 	}
-	if f.dryRun {
-		return f.preview(ctx, a, c, backupResult{summary, b.Path, b.Size}, "would restore "+plan)
+	if (f.Replace || f.DryRun) && !a.JSON() {
+		fmt.Fprintln(a.Stderr, describeChecks(checked))
 	}
-	if wasChosen := b.Path != location; (wasChosen || f.force) && !a.JSON() {
+	if f.DryRun {
+		return f.preview(ctx, a, c, backupResult{Summary: summary, Path: b.Path, Bytes: b.Size}, "would restore "+plan, checked.Resumed)
+	}
+	if wasChosen := b.Path != location; (wasChosen || f.Replace) && !a.JSON() {
 		fmt.Fprintln(a.Stderr, "restoring", render.OneLine(plan))
 	}
 	return f.restore(ctx, a, c, b, summary)
 }
 
+func describeChecks(r *backup.Report) string {
+	room := "the database does not tell whether it has that room"
+	if r.Capacity > 0 {
+		room = "there is room for " + render.Bytes(r.Capacity)
+	}
+	taken := time.UnixMicro(r.Taken).Add(r.Offset).UTC().Format(time.RFC3339)
+	return fmt.Sprintf("the backup is from the store %s at %s, and needs about %s; %s", render.OneLine(r.Store), taken, render.Bytes(r.Footprint), room)
+}
+
 // preview prints the result of a dry run. With --force it reads the whole store, to count its contents.
-func (f *restoreFlags) preview(ctx context.Context, a *cli.App, c rpc.Caller, chosen backupResult, plan string) error {
-	if !f.force {
+func (f *restoreFlags) preview(ctx context.Context, a *cli.App, c rpc.Caller, chosen backupResult, plan string, incomplete bool) error {
+	if !f.Replace || incomplete {
 		return a.Print(chosen, plan)
 	}
 	p := newProgress(ctx, a, "counting", 0)
@@ -115,7 +151,7 @@ func (f *restoreFlags) restore(ctx context.Context, a *cli.App, c rpc.Caller, b 
 		return err
 	}
 	p := newProgress(ctx, a, "restoring", b.Size)
-	report, err := backup.Upload(ctx, c, io.TeeReader(r, p), summary, f.force, backup.Paused(f.paused))
+	report, err := backup.Upload(ctx, c, io.TeeReader(r, p), summary, f.Options)
 	p.clear()
 	switch {
 	case errors.Is(err, rpc.FailedPrecondition), errors.Is(err, rpc.Unimplemented), errors.Is(err, rpc.PermissionDenied):

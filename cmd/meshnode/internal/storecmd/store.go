@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -27,20 +26,10 @@ import (
 const storeLong = `Operates the store that holds durable entities, messages and timers. --addr must
 name a node that runs with --store.
 
-compact and recover are for the built-in store. backup and restore work with any store, so
+verify, compact and recover are for the built-in store. backup and restore work with any store, so
 they also migrate between the built-in store, PostgreSQL and MongoDB.
 
 Documentation: docs/how-to/run-builtin-store.md`
-
-const initLong = `Creates the store, and waits until it accepts writes. Run it once per cluster, after you
-have started the nodes with --store. It fails if a member knows a store, and never changes one.
-
-The built-in store accepts writes once --store-replicas nodes with a --data-dir hold a copy.
-
-In a script, give --nodes the number of all nodes with a data directory. init then
-succeeds if the store exists. It creates the built-in one only after all of them have reported
-that they have none, so a network partition cannot cause a second store. It creates
-none if more nodes answer.`
 
 const statusLong = `Shows the store's id and the clock that differs most from the majority's. For the built-in
 store, it shows the leader and the replicas, and how many more voters can fail. LAG counts
@@ -48,22 +37,19 @@ the log entries that a replica is behind, and FREE the space on its volume. A sp
 node with a data directory that holds no copy.
 
 The exit status is 1 if the store does not accept writes, or if there is a warning: a copy
-is missing, behind or short of space, the clocks await confirm-time, or a member
+is missing, damaged, behind or short of space, the clocks await confirm-time, or a member
 does not answer or cannot use the store. It is also 1 if a scheduled backup is overdue.`
 
+const verifyLong = `Scrubs each replica of the built-in store now, as it does by itself once a day. Calls continue
+meanwhile. The output and the exit status are those of 'meshnode store status'.
+
+The leader rebuilds a damaged copy while the other voters form a whole majority.`
+
 const compactLong = `Rewrites the database of each replica of the built-in store without its free space, one
-after the other. Calls continue meanwhile. A replica needs room for a second copy of its data.
+after the other. Calls continue meanwhile. A replica without room for a second copy of its data
+is rebuilt from the other voters instead, once those are verified.
 
 A replica also does this by itself once more than half of its file is free.`
-
-const recoverLong = `Restarts the built-in store from its most recent surviving copy, after a majority of its
-voters is lost for good. Writes that only the lost voters had stored are then missing,
-even if they were acknowledged. If a lost voter can still return, start it instead.
-
-If the voters were only cut off, the store has two histories when they return, and rejects
-all requests. Choose one with --keep.
-
-Without --force it changes nothing, and prints what a recovery would do.`
 
 func Commands(a *cli.App) []*cobra.Command {
 	parent := cli.Parent(&cobra.Command{
@@ -89,7 +75,9 @@ func Commands(a *cli.App) []*cobra.Command {
 		parent.AddCommand(cmd)
 		return cmd
 	}
+	addInit(a, add)
 	addStoreCommands(a, add)
+	addRecover(a, add)
 	addBackup(a, add)
 	parent.AddCommand(newBackups(a))
 	addRestore(a, add)
@@ -101,27 +89,26 @@ func Commands(a *cli.App) []*cobra.Command {
 type addFunc = func(cmd *cobra.Command, body func(context.Context, *client.Client, []string) error) *cobra.Command
 
 func addStoreCommands(a *cli.App, add addFunc) {
-	var timeout time.Duration
-	var nodes int
-	cmd := add(&cobra.Command{
-		Use:     "init",
-		Short:   "Create the store",
-		Long:    initLong,
-		Args:    cli.NoArgs,
-		Example: "  meshnode store init --addr 127.0.0.1:7101",
-	}, func(ctx context.Context, c *client.Client, _ []string) error {
-		return initStore(ctx, a, c, nodes, timeout)
-	})
-	cli.Flag(cmd, &nodes, "nodes", "", "", "wait for all `n` nodes with a data directory, and accept an existing store", cli.ParseCount(1, 10000))
-	cli.Flag(cmd, &timeout, "timeout", "t", "2m", "wait up to this `duration` for the store to accept writes", cli.ParseTimeout)
-
 	add(&cobra.Command{
 		Use:     "status",
 		Short:   "Show the store's health, replicas and clocks",
 		Long:    statusLong,
 		Args:    cli.NoArgs,
 		Example: "  meshnode store status\n  meshnode store status -o json | jq .tolerates",
-	}, func(ctx context.Context, c *client.Client, _ []string) error { return status(ctx, a, c) })
+	}, func(ctx context.Context, c *client.Client, _ []string) error {
+		return status(ctx, a, c, admin.StoreStatus)
+	})
+
+	add(&cobra.Command{
+		Use:     "verify",
+		Short:   "Reread and verify all copies of the built-in store",
+		Long:    verifyLong,
+		Args:    cli.NoArgs,
+		Example: "  meshnode store verify",
+	}, func(ctx context.Context, c *client.Client, _ []string) error {
+		defer showElapsed(a, "verifying")()
+		return status(ctx, a, c, adminrpc.StoreVerify)
+	})
 
 	canStop := &canStop{app: a}
 	canStop.addFlags(add(canStop.command(), canStop.run))
@@ -134,16 +121,6 @@ func addStoreCommands(a *cli.App, add addFunc) {
 		Example: "  meshnode store compact",
 	}, func(ctx context.Context, c *client.Client, _ []string) error { return compact(ctx, a, c) })
 
-	var req adminrpc.StoreRecoverRequest
-	cmd = add(&cobra.Command{
-		Use:     "recover",
-		Short:   "Restart the built-in store after the loss of a majority",
-		Long:    recoverLong,
-		Args:    cli.NoArgs,
-		Example: "  meshnode store recover\n  meshnode store recover --force\n  meshnode store recover --keep node-2 --force",
-	}, func(ctx context.Context, c *client.Client, _ []string) error { return recoverStore(ctx, a, c, &req) })
-	cmd.Flags().BoolVar(&req.Force, "force", false, "recover, and accept the loss of recent writes")
-	cmd.Flags().StringVar(&req.Keep, "keep", "", "of two histories, keep the one on this `node`")
 }
 
 func explainUnimplemented(ctx context.Context, c rpc.Caller) error {
@@ -154,62 +131,8 @@ func explainUnimplemented(ctx context.Context, c rpc.Caller) error {
 	return cli.Failf(rpc.Unimplemented, "the node has no store; use the --addr of a node that runs with --store")
 }
 
-const statusPollInterval = 200 * time.Millisecond
-
-// createStore creates the store. If nodes is not zero, it returns an existing store instead, and
-// creates one only after that many nodes with a data directory have answered.
-func createStore(ctx context.Context, c rpc.Caller, nodes int, timeout time.Duration) (*admin.StoreStatusReply, error) {
-	for began := time.Now(); nodes > 0; {
-		s, err := admin.StoreStatus.Call(ctx, c, &struct{}{})
-		if err != nil || s.ID != "" {
-			return s, err
-		}
-		if len(s.Nodes) > nodes && s.Replicas > 0 {
-			return nil, cli.Failf(rpc.FailedPrecondition, "--nodes is %d, but %d nodes with a data directory answer; count all of them, also those that are down", nodes, len(s.Nodes))
-		}
-		if len(s.Nodes) == nodes || s.Replicas == 0 {
-			break
-		}
-		if time.Since(began) > timeout {
-			return nil, cli.Failf(rpc.DeadlineExceeded, "only %d of %d nodes with a data directory answer, and the others may have a store", len(s.Nodes), nodes)
-		}
-		if !pause.For(ctx, statusPollInterval) {
-			return nil, ctx.Err()
-		}
-	}
-	return admin.StoreInit.Call(ctx, c, &struct{}{})
-}
-
-func initStore(ctx context.Context, a *cli.App, c rpc.Caller, nodes int, timeout time.Duration) error {
-	s, err := createStore(ctx, c, nodes, timeout)
-	if err != nil {
-		return err
-	}
-	began := time.Now()
-	shown := ""
-	for s.Problem != "" {
-		if time.Since(began) > timeout {
-			return cli.Failf(rpc.DeadlineExceeded, "the store is created, but does not accept writes yet: %s; check it with 'meshnode store status'", s.Problem)
-		}
-		isSlow := time.Since(began) > time.Second // adding the voters takes a moment
-		if isSlow && s.Problem != shown && !a.JSON() {
-			shown = s.Problem
-			fmt.Fprintln(a.Stderr, "waiting:", render.OneLine(shown))
-		}
-		if !pause.For(ctx, statusPollInterval) {
-			return ctx.Err()
-		}
-		if next, err := admin.StoreStatus.Call(ctx, c, &struct{}{}); err == nil {
-			s = next
-		} else {
-			s.Problem = err.Error()
-		}
-	}
-	return a.Print(s, statusLines(s)...)
-}
-
-func status(ctx context.Context, a *cli.App, c rpc.Caller) error {
-	s, err := admin.StoreStatus.Call(ctx, c, &struct{}{})
+func status(ctx context.Context, a *cli.App, c rpc.Caller, method rpc.Method[struct{}, admin.StoreStatusReply]) error {
+	s, err := method.Call(ctx, c, &struct{}{})
 	if err != nil {
 		return err
 	}
@@ -227,13 +150,15 @@ func status(ctx context.Context, a *cli.App, c rpc.Caller) error {
 
 func statusLines(s *admin.StoreStatusReply) []string {
 	voters := 0
+	scrubAge := 0.0
 	nodes := render.NewTable("NODE", "ZONE", "ROLE", ">LAG", ">SIZE", ">FREE", "HEALTH")
 	for _, n := range s.Nodes {
 		lag := "-"
 		size := "-"
 		free := "-"
 		health := render.OneLine(n.Problem)
-		if n.Healthy && (n.Role == "leader" || n.Role == "voter") {
+		scrubAge = max(scrubAge, n.ScrubAge)
+		if n.Healthy && !n.Damaged && (n.Role == "leader" || n.Role == "voter") {
 			voters++
 		}
 		if n.Replica != "" && n.Bytes > 0 {
@@ -257,6 +182,9 @@ func statusLines(s *admin.StoreStatusReply) []string {
 		if s.Tolerates >= 0 {
 			t.Add("tolerates", render.Plural(s.Tolerates, "failure", "failures"))
 		}
+	}
+	if scrubAge > 0 {
+		t.Add("last scrub", render.Age(scrubAge)+" ago")
 	}
 	describeBackups(t, s.Backups)
 	t.Add("clocks", describeSkew(s))
@@ -290,12 +218,7 @@ func compact(ctx context.Context, a *cli.App, c rpc.Caller) error {
 	if err != nil {
 		return err
 	}
-	began := time.Now()
-	stop := pause.Every(10*time.Second, func() {
-		if !a.JSON() {
-			fmt.Fprintln(a.Stderr, "compacting for", time.Since(began).Round(time.Second))
-		}
-	})
+	stop := showElapsed(a, "compacting")
 	s, err := adminrpc.StoreCompact.Call(ctx, c, &struct{}{})
 	stop()
 	if err != nil {
@@ -312,38 +235,12 @@ func totalSize(s *admin.StoreStatusReply) string {
 	return render.Bytes(sum)
 }
 
-const (
-	recoverPreview = `Nothing has changed. The list of voters comes from that copy, and may be out of date: if its node
-was cut off, the store may be running on others. If the lost voters cannot return, wipe their
-data directories, and run this again with --force.`
-	keepPreview = `Nothing has changed. With --force, the other history is retired, and its files are kept.`
-)
-
-func recoverStore(ctx context.Context, a *cli.App, c rpc.Caller, req *adminrpc.StoreRecoverRequest) error {
-	r, err := adminrpc.StoreRecover.Call(ctx, c, req)
-	if err != nil {
-		return err
-	}
-	missing := "writes that only the lost voters have"
-	lost := "lost voters"
-	outcome := recoverPreview
-	if req.Keep != "" {
-		missing = "writes that only the other history has"
-		lost = "other history"
-		outcome = keepPreview
-	} else if !r.LastWrite.IsZero() {
-		missing = "writes after " + r.LastWrite.UTC().Format("2006-01-02 15:04:05 MST")
-	}
-	t := render.NewTable("", "")
-	t.Add("source", fmt.Sprintf("the copy on %s, up to log entry %s", r.Node, render.Thousands(r.Index)))
-	t.Add(lost, render.Dash(strings.Join(r.Lost, ", ")))
-	t.Add("may be missing", missing+", even if acknowledged")
-	if req.Force {
-		outcome = "The store is recovered. It accepts writes once it has all its voters again; see 'meshnode store status'."
-	}
-	result := struct {
-		*adminrpc.StoreRecoverReply
-		Recovered bool `json:"recovered"`
-	}{r, req.Force}
-	return a.Print(result, append(t.Lines()[1:], "", outcome)...)
+// showElapsed reports the progress of long work, until stop is called.
+func showElapsed(a *cli.App, work string) (stop func()) {
+	began := time.Now()
+	return pause.Every(10*time.Second, func() {
+		if !a.JSON() {
+			fmt.Fprintln(a.Stderr, work, "for", time.Since(began).Round(time.Second))
+		}
+	})
 }

@@ -1,3 +1,4 @@
+{{- if ne (toString .Values.store.init) "false" }}
 # The nodes become ready without a store, so "helm --wait" reaches this hook. For the built-in store,
 # it also runs after an upgrade, which completes an interrupted installation. For a database, that
 # would turn a mistyped URL or schema into an empty store.
@@ -13,3 +14,4 @@ spec:
   template:
     spec:
       {{- include "meshnode.storeCommand" (list . "OnFailure" (list "init" (print "--nodes=" .Values.replicas))) | nindent 6 }}
+{{- end }}

@@ -123,6 +123,7 @@ spec:
           {{- with (.Values.backup).secret }}
           envFrom:
             - secretRef: {name: {{ quote . }}}
+              prefix: MESHNODE_BACKUP_ # so that the app does not inherit them
           {{- end }}
           args:
             - run

@@ -39,7 +39,8 @@ type line struct {
 
 	Encoding string `json:"encoding,omitempty"`
 
-	Error *string `json:"error,omitempty"` // the only field of the line that ends a failed export
+	Export Mark    `json:"export,omitempty"` // the only field of the first and the last line
+	Error  *string `json:"error,omitempty"`  // the only field of the line that ends a failed export
 }
 
 type collection struct {
@@ -99,6 +100,21 @@ func writeLine(w io.Writer, l *line) error {
 	encoder := json.NewEncoder(w)
 	encoder.SetEscapeHTML(false)
 	return encoder.Encode(l)
+}
+
+// Mark encloses the lines of an export, so that an import notices one that was cut off. Other files need none.
+type Mark string
+
+// The marks.
+const (
+	Begin Mark = "begin"
+	End   Mark = "end"
+)
+
+// Write writes the line of a mark.
+func (m Mark) Write(w io.Writer) error {
+	_, err := fmt.Fprintf(w, "{\"export\":%q}\n", m)
+	return err
 }
 
 // WriteFailure ends the output of a failed export with a line that an import refuses.

@@ -30,6 +30,8 @@ const (
 	rowOverhead = 64        // what a row adds to the size of a part, so that the size also bounds their number
 )
 
+var errCutOff = errors.New(`the export was cut off before its last line, {"export":"end"}, so repeat it`)
+
 // part is one request for an entity.
 type part struct {
 	importer.Request
@@ -47,6 +49,7 @@ type reader struct {
 	prefix string
 	yield  func(*part) error
 	keys   map[string]bool
+	open   bool // an export has begun, and not ended
 
 	head    *part              // the current entity without rows; nil before the first
 	next    *part              // the rows that were not yielded yet
@@ -75,6 +78,9 @@ func read(in io.Reader, kind *entityrpc.Kind, prefix string, yield func(*part) e
 	if err == nil && lines.Err() != nil {
 		return nil, fmt.Errorf("cannot read line %d, which may have up to %d bytes: %w", number+1, maxLine, lines.Err())
 	}
+	if err == nil && r.open {
+		err = errCutOff
+	}
 	if err == nil {
 		err = r.finish()
 	}
@@ -101,6 +107,11 @@ func (r *reader) add(data []byte) error {
 		return errors.New("want one JSON object per line, in UTF-8")
 	case l.Error != nil:
 		return fmt.Errorf("the export has failed, so repeat it: %.256q", *l.Error)
+	case l.Export == Begin && r.open:
+		return errCutOff
+	case l.Export != "":
+		r.open = l.Export == Begin
+		return nil
 	case l.Key == nil || len(*l.Key) > store.MaxKey:
 		return fmt.Errorf("want a key of at most %d bytes", store.MaxKey)
 	case !strings.HasPrefix(string(*l.Key), r.prefix):

@@ -131,6 +131,7 @@ func TestBadInputChangesNoEntity(t *testing.T) {
 			{`{"key":"b","schema":2,"state":{}}`, "has schema 2"},
 			{`{"key":"b","schema":1}`, "needs a schema and a state"},
 			{`{"error":"disk full"}`, "the export has failed"},
+			{`{"export":"begin"}`, "was cut off"},
 			{good, `"a" occurs twice`},
 			{row, "must follow its entity"},
 			{list + row, "may be truncated"},

@@ -230,7 +230,7 @@ func TestPausedRestoreHasNoEffectBeforeResume(t *testing.T) {
 		summary, err := backup.Download(ctx, f.a, &file)
 		f.must(nil, err)
 		f.wantEffectsAfter(5*time.Second, 3)
-		f.must(backup.Upload(ctx, f.a, &file, summary, true, backup.Paused(true)))
+		f.must(backup.Upload(ctx, f.a, &file, summary, backup.Options{Replace: true, Paused: true}))
 		f.pause(admin.PauseRequest{Kind: "counter", For: 5 * time.Second}) // It must not end the pause of the restore.
 		f.wantEffectsAfter(20*time.Second, 3)
 		f.resume("counter")

@@ -40,7 +40,7 @@ function Schedule({ status }: { status: BackupStatus }) {
         </div>
         <div>
           <dt>Files</dt>
-          <dd>{status.encrypted ? "Encrypted" : "Not encrypted"}</dd>
+          <dd>{status.encrypted ? "Encrypted" : status.last ? "Not encrypted" : "None yet"}</dd>
           <dd class="note cut" title={status.to}>
             {status.to}
           </dd>

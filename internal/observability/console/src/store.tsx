@@ -121,7 +121,8 @@ function Clocks({ status }: { status: StoreStatus }) {
 
 function Replication({ status }: { status: StoreStatus }) {
   const voters = status.nodes.filter((n) => n.role === "leader" || n.role === "voter");
-  const healthy = voters.filter((n) => n.healthy).length;
+  const healthy = voters.filter((n) => n.healthy && !n.damaged).length;
+  const scrubAge = Math.max(0, ...voters.map((n) => n.scrub_age_seconds ?? 0));
   return (
     <>
       <div>
@@ -145,7 +146,7 @@ function Replication({ status }: { status: StoreStatus }) {
       <div>
         <dt>Size</dt>
         <dd>{size(Math.max(0, ...status.nodes.map((n) => n.bytes)))}</dd>
-        <dd class="note">per copy</dd>
+        <dd class="note">per copy{scrubAge > 0 && `, scrubbed ${Math.round(scrubAge / 3600)} h ago`}</dd>
       </div>
     </>
   );
@@ -160,7 +161,7 @@ function Row({ n }: { n: StoreNode }) {
         {n.zone && <small class="cut">{n.zone}</small>}
       </th>
       <td>
-        <span class={`state ${tone}`}>{n.role}</span>
+        <span class={`state ${n.damaged ? "bad" : tone}`}>{n.role}</span>
         {n.problem && <small>{n.problem}</small>}
       </td>
       <td class="number">{n.replica && n.bytes ? count(n.lag) : "–"}</td>

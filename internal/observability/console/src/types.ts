@@ -193,6 +193,8 @@ export interface StoreNode {
   lag: number;
   bytes: number;
   free?: number;
+  damaged?: boolean;
+  scrub_age_seconds?: number;
 }
 
 export interface BackupStatus {

@@ -83,7 +83,7 @@ func TestNodesWaitForCompleteRestore(t *testing.T) {
 		a, b := c.Start("a"), c.Start("b")
 		c.Agree()
 		broken := io.MultiReader(bytes.NewReader(file[:len(file)-10]), iotest.ErrReader(io.ErrClosedPipe))
-		if _, err := backup.Upload(ctx, a, &slowEnd{broken}, summary, false); !errors.Is(err, io.ErrClosedPipe) {
+		if _, err := backup.Upload(ctx, a, &slowEnd{broken}, summary, backup.Options{}); !errors.Is(err, io.ErrClosedPipe) {
 			t.Fatalf("got %v", err)
 		}
 		for _, n := range []*node.Node{a, b} {
@@ -99,7 +99,7 @@ func TestNodesWaitForCompleteRestore(t *testing.T) {
 			t.Fatalf("the first message is %+v, %v; want it restored but not delivered", m, err)
 		}
 
-		report, err := backup.Upload(ctx, b, bytes.NewReader(file), summary, false)
+		report, err := backup.Upload(ctx, b, bytes.NewReader(file), summary, backup.Options{})
 		if err != nil || !report.Resumed || report.Overwritten != 0 {
 			t.Fatalf("got %+v, %v", report, err)
 		}
@@ -110,7 +110,7 @@ func TestNodesWaitForCompleteRestore(t *testing.T) {
 		if got, err := push.Call(ctx, a, "k", new("last")); err != nil || !slices.Equal(*got, append(want, "last")) {
 			t.Errorf("got %v, %v", got, err)
 		}
-		if _, err := backup.Upload(ctx, a, bytes.NewReader(file), summary, false); !errors.Is(err, rpc.FailedPrecondition) {
+		if _, err := backup.Upload(ctx, a, bytes.NewReader(file), summary, backup.Options{}); !errors.Is(err, rpc.FailedPrecondition) {
 			t.Errorf("a second restore: %v", err)
 		}
 	})
@@ -148,7 +148,7 @@ func TestRecordsLargerThanMeshMessages(t *testing.T) {
 		file, summary := download(t, c, "old")
 		c.Crash("old")
 		s = store.NewMemory()
-		_, err := backup.Upload(t.Context(), c.Start("new"), bytes.NewReader(file), summary, false)
+		_, err := backup.Upload(t.Context(), c.Start("new"), bytes.NewReader(file), summary, backup.Options{})
 		must(t, err)
 		want, _ := source.Load(t.Context(), []store.Read{{Type: store.ReadMessage, ID: "large-2"}})
 		if got, _ := s.Load(t.Context(), []store.Read{{Type: store.ReadMessage, ID: "large-2"}}); !bytes.Equal(got[0].Message.Body, want[0].Message.Body) {

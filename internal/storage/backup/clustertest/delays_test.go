@@ -89,7 +89,7 @@ func (d *delays) restore(between func(file []byte, summary backup.Summary)) {
 	if between != nil {
 		between(file, summary)
 	}
-	_, err := backup.Upload(d.t.Context(), d.c.Node("a"), bytes.NewReader(file), summary, true)
+	_, err := backup.Upload(d.t.Context(), d.c.Node("a"), bytes.NewReader(file), summary, backup.Options{Replace: true, Foreign: true})
 	must(d.t, err)
 }
 

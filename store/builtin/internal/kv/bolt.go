@@ -33,21 +33,23 @@ type boltFile struct {
 	wedged bool // begin has panicked, so bbolt's locks are held for ever
 }
 
-// openFile opens or creates a file. If trusted is set, this process has just written it.
-func openFile(fsys disk.FS, path string, trusted bool) (file, error) {
+// openFile opens or creates a file.
+func openFile(fsys disk.FS, path string, mode openMode) (file, error) {
+	defer blameFile()
 	if fsys != disk.System() {
 		return openModel(fsys, path)
 	}
 	_, err := os.Stat(path)
-	if errors.Is(err, fs.ErrNotExist) {
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && mode != readOnly:
 		err = disk.Classify(createBolt(path))
-	} else if err == nil && !trusted {
-		err = checkPages(path)
+	case err == nil && mode != trusted:
+		err = checkPages(path, mode)
 	}
 	if err != nil {
 		return nil, err
 	}
-	db, err := openBolt(path, false)
+	db, err := openBolt(path, mode == readOnly)
 	if err != nil {
 		return nil, err
 	}
@@ -97,6 +99,7 @@ func openBolt(path string, readOnly bool) (*bbolt.DB, error) {
 }
 
 func (f *boltFile) begin() (fileView, error) {
+	defer blameFile()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.wedged {
@@ -117,6 +120,7 @@ func (f *boltFile) begin() (fileView, error) {
 }
 
 func (f *boltFile) write(changes []change) error {
+	defer blameFile()
 	return disk.Classify(f.db.Update(func(tx *bbolt.Tx) (err error) {
 		b := tx.Bucket([]byte(bucket))
 		b.FillPercent = 0.8  // results and snapshots arrive in key order
@@ -148,5 +152,28 @@ func (f *boltFile) close() error {
 
 type boltView struct{ bucket *bbolt.Bucket }
 
-func (v boltView) cursor() cursor { return v.bucket.Cursor() }
+func (v boltView) cursor() cursor { return boltCursor{v.bucket.Cursor()} }
 func (v boltView) close()         { _ = v.bucket.Tx().Rollback() } // fails only if it is closed
+
+// boltCursor blames the file for its panics.
+type boltCursor struct{ c *bbolt.Cursor }
+
+func (b boltCursor) Seek(key []byte) (k, v []byte) {
+	defer blameFile()
+	return b.c.Seek(key)
+}
+
+func (b boltCursor) Next() (k, v []byte) {
+	defer blameFile()
+	return b.c.Next()
+}
+
+func (b boltCursor) Prev() (k, v []byte) {
+	defer blameFile()
+	return b.c.Prev()
+}
+
+func (b boltCursor) Last() (k, v []byte) {
+	defer blameFile()
+	return b.c.Last()
+}

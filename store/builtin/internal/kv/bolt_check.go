@@ -46,8 +46,9 @@ const (
 
 // checkPages verifies that no page of a bbolt file is referenced twice. With a cycle or an overlap,
 // bbolt would overflow the stack or overwrite items. Tx.Check is unusable, because it runs on a
-// goroutine where a memory fault kills the process. checkPages must run under Guard.
-func checkPages(path string) error {
+// goroutine where a memory fault kills the process. checkPages must run under Guard. To read a file, it is enough that
+// there is no cycle.
+func checkPages(path string, mode openMode) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -67,11 +68,15 @@ func checkPages(path string) error {
 	}
 	defer db.Close() // only read
 	return db.View(func(tx *bbolt.Tx) error {
-		if info.Size() < tx.Size() {
+		if info.Size() < tx.Size() && mode != readOnly {
 			return truncated
 		}
 		size := uint64(db.Info().PageSize)
 		c := pageChecker{file: f, size: size, used: make([]bool, uint64(tx.Size())/size)}
+		if mode == readOnly {
+			c.refuseCycle(uint64(tx.Bucket([]byte(bucket)).Root()), nil)
+			return nil
+		}
 		c.use(0, metaPages)
 		c.walk(uint64(tx.Cursor().Bucket().Root()))
 		if root := tx.Bucket([]byte(bucket)).Root(); root != 0 { // otherwise it is an inline bucket
@@ -135,6 +140,23 @@ func (c *pageChecker) walk(id uint64) {
 	}
 	for element := range slices.Chunk(c.read(id, branchElementSize*count), branchElementSize) {
 		c.walk(binary.NativeEndian.Uint64(element[childOffset:]))
+	}
+}
+
+// refuseCycle is walk for a tree that may have any other damage.
+func (c *pageChecker) refuseCycle(id uint64, ancestors []uint64) {
+	if slices.Contains(ancestors, id) {
+		panic(fmt.Sprintf("page %d is its own ancestor", id))
+	}
+	var elements []byte
+	_ = Guard(func() error { // A reader skips a page that fails here.
+		if flags, count := c.page(id); flags == branchPage {
+			elements = c.read(id, branchElementSize*count)
+		}
+		return nil
+	})
+	for element := range slices.Chunk(elements, branchElementSize) {
+		c.refuseCycle(binary.NativeEndian.Uint64(element[childOffset:]), append(ancestors, id))
 	}
 }
 

@@ -30,10 +30,10 @@ func (db *DB) BeginCheckpoint(meta []byte, now int64) (write func() error) {
 			if err := db.save(frozen, keys, meta, now, tight); err != nil {
 				return err
 			}
-			if compaction == nil {
-				return nil
+			if compaction != nil {
+				compaction.err = Guard(func() error { return compaction.step(db, frozen, now) })
 			}
-			return compaction.step(db.file, frozen, meta, now)
+			return nil
 		})
 	}
 }
@@ -63,6 +63,8 @@ const sweepRatio = 3
 
 // save writes meta and the given keys of frozen in one transaction.
 func (db *DB) save(frozen *memtable, keys []string, meta []byte, now int64, tight bool) error {
+	db.fileLock <- struct{}{}
+	defer func() { <-db.fileLock }()
 	changes, err := db.prepare(frozen, keys, now, tight)
 	if err != nil {
 		return err
@@ -94,7 +96,7 @@ func (db *DB) prepare(frozen *memtable, keys []string, now int64, tight bool) ([
 		old := file.find(next.key)
 		exists := old != nil
 		if exists {
-			db.digest -= checksums(old)
+			db.account(next.key, -checksums(old))
 		}
 		if it.live(now) {
 			next.value = memory.seal(next.key, it.Value, it.Expires)
@@ -102,7 +104,7 @@ func (db *DB) prepare(frozen *memtable, keys []string, now int64, tight bool) ([
 			next.value = memory.seal(next.key, nil, expired)
 		}
 		if next.value != nil {
-			db.digest += checksums(next.value)
+			db.account(next.key, checksums(next.value))
 		}
 		if exists || next.value != nil {
 			changes = append(changes, next)
@@ -114,7 +116,10 @@ func (db *DB) prepare(frozen *memtable, keys []string, now int64, tight bool) ([
 
 	for table, n := range expiring {
 		if n > 0 {
-			changes = db.sweep(changes, file.cursor, byte(table), sweepRatio*n, frozen, now)
+			_ = Guard(func() error { // Damage ends only the sweep. The next scrub reports it.
+				db.sweep(&changes, file.cursor, byte(table), sweepRatio*n, frozen, now)
+				return nil
+			})
 		}
 	}
 	return changes, nil
@@ -122,7 +127,7 @@ func (db *DB) prepare(frozen *memtable, keys []string, now int64, tight bool) ([
 
 // sweep appends the deletions of the expired items among the table's next limit items. At the end
 // of the table it stops, and the next sweep starts over.
-func (db *DB) sweep(changes []change, c cursor, table byte, limit int, frozen *memtable, now int64) []change {
+func (db *DB) sweep(changes *[]change, c cursor, table byte, limit int, frozen *memtable, now int64) {
 	var memory arena
 	from := db.sweepFrom[table]
 	delete(db.sweepFrom, table)
@@ -137,17 +142,12 @@ func (db *DB) sweep(changes []change, c cursor, table byte, limit int, frozen *m
 		limit--
 
 		// An item that stays needs no verification, so this first reads the expiry without one.
-		if unverified, _ := binary.Varint(stored[checksumsSize:]); unverified > now {
-			continue
-		}
-		_, expires := unseal(k, stored)
-		if expires == 0 {
+		if expires, _ := binary.Varint(stored[checksumsSize:]); expires > now || expires == 0 || !isIntact(k, stored) {
 			continue
 		}
 		if _, rewritten := frozen.items[string(k)]; !rewritten {
-			db.digest -= checksums(stored)
-			changes = append(changes, change{key: append(memory.alloc(len(k)), k...)})
+			db.account(k, -checksums(stored))
+			*changes = append(*changes, change{key: append(memory.alloc(len(k)), k...)})
 		}
 	}
-	return changes
 }

@@ -17,7 +17,8 @@ type compaction struct {
 	target    *DB
 	stepBytes int
 	next      []byte
-	err       error // of target; it does not affect the database
+	sum       uint64 // of the checksums before next, as for DB.digest
+	err       error  // it ends the compaction, but not the database
 }
 
 // BeginCompaction makes each checkpoint copy about stepBytes to a new file at path. Call FinishCompaction
@@ -38,14 +39,14 @@ func (db *DB) BeginCompaction(fsys disk.FS, path string, stepBytes int) error {
 }
 
 // step repeats the changes of a checkpoint in the target, and copies the next items of source.
-func (c *compaction) step(source file, changed *memtable, meta []byte, now int64) error {
+func (c *compaction) step(source *DB, changed *memtable, now int64) error {
 	for key, it := range changed.items {
 		if c.next == nil || key < string(c.next) {
 			c.target.Put(it)
 		}
 	}
 	if c.next != nil {
-		view, err := source.begin()
+		view, err := source.file.begin()
 		if err != nil {
 			return err
 		}
@@ -54,12 +55,14 @@ func (c *compaction) step(source file, changed *memtable, meta []byte, now int64
 		k, stored := seek(cursor, c.next)
 		for size := 0; k != nil && size < c.stepBytes; k, stored = cursor.Next() {
 			c.target.Put(decode(k, stored))
+			c.sum += checksums(stored)
 			size += len(k) + len(stored)
 		}
-		c.next = bytes.Clone(k)
+		if c.next = bytes.Clone(k); k == nil && c.sum != source.digest {
+			return ErrDigest
+		}
 	}
-	c.err = c.target.Checkpoint(meta, now)
-	return nil
+	return c.target.Checkpoint(source.meta, now)
 }
 
 // Compaction reports whether a compaction is in progress, whether it has items left to copy, and why it has
@@ -81,6 +84,9 @@ func (db *DB) FinishCompaction(path string) (done bool, err error) {
 	for range db.snapshots.Range {
 		return false, nil
 	}
+	db.fileLock <- struct{}{}
+	defer func() { <-db.fileLock }()
+	db.scrub = nil
 	db.compaction = nil
 	_ = db.file.close() // all its writes are synced
 	if err := c.target.Move(c.fsys, c.path, path); err != nil {

@@ -3,18 +3,15 @@
 // caller's metadata. The file is a bbolt database, or a model of one in the simulator.
 //
 // bbolt has no checksums, so this package adds them: one for each key and each value, and a digest
-// of all items that Open verifies. Reads report corruption by a panic, as bbolt's do. Run them under
+// of all items, which every pass over the whole file verifies. Reads report corruption by a panic, as bbolt's do. Run them under
 // Guard.
 //
 // A key is not empty. Its first byte, which is neither 0 nor 255, names its table.
 package kv
 
 import (
-	"bytes"
-	"encoding/binary"
 	"fmt"
 	"path/filepath"
-	"runtime/debug"
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/storage/disk"
@@ -35,11 +32,22 @@ type file interface {
 	begin() (fileView, error)
 	// write applies changes to distinct keys atomically and durably.
 	write(changes []change) error
+	// reread drops a part of the file from the page cache, and reads it from the disk.
+	reread(offset, size int64) error
 	size() int64
 	// reusable returns the part of size that holds no items, as of the latest write.
 	reusable() int64
 	close() error
 }
+
+// openMode says what openFile may assume.
+type openMode uint8
+
+const (
+	untrusted openMode = iota // it may be damaged or missing
+	trusted                   // this process has just written it
+	readOnly                  // it is known to be damaged
+)
 
 type fileView interface {
 	cursor() cursor
@@ -77,17 +85,31 @@ type DB struct {
 	tight      bool        // see SetTight
 	compaction *compaction // nil unless one is in progress
 
+	damage Damage // as of Open
+	trial  *trial // nil except during Try
+
+	// fileLock keeps the steps of a scrub apart from changes of file and digest, and guards the two fields below. It is no
+	// mutex, because a simulated disk takes virtual time.
+	fileLock chan struct{}
+	scrub    *walker // nil unless one is in progress
+	closed   bool
+
 	snapshots sync.Map // the set of open *Snapshot
 }
 
+func newDB() *DB {
+	return &DB{active: newMemtable(0), frozen: newMemtable(0), sweepFrom: make(map[byte][]byte), fileLock: make(chan struct{}, 1)}
+}
+
 // Open opens or creates the database at path, and verifies all of it. meta is that of the latest
-// checkpoint, or nil. If the file is damaged, the error wraps disk.ErrCorrupt.
+// checkpoint, or nil. If only known items are damaged, it succeeds; see DB.Damage. After other damage, the error wraps
+// disk.ErrCorrupt.
 func Open(fsys disk.FS, path string) (db *DB, meta []byte, err error) {
-	db = &DB{active: newMemtable(0), frozen: newMemtable(0), sweepFrom: make(map[byte][]byte)}
+	db = newDB()
 	err = Guard(func() (err error) {
-		db.file, err = openFile(fsys, path, false)
+		db.file, err = openFile(fsys, path, untrusted)
 		if err == nil {
-			db.meta, err = db.verify()
+			err = db.verify()
 		}
 		return err
 	})
@@ -100,57 +122,14 @@ func Open(fsys disk.FS, path string) (db *DB, meta []byte, err error) {
 	return db, db.meta, nil
 }
 
-func (db *DB) verify() (meta []byte, err error) {
-	view, err := db.file.begin()
-	if err != nil {
-		return nil, err
-	}
-	defer view.close()
-	var want uint64
-	var previous []byte
-	c := view.cursor()
-	for k, v := c.Seek(nil); k != nil; k, v = c.Next() {
-		value, _ := unseal(k, v)
-		if string(k) == metaKey {
-			const digestSize = 8
-			want = binary.LittleEndian.Uint64(value)
-			meta = append([]byte(nil), value[digestSize:]...) // This is nil if it is empty.
-		} else {
-			db.digest += checksums(v)
-		}
-		if bytes.Compare(previous, k) >= 0 {
-			return nil, fmt.Errorf("%w: the keys are out of order", disk.ErrCorrupt)
-		}
-		previous = k
-	}
-	if db.digest != want {
-		return nil, fmt.Errorf("%w: items are missing or outdated", disk.ErrCorrupt)
-	}
-	return meta, nil
-}
-
-// PanicError is the error of Guard after a panic. Its stack tells a bug from a damaged file.
-type PanicError struct {
-	error
-	Stack []byte
-}
-
-func (e *PanicError) Unwrap() error { return e.error }
-
-// Guard calls f, and converts a panic or a memory fault into an error that wraps disk.ErrCorrupt.
-// A truncated file causes a fault, because bbolt maps it into memory.
-func Guard(f func() error) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if cause := recover(); cause != nil {
-			err = &PanicError{fmt.Errorf("%w: %v", disk.ErrCorrupt, cause), debug.Stack()}
-		}
-	}()
-	return f()
-}
-
 // Put sets an item, and retains its Value, or deletes it if that is nil.
 func (db *DB) Put(it Item) {
+	if t := db.trial; t != nil {
+		t.touch(it.Key)
+		if _, saved := t.previous[it.Key]; !saved {
+			t.previous[it.Key] = db.active.items[it.Key]
+		}
+	}
 	db.active.put(it)
 	db.bytes += len(it.Key) + len(it.Value)
 }
@@ -177,6 +156,7 @@ func (db *DB) Close() error {
 		s.(*Snapshot).Close()
 	}
 	db.AbortCompaction()
+	db.whileLocked(func() { db.closed = true })
 	return db.file.close()
 }
 
@@ -193,7 +173,8 @@ func (db *DB) Move(fsys disk.FS, from, to string) error {
 		return err
 	}
 	return Guard(func() (err error) {
-		db.file, err = openFile(fsys, to, true)
+		db.file, err = openFile(fsys, to, trusted)
+		db.closed = err != nil
 		return err
 	})
 }

@@ -45,6 +45,14 @@ func (m *memtable) put(it Item) {
 	}
 }
 
+// forget removes a key, without a tombstone.
+func (m *memtable) forget(key string) {
+	delete(m.items, key)
+	if keys := sortedKeys(m, key[0]); keys != nil {
+		keys.Delete(key)
+	}
+}
+
 // next returns the key of the span that follows previous, or the first if that is empty. It returns "" if there is none.
 func (m *memtable) next(s span, previous string) (found string) {
 	if !m.used[s.from[0]] {

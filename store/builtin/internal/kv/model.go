@@ -2,54 +2,101 @@ package kv
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"io/fs"
+	"math"
 	"slices"
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/storage/disk"
-	"github.com/meshnode/meshnode/store/builtin/internal/redo"
 )
 
 // modelFile stands in for bbolt on a simulated disk, which cannot be mapped into memory. It keeps
 // all items in a sorted slice, and each write replaces the whole file.
 type modelFile struct {
-	fsys  disk.FS
-	path  string
-	items atomic.Pointer[modelView]
-	bytes atomic.Int64
+	fsys    disk.FS
+	path    string
+	items   atomic.Pointer[modelView]
+	bytes   atomic.Int64
+	id      uint64 // of the file that items came from
+	content []byte // of that file
 }
 
 func openModel(fsys disk.FS, path string) (file, error) {
-	contents, err := redo.Read(fsys, path)
+	content, err := disk.ReadUpTo(fsys, path, math.MaxInt32)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	var items modelView
-	for pair := range slices.Chunk(contents.Records, 2) {
-		items = append(items, change{pair[0], pair[1]})
-	}
 	f := &modelFile{fsys: fsys, path: path}
-	f.items.Store(&items)
+	if err := f.load(content); err != nil {
+		return nil, err
+	}
 	return f, nil
 }
 
-func (f *modelFile) write(changes []change) error {
-	items := slices.Concat(changes, *f.items.Load())
-	slices.SortStableFunc(items, func(a, b change) int { return bytes.Compare(a.key, b.key) })
-	items = slices.CompactFunc(items, func(a, b change) bool { return bytes.Equal(a.key, b.key) })
-	items = slices.DeleteFunc(items, func(c change) bool { return c.value == nil })
-	var records [][]byte
-	for _, it := range items {
-		records = append(records, it.key, it.value)
+// load parses the file: keys and values in turn, each after its length as a uvarint. Like bbolt, it has no checksums.
+func (f *modelFile) load(content []byte) error {
+	var items modelView
+	for rest := content; len(rest) > 0; {
+		var it change
+		for _, field := range []*[]byte{&it.key, &it.value} {
+			size, n := binary.Uvarint(rest)
+			if n <= 0 || size > uint64(len(rest)-n) {
+				return fmt.Errorf("%w: a length is invalid", disk.ErrCorrupt)
+			}
+			*field, rest = rest[n:][:size:size], rest[n:][size:]
+		}
+		items = append(items, it)
 	}
-	log, err := redo.Create(f.fsys, f.path, records...)
-	if err != nil {
+	f.id, _ = f.fsys.ID(f.path)
+	f.content = content
+	f.items.Store(&items)
+	f.bytes.Store(int64(len(content)))
+	return nil
+}
+
+// reread adopts the bits that a test has flipped in place.
+func (f *modelFile) reread(_, _ int64) error {
+	simulated, ok := f.fsys.(interface{ Get(name string) []byte })
+	if id, _ := f.fsys.ID(f.path); !ok || id != f.id {
+		return nil
+	}
+	if content := simulated.Get(f.path); !bytes.Equal(content, f.content) {
+		return f.load(content)
+	}
+	return nil
+}
+
+func (f *modelFile) write(changes []change) error {
+	if err := f.reread(0, 0); err != nil { // Otherwise each write would repair the whole file.
 		return err
 	}
-	f.items.Store((*modelView)(&items))
-	f.bytes.Store(log.Size())
-	return log.Close()
+	slices.SortFunc(changes, func(a, b change) int { return bytes.Compare(a.key, b.key) })
+	old := *f.items.Load()
+	items := make([]change, 0, len(old)+len(changes))
+	merged := 0
+	for _, c := range changes { // A damaged key keeps its place, as in bbolt.
+		search := modelCursor{items: old}
+		found, _ := search.Seek(c.key)
+		at := max(search.index, merged)
+		items = append(append(items, old[merged:at]...), c)
+		if merged = at; bytes.Equal(found, c.key) {
+			merged++
+		}
+	}
+	content := make([]byte, 0, len(f.content))
+	for _, it := range append(items, old[merged:]...) {
+		if it.value != nil {
+			content = append(binary.AppendUvarint(content, uint64(len(it.key))), it.key...)
+			content = append(binary.AppendUvarint(content, uint64(len(it.value))), it.value...)
+		}
+	}
+	if err := disk.WriteFile(f.fsys, f.path, content); err != nil {
+		return err
+	}
+	return f.load(content)
 }
 
 func (f *modelFile) begin() (fileView, error) { return *f.items.Load(), nil }

@@ -18,6 +18,7 @@ type View struct {
 	lookup    finder
 	key       []byte // a buffer for lookup
 	now       int64
+	trial     *trial
 }
 
 // View returns a view that also shows later writes. Close it before the next checkpoint begins.
@@ -31,12 +32,14 @@ func (db *DB) View(now int64) (*View, error) {
 		file:      f,
 		lookup:    finder{cursor: f.cursor()},
 		now:       now,
+		trial:     db.trial,
 	}, nil
 }
 
 func (v *View) Close() { v.file.close() }
 
 func (v *View) Get(key string) (it Item, ok bool) {
+	v.trial.touch(key)
 	for _, m := range v.memtables {
 		if it, ok := m.items[key]; ok {
 			return it, it.live(v.now)
@@ -110,6 +113,7 @@ func (v *View) Range(from, to string, reverse bool) iter.Seq[Item] {
 			default:
 				it.Value, it.Expires = unseal(file.key, file.stored)
 			}
+			v.trial.touch(key)
 			if it.Value == nil {
 				v.memtables[layer].skipped++
 			} else if it.live(v.now) && !yield(it) {
@@ -181,7 +185,7 @@ func (f *fileScan) set(key, stored []byte) string {
 	f.key = key
 	f.stored = stored
 	if key != nil && !isKeyIntact(key, stored) {
-		panic("a key has a wrong checksum")
+		panic(corruption("a key has a wrong checksum"))
 	}
 	return f.filter(string(key))
 }
@@ -243,7 +247,12 @@ const (
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
 // checksums returns both CRCs of a stored value as one number. DB.digest is the sum of these.
-func checksums(stored []byte) uint64 { return binary.LittleEndian.Uint64(stored) }
+func checksums(stored []byte) uint64 {
+	if len(stored) <= checksumsSize {
+		panic(corruption("an item is too short"))
+	}
+	return binary.LittleEndian.Uint64(stored)
+}
 
 // arena allocates the small keys and values of a checkpoint in blocks.
 type arena []byte
@@ -273,13 +282,15 @@ func (a *arena) seal(key, value []byte, expires int64) []byte {
 
 // unseal reverses seal. It panics if the item is damaged, so it must run under Guard.
 func unseal(key, stored []byte) (value []byte, expires int64) {
-	intact := isKeyIntact(key, stored) &&
-		binary.LittleEndian.Uint32(stored[checksumSize:]) == checksum(stored[checksumsSize:])
-	if !intact {
-		panic("an item has a wrong checksum")
+	if !isIntact(key, stored) {
+		panic(corruption("an item has a wrong checksum"))
 	}
 	expires, n := binary.Varint(stored[checksumsSize:])
 	return stored[checksumsSize+n:], expires
+}
+
+func isIntact(key, stored []byte) bool {
+	return isKeyIntact(key, stored) && binary.LittleEndian.Uint32(stored[checksumSize:]) == checksum(stored[checksumsSize:])
 }
 
 func isKeyIntact(key, stored []byte) bool {
@@ -357,7 +368,7 @@ func verifyGap(c cursor, key, after, storedAfter []byte) (before []byte) {
 	afterFits := after == nil || (isKeyIntact(after, storedAfter) && bytes.Compare(after, key) >= 0)
 	beforeFits := before == nil || (isKeyIntact(before, storedBefore) && bytes.Compare(before, key) < 0)
 	if !afterFits || !beforeFits {
-		panic("a search has reached the wrong item")
+		panic(corruption("a search has reached the wrong item"))
 	}
 	return before
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
-// Errors of Execute and Snapshot. Only the first three prove that the request had no effect.
+// Errors of Execute and Snapshot. The exported ones prove that the request had no effect.
 var (
 	// ErrNotLeader means that the replica does not lead the group, or has dropped the request. Retry
 	// at the leader.
@@ -26,6 +26,8 @@ var (
 	// ErrFull means that a transaction of the request would grow a store whose disks are nearly full.
 	ErrFull = fmt.Errorf("%w: the disks of its voters are nearly full; delete entities, or grow the volumes",
 		store.ErrFull)
+	// ErrSplit means that the disks are too full for so many transactions in one entry. Send fewer at once.
+	ErrSplit       = errors.New("the batch is too large for a full store")
 	errInterrupted = errors.New("the replica stopped following the log before the outcome was known")
 )
 
@@ -204,19 +206,19 @@ func (r *Replica) await(c *call) ([]byte, error) {
 // They wait until the leader has applied an entry of its own term: before that, its state, its clock
 // and its commit index may be behind. They also wait during a transfer of the leadership, and while
 // the memtable is full.
-func (r *Replica) dispatch() error {
+func (r *Replica) dispatch() {
 	if len(r.calls.queued) == 0 {
-		return nil
+		return
 	}
 	status := r.node.BasicStatus()
 	if status.RaftState != raft.StateLeader {
 		finishAll(&r.calls.queued, ErrNotLeader)
-		return nil
+		return
 	}
 	caughtUp := r.applied.Term == status.GetTerm()
 	transferring := status.LeadTransferee != raft.None
 	if !caughtUp || transferring || r.isMemtableFull() {
-		return nil
+		return
 	}
 
 	now := r.now()
@@ -226,23 +228,24 @@ func (r *Replica) dispatch() error {
 	var entries []*raftpb.Entry
 	for range len(r.calls.queued) {
 		c := r.calls.queued[0]
-		writes, err := r.machine.Writes(c.request(), now)
-		if err != nil {
-			return err
-		}
+		writes, err := r.writes(c.request(), now)
 		r.calls.queued = r.calls.queued[1:]
 		switch {
 		case c.ctx.Err() != nil: // the caller no longer waits
+		case err != nil:
+			c.finish(nil, err)
 		case !writes && allApplied && r.formsMajority(c.witness, status.GetTerm()):
-			if err := r.read(c); err != nil {
-				return err
-			}
+			r.read(c)
 		case !writes:
 			r.calls.reads = append(r.calls.reads, c)
 		case !r.isWritable():
 			c.finish(nil, ErrTooFewVoters)
 		case full && c.grows:
 			c.finish(nil, ErrFull)
+		case full && state.CountTxns(c.request()) > max(r.limits.keys/keysPerTxn, 1):
+			c.finish(nil, ErrSplit)
+		case r.touchesDamage(c, now):
+			c.finish(nil, ErrDamaged)
 		case r.mustYield(c):
 			r.calls.queued = append(r.calls.queued, c)
 		default:
@@ -252,7 +255,6 @@ func (r *Replica) dispatch() error {
 
 	r.propose(entries)
 	r.requestReadIndex(r.calls.reads[oldReads:])
-	return nil
 }
 
 // stamp adds a write to proposed, gives it its number and its time, and returns its entry.
@@ -308,7 +310,7 @@ func (r *Replica) requestReadIndex(reads []*call) {
 }
 
 // answerReads records new read indexes, and answers the reads whose index is applied.
-func (r *Replica) answerReads(states []raft.ReadState) error {
+func (r *Replica) answerReads(states []raft.ReadState) {
 	for _, s := range states {
 		for _, c := range r.calls.reads {
 			if c.number == binary.LittleEndian.Uint64(s.RequestCtx) {
@@ -323,36 +325,25 @@ func (r *Replica) answerReads(states []raft.ReadState) error {
 		if !ready {
 			break
 		}
-		if err := r.read(first); err != nil {
-			return err
-		}
+		r.read(first)
 		r.calls.reads = r.calls.reads[1:]
 	}
-	return nil
 }
 
-func (r *Replica) read(c *call) error {
-	if c.snapshot != nil {
-		c.finish(nil, c.snapshot())
-		return nil
-	}
+func (r *Replica) read(c *call) {
 	now, exact := r.cfg.Clock.Now()
-	if state.OpOf(c.request()) == state.Info {
+	switch writes, err := r.writes(c.request(), now); {
+	case c.snapshot != nil:
+		c.finish(nil, c.snapshot())
+	case state.OpOf(c.request()) == state.Info:
 		c.finish((&state.Reply{Now: time.UnixMicro(now), Resumed: !exact}).Encode(), nil)
-		return nil
-	}
-
-	writes, err := r.machine.Writes(c.request(), now)
-	if err != nil {
-		return err
-	}
-	if writes {
-		// A message has become deliverable meanwhile, so the call must be proposed after all.
+	case err != nil:
+		c.finish(nil, err)
+	case writes: // A message has become deliverable meanwhile, so the call must be proposed after all.
 		r.calls.queued = append(r.calls.queued, c)
-		return nil
+	default:
+		c.finish(r.query(c.request(), now))
 	}
-	c.finish(r.machine.Query(c.request(), now))
-	return nil
 }
 
 // apply applies a committed entry, and answers its call if this replica has proposed it.

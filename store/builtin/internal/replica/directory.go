@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/meshnode/meshnode/internal/storage/disk"
+	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 	"github.com/meshnode/meshnode/store/builtin/internal/redo"
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
@@ -40,6 +41,9 @@ const (
 	ballastFile  = "ballast"     // see space
 	retiredFile  = "RETIRED"     // the Group that has superseded the other files, in JSON
 )
+
+// SalvageFile is the temporary database of a salvage.
+const SalvageFile = "salvage.db"
 
 // Group identifies a Raft group. A forced recovery keeps Store and raises Epoch.
 type Group struct {
@@ -249,11 +253,18 @@ func Join(cfg *Config, id Identity) error {
 
 // Bootstrap atomically assigns the directory to the only voter of a new group. The group starts with
 // the directory's data, including entries not known to be committed, which may have been acknowledged.
-func Bootstrap(cfg *Config, id Identity) error {
+// An empty directory starts with the transactions in first.
+func Bootstrap(cfg *Config, id Identity, first ...store.Txn) error {
 	c, err := load(cfg)
 	switch {
 	case errors.Is(err, ErrEmpty):
 		c = &contents{hard: new(raftpb.HardState)}
+		if len(first) > 0 {
+			now, _ := cfg.Clock.Now()
+			write := &call{data: append(make([]byte, proposalHeader), (&state.Request{Op: state.Commit, Txns: first}).Encode()...)}
+			c.entries = append(c.entries, new(calls).stamp(write, 0, now))
+			c.entries[0].Index = new(uint64(1))
+		}
 	case c == nil:
 		return err
 	default:
@@ -308,6 +319,9 @@ func (c *contents) status() *Status {
 		Last:      c.applied.Applied,
 		LastTerm:  c.applied.Term,
 		LastWrite: c.applied.Now,
+	}
+	if err := c.db.Damage().Err; err != nil {
+		s.Damage = err.Error()
 	}
 	for _, e := range c.entries {
 		s.Last = e.GetIndex()

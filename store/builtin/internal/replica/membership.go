@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
@@ -30,11 +31,17 @@ type Status struct {
 	Bytes     int64  // of its files
 	Format    int    // see state.Counters; at least state.BaseFormat
 
-	Free     int64 // bytes on its volume; 0 if that is unknown
-	LowSpace bool  // less than its reserve is free
-	Deleted  bool  // its files were deleted, and it has yet to write them again
-	NoRoom   bool  // it needs a snapshot, which does not fit beside its state
-	Full     bool  // it leads, and rejects transactions that grow the store
+	Free      int64 // bytes on its volume; 0 if that is unknown
+	LowSpace  bool  // less than its reserve is free
+	Deleted   bool  // its files were deleted, and it has yet to write them again
+	NoRoom    bool  // it needs a snapshot, which does not fit beside its state
+	Full      bool  // it leads, and rejects transactions that grow the store
+	Capacity  int64 // the bytes to which its database can grow; 0 if that is unknown
+	Shortfall int64 // the bytes that its volume lacks for a compaction
+
+	Damage   string        // what is wrong with its file; empty if nothing is known
+	Gaps     []kv.Gap      // some of the damaged keys
+	ScrubAge time.Duration // since its last complete scrub began
 
 	Progress map[uint64]Progress // by replica; only a leader has it
 
@@ -78,6 +85,11 @@ func (r *Replica) publish() *Status {
 		LowSpace:  r.space.low,
 		Deleted:   r.space.deleted,
 		NoRoom:    r.space.noRoom,
+		Capacity:  r.capacity(),
+		Shortfall: r.shortfall(),
+		Damage:    r.health.damage,
+		Gaps:      r.health.gaps,
+		ScrubAge:  time.Since(r.health.verified),
 		at:        time.Now(),
 	}
 	s.LastTerm, _ = r.storage.Term(s.Last) // never fails for the last index

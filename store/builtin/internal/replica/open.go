@@ -18,7 +18,7 @@ import (
 // describes the data that a forced recovery could use, and is nil if there is none.
 func Open(ctx context.Context, cfg *Config) (r *Replica, status *Status, err error) {
 	began := time.Now()
-	for _, name := range []string{snapshotFile, compactFile, nextLogFile} { // they exist only after an interruption
+	for _, name := range []string{snapshotFile, compactFile, nextLogFile, SalvageFile} { // they exist only after an interruption
 		_ = cfg.FS.Remove(cfg.path(name))
 	}
 	_ = cfg.FS.Reserve(cfg.path(ballastFile), 0) // the disk may be full
@@ -43,6 +43,8 @@ func Open(ctx context.Context, cfg *Config) (r *Replica, status *Status, err err
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	r.lastWrite = status.LastWrite
 	r.measureSpace()
+	r.Avoid(nil)
+	r.recordVerification(began, c.db.Damage())
 	cfg.Log.Info().
 		Str("replica", fmt.Sprintf("%016x", r.id.ID)).
 		Uint64("recovery_point", r.saved).

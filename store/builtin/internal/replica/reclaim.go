@@ -9,14 +9,13 @@ import (
 
 // maybeReclaim makes the leader delete the garbage, with one small entry at a time, for half of the time.
 // After a failure, the next tick starts again.
-func (r *Replica) maybeReclaim() error {
+func (r *Replica) maybeReclaim() {
 	if !r.isLeading() || r.reclaiming.Load() {
-		return nil
+		return
 	}
 	request := &state.Request{Op: state.Reclaim}
-	due, err := r.machine.Writes(request.Encode(), r.now())
-	if !due {
-		return err
+	if due, _ := r.writes(request.Encode(), r.now()); !due {
+		return
 	}
 
 	ctx := r.leaderCtx
@@ -34,5 +33,4 @@ func (r *Replica) maybeReclaim() error {
 			}
 		}
 	})
-	return nil
 }

@@ -9,7 +9,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,6 +38,7 @@ type Config struct {
 	// Replicas is the number of voters that must exist before the group accepts its first write.
 	Replicas        int
 	ElectionTimeout time.Duration // elections start after one to two times this
+	ScrubInterval   time.Duration
 	// Changed is called when the leader or the configuration in Status changes. It must not block.
 	Changed func(*Status)
 	Memory  *membudget.Account
@@ -95,6 +95,7 @@ type Replica struct {
 	peers     map[uint64]*peer
 	deferred  []*raftpb.Message // appends that have arrived while the memtable was full
 	space     space
+	health    health
 	memory    memoryUse
 	limits    limits // they follow the space
 	lastWrite int64  // the time of the last entry in the log at Open
@@ -114,15 +115,12 @@ type Replica struct {
 // Run runs the replica until the context of Open is done, or until it fails. It closes the files.
 func (r *Replica) Run() error {
 	err := kv.Guard(r.loop)
-	if p, ok := errors.AsType[*kv.PanicError](err); ok {
-		r.cfg.Log.Error().Err(err).Bytes("stack", p.Stack).Msg("the store's replica panicked")
-	}
+	r.logPanic(err)
 	r.cancel()
 	r.workers.Wait()
 	r.cfg.Memory.Release(r.memory.counted)
 	r.abortRotation()
 	r.calls.abort()
-	r.space.notify(errInterrupted)
 	_ = r.cfg.FS.Reserve(r.cfg.path(ballastFile), 0)
 	_ = r.log.Close() // all acknowledged records are synced
 	if r.machine.DB != nil {
@@ -181,15 +179,15 @@ func (r *Replica) tick() error {
 		return err
 	}
 	r.publish()
-	return r.maybeReclaim()
+	r.maybeScrub()
+	r.maybeReclaim()
+	return nil
 }
 
 // advance passes the queued calls to Raft, and handles each Ready until there is none.
 func (r *Replica) advance() error {
 	for {
-		if err := r.dispatch(); err != nil {
-			return err
-		}
+		r.dispatch()
 		if err := r.throttleCatchUp(); err != nil {
 			return err
 		}
@@ -228,13 +226,14 @@ func (r *Replica) handleReady(rd raft.Ready) error {
 	// afterwards (Raft thesis, section 10.2.1). Committed entries are durable on a majority already.
 	r.send(r.withoutCommitNotices(&rd), beforeSync)
 	for _, e := range rd.CommittedEntries {
+		if err := r.boundMemtable(&rd); err != nil {
+			return err
+		}
 		if err := r.apply(e); err != nil {
 			return err
 		}
 	}
-	if err := r.answerReads(rd.ReadStates); err != nil {
-		return err
-	}
+	r.answerReads(rd.ReadStates)
 	if rd.HardState != nil {
 		r.hard = rd.HardState
 	}
@@ -297,5 +296,25 @@ func (r *Replica) submit(ctx context.Context, task func() error) error {
 		return ctx.Err()
 	case <-r.ctx.Done():
 		return ErrNotLeader
+	}
+}
+
+// awaitTask calls start on the goroutine of Run, and returns the result that it sends then or later.
+func (r *Replica) awaitTask(ctx context.Context, start func(done chan<- error)) error {
+	done := make(chan error, 1)
+	err := r.submit(ctx, func() error {
+		start(done)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-r.ctx.Done():
+		return errInterrupted
 	}
 }

@@ -35,6 +35,7 @@ func (r *Replica) sendSnapshot(m *raftpb.Message, node string) {
 		dump := func(send func([]byte) error) error { return state.Dump(snapshot, send) }
 		err := r.cfg.Network.SendSnapshot(ctx, node, r.encodePacket(m), dump)
 		snapshot.Close()
+		r.ReportDamage(err)
 
 		result := raft.SnapshotFailure
 		if err == nil {
@@ -46,9 +47,6 @@ func (r *Replica) sendSnapshot(m *raftpb.Message, node string) {
 			pause.For(ctx, r.cfg.ElectionTimeout) // Raft retries as soon as the failure is reported
 		}
 		_ = r.submit(ctx, func() error {
-			if errors.Is(err, disk.ErrCorrupt) {
-				return err
-			}
 			r.node.ReportSnapshot(m.GetTo(), result)
 			return nil
 		})
@@ -222,6 +220,7 @@ func (r *Replica) installSnapshot(snapshot *raftpb.Snapshot, hard *raftpb.HardSt
 		return err
 	}
 	r.recountEntries()
+	r.recordVerification(time.Now(), kv.Damage{})
 	r.cfg.Stats.SnapshotsReceived.Add(1)
 	r.cfg.Log.Info().Uint64("index", r.saved).Int64("state_bytes", db.Size()).Msg("installed a snapshot of the store")
 	return r.truncateLog()

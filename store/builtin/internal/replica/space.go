@@ -1,13 +1,17 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"time"
 
+	"go.etcd.io/raft/v3"
+
 	"github.com/meshnode/meshnode/internal/storage/disk"
+	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
 )
 
@@ -19,6 +23,9 @@ const (
 	baseReserveBytes = 128 << 20
 	maxReserveBytes  = 512 << 20
 )
+
+// keysPerTxn is about how many scattered keys a deletion changes.
+const keysPerTxn = 4
 
 // space is the state of a replica's volume and files.
 //
@@ -163,27 +170,14 @@ func (r *Replica) isFull() bool {
 
 // Compact rewrites the database without its free space, while the replica goes on.
 func (r *Replica) Compact(ctx context.Context) error {
-	done := make(chan error, 1)
-	err := r.submit(ctx, func() error {
-		r.space.waiting = append(r.space.waiting, done)
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return r.awaitTask(ctx, func(done chan<- error) { r.space.waiting = append(r.space.waiting, done) })
 }
 
 // isCompactionDue reports whether a compaction should start without a request: it restores a deleted file,
 // or it fits and returns more than half of a large one.
 func (r *Replica) isCompactionDue() bool {
 	s := &r.space
-	if time.Now().Before(s.retryAt) {
+	if time.Now().Before(s.retryAt) || r.health.damage != "" {
 		return false
 	}
 	if s.deleted {
@@ -194,8 +188,48 @@ func (r *Replica) isCompactionDue() bool {
 	used := size - s.reusable
 	large := size >= 4*r.limits.log
 	mostlyUnused := used < size/2
-	fits := used+r.reserve()/2 < s.free
-	return large && mostlyUnused && fits
+	return large && mostlyUnused && r.shortfall() == 0
+}
+
+// shortfall returns the bytes that the volume lacks for a compaction.
+func (r *Replica) shortfall() int64 {
+	if r.space.total == 0 {
+		return 0
+	}
+	return max(r.machine.DB.Size()-r.space.reusable+r.reserve()/2-r.space.free, 0)
+}
+
+// capacity returns the size to which the database can grow, or 0 if that is unknown.
+func (r *Replica) capacity() int64 {
+	if r.space.total == 0 {
+		return 0
+	}
+	room := r.space.free + r.machine.DB.Size()
+	return max(room-min((baseReserveBytes+room)/2, maxReserveBytes, r.space.total/5), 1)
+}
+
+// boundMemtable saves the memtable between two entries of rd, if its checkpoint might otherwise outgrow the reserve. A
+// replica that starts or catches up applies many entries at once.
+func (r *Replica) boundMemtable(rd *raft.Ready) error {
+	if keys, _ := r.machine.DB.Dirty(); !r.space.low || keys < r.limits.keys {
+		return nil
+	}
+	if rd.MustSync { // A checkpoint needs its entries in the log.
+		r.hard = cmp.Or(rd.HardState, r.hard)
+		if err := r.persist(rd.Entries); err != nil {
+			return err
+		}
+		rd.MustSync = false
+		rd.Entries = nil
+	}
+	if r.checkpointDone != nil {
+		if err := r.finishCheckpoint(<-r.checkpointDone); err != nil {
+			return err
+		}
+	}
+	r.measureSpace()
+	r.maybeCheckpoint()
+	return nil
 }
 
 // maybeCompact starts, completes or aborts a compaction. The checkpoints in between do its work.
@@ -242,6 +276,9 @@ func (r *Replica) abortCompaction(cause error) {
 	r.space.retryAt = time.Now().Add(compactRetry)
 	if errors.Is(cause, disk.ErrFull) {
 		cause = fmt.Errorf("%w; a compaction needs free space for a second copy of the data", cause)
+	}
+	if errors.Is(cause, disk.ErrCorrupt) {
+		r.noteDamage(kv.Damage{Err: cause})
 	}
 	r.space.notify(cause)
 }

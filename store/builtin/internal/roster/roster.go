@@ -81,7 +81,7 @@ type Replica struct {
 	Presence Presence
 	Silent   time.Duration // since its last response to this leader
 	CaughtUp bool          // it responds, and follows the log closely
-	Cordoned bool          // an operator wants its node to give up the replica
+	Cordoned bool          // its node is to give up the replica, by an operator's wish or for a rebuild
 }
 
 // Situation is the input of Plan.

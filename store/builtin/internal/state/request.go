@@ -134,6 +134,12 @@ func Validate(request []byte) (grows bool, err error) {
 	return grows || req.Op == WritePiece, err
 }
 
+// CountTxns returns the number of transactions in a valid Commit, and 0 for other requests.
+func CountTxns(request []byte) int {
+	req, _ := decode(request, (*coder).request)
+	return len(req.Txns)
+}
+
 func (r *Request) Encode() []byte {
 	return encode(make([]byte, 0, 64+256*len(r.Txns)+len(r.Piece)), r, (*coder).request)
 }

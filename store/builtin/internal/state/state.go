@@ -27,6 +27,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/meshnode/meshnode/store"
@@ -111,6 +112,15 @@ func (m *Machine) Apply(request []byte, now int64, supported int) ([]byte, error
 		return nil, fmt.Errorf("%w: a log entry of an unknown layout", ErrUnreadable)
 	}
 	return reply, cmp.Or(err, m.CheckFormat(supported))
+}
+
+// Try reports whether Apply would fail, here or on a replica with the gaps in avoid. It changes nothing.
+func (m *Machine) Try(request []byte, now int64, avoid []kv.Gap) error {
+	trial := Machine{DB: m.DB, Counters: m.Counters}
+	return m.DB.Try(avoid, func() error {
+		_, err := trial.Apply(request, now, math.MaxInt)
+		return err
+	})
 }
 
 // CheckFormat fails with ErrUnreadable if the state needs a newer format than the supported one.
@@ -248,7 +258,7 @@ func splitKey(key string, n int) []string {
 	return parts
 }
 
-// mustDecode decodes a value of the database. kv.Guard reports its panic as corruption.
+// mustDecode decodes a value of the database. The value has passed its checksum, so a panic is a bug.
 func mustDecode[T any](it kv.Item, layout func(*coder, *T)) T {
 	v, err := decode(it.Value, layout)
 	if err != nil {

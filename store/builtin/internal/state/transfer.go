@@ -168,7 +168,7 @@ func sendChunks(
 			c.buf = c.buf[:0]
 		}
 	}
-	return nil
+	return snapshot.Verify()
 }
 
 // sendTimeout is how long a snapshot stays open for a node that takes no chunk, because the file grows meanwhile.

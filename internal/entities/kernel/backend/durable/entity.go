@@ -381,7 +381,7 @@ func (e *entity) rollBackLocked(cause error) {
 func rejection(id store.EntityID, cause error) *rpc.Error {
 	err := rpc.Errorf(rpc.InvalidArgument, "%s %.128q was not changed: %v", id.Kind, id.Key, cause)
 	switch {
-	case errors.Is(cause, store.ErrFull):
+	case errors.Is(cause, store.ErrFull), errors.Is(cause, store.ErrDamaged):
 		err.Code = rpc.Unavailable
 	case errors.Is(cause, store.ErrTooLarge):
 		err.Code = rpc.ResourceExhausted

@@ -31,7 +31,7 @@ func BackOff(ctx context.Context, retries int) bool {
 }
 
 // load reads a record. It retries until the call times out, to outlast a database restart, unless the
-// store has no quorum.
+// store has no quorum, or the record is damaged.
 func (b *Backend) load(c *backend.Call, read store.Read) (store.Value, error) {
 	defer addLoadWait(c, time.Now())
 	for retries := 0; ; retries++ {
@@ -39,7 +39,7 @@ func (b *Backend) load(c *backend.Call, read store.Read) (store.Value, error) {
 		switch {
 		case err == nil:
 			return v, nil
-		case errors.Is(err, store.ErrNoQuorum):
+		case errors.Is(err, store.ErrNoQuorum), errors.Is(err, store.ErrDamaged):
 			return v, rpc.Errorf(rpc.Unavailable, "%s %.128q: %v", b.cfg.Kind, c.Key, err)
 		case !BackOff(c, retries):
 			return v, backend.ErrStoreTimeout

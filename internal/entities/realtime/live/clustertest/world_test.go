@@ -53,6 +53,7 @@ var (
 
 // world is three hosts, and the node "front", which has the viewers and never fails.
 type world struct {
+	store *promotable
 	*testcluster.Cluster[node.Config, *node.Node]
 	t     *testing.T
 	front *node.Node
@@ -77,8 +78,8 @@ func newWorld(t *testing.T, dropHints bool) *world {
 	})
 	w.front = w.Start("front")
 	w.hub = live.NewHub(w.front)
-	shared := store.NewMemory()
-	w.Setup = func(n *node.Node) { w.serve(n, entity.NewHost(n, entity.WithStore(shared))) }
+	w.store = &promotable{Store: store.NewMemory()}
+	w.Setup = func(n *node.Node) { w.serve(n, entity.NewHost(n, entity.WithStore(w.store))) }
 	for _, name := range []string{"a", "b", "c"} {
 		w.Start(name)
 	}

@@ -1,0 +1,40 @@
+from meshnode import Entity, serve, workflow
+
+counter = Entity("counter", state={"n": 0})
+doc = Entity("doc", state={"text": ""})
+
+
+@counter.method("Add")
+async def add(ctx):
+    ctx.state["n"] += 1
+    return ctx.state["n"]
+
+
+@doc.method("Fill")
+async def fill(ctx, size):
+    ctx.state["text"] = f"text of {ctx.key}.".ljust(size)
+    return True
+
+
+@doc.method("Check")
+async def check(ctx):
+    return ctx.state["text"].startswith(f"text of {ctx.key}.")
+
+
+@doc.method("Drop")
+async def drop(ctx):
+    ctx.delete()
+    return True
+
+
+@workflow("report", cron="* * * * *")
+async def report(run):
+    await run.step("count", lambda: 1)
+
+
+@workflow("approval")
+async def approval(run):
+    return await run.signal("decision")
+
+
+serve(counter, doc, report, approval)
