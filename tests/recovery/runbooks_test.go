@@ -42,7 +42,7 @@ func (s *site) initFrom(command string) {
 	s.interrupt(command, "restore requested")
 	s.restart()
 	s.await("meshnode doctor", "repeat its command")
-	s.await("meshnode health", "a restore is in progress")
+	s.await("meshnode health --addr 127.0.0.1:7101", "a restore is in progress")
 	if n := s.acked.Load(); n != acked {
 		s.Errorf("the empty store has answered %d", n)
 	}

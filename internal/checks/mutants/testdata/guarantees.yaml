@@ -926,8 +926,8 @@
   reports: the slowest call
   edits:
     - file: internal/traffic/admission/startwindow.go
-      old: '{ return w.size }'
-      new: '{ return w.size + 1<<16 }'
+      old: "return w.size\n"
+      new: "return w.size + 1<<16\n"
 
 - name: busy-app-fails-its-health-check
   why: An app that cannot answer a health check within a second is not healthy.
@@ -988,3 +988,33 @@
     - file: internal/entities/workflows/engine/state.go
       old: t.Updated = e.Time
       new: if t.Updated = e.Time; t.Continued > 0 { t.releaseTicket() }
+
+- name: rebuild-trusts-old-scrubs
+  why: No other voter has reported any damage.
+  package: store/builtin
+  test: TestUnnoticedDamageElsewherePreventsARebuild
+  reports: a copy was discarded
+  edits:
+    - file: store/builtin/repair.go
+      old: s.scrub(ctx, others)
+      new: s.scrub(ctx, nil)
+
+- name: replicas-scrub-only-on-request
+  why: A read finds any damage that matters.
+  package: store/builtin
+  test: TestBitsRotForAMonth
+  reports: damage_test.go
+  edits:
+    - file: store/builtin/internal/replica/damage.go
+      old: began.Add(r.cfg.ScrubInterval)
+      new: began.Add(100 * r.cfg.ScrubInterval)
+
+- name: salvage-mixes-versions
+  why: An old row is better than none.
+  package: store/builtin
+  test: TestSalvageTakesOnlyTheSameVersionFromAStaleCopy
+  reports: is missing
+  edits:
+    - file: store/builtin/internal/state/salvage.go
+      old: .Version == e.Version
+      new: .Version <= e.Version
