@@ -48,6 +48,7 @@ step metrics            -     yes  prometheus                           'the ale
 step traces             -     yes  ''                                   'export to the OpenTelemetry Collector'
 step browser            -     yes  'node chromium'                      'the console in Chromium'
 step tracker            -     yes  'node chromium'                      'the tracker example in Chromium, through deploys and kills'
+step frameworks         -     yes  'node nginx'                         'the clients in Next.js, Express, Django and FastAPI, and on slow links'
 step examples           -     yes  'node python curl fortunes redis-server' 'the examples, with kills'
 step samples            -     yes  'node python postgres prometheus'    'the code, commands and configuration of the how-to pages'
 step tutorials          -     yes  packages                             'runs the tutorials and the README, on the default ports'
@@ -67,7 +68,7 @@ provide() {
   case $1 in
     node) has node npm || require_debian nodejs npm ;;
     chromium) has google-chrome || require_debian chromium ;;
-    python) require_debian mypy flit python3-pip python3-pytest python3-pytest-xdist ;;
+    python) require_debian mypy flit python3-aiohttp python3-pip python3-pytest python3-pytest-xdist ;;
     postgres) require_debian postgresql pgbouncer libfaketime ;;
     mongodb) [[ -n ${MONGODB_BIN:-} ]] || require_conda mongodb mongodb=8.3 ;;
     databases) ((!full)) || { provide postgres && provide mongodb; } ;; # The short forms use the built-in store.
@@ -79,7 +80,7 @@ provide() {
       ;;
     packages) # the release files of this platform
       provide node
-      require_debian curl python3-venv
+      require_debian curl python3-venv python3-aiohttp
       export DIST=${DIST:-$work/packages}
       [[ -f $DIST/SHA256SUMS ]] || go -C tools/release run . -platforms host -out "$DIST"
       ;;
@@ -173,11 +174,19 @@ run_mongodb-store() {
 # The Python apps run from the wheel, as they would for a user. Debian 12 lacks pydantic 2, which the unit tests need.
 run_sdk() {
   local python=/usr/bin/python3 wheel=$work/wheel
-  require_conda python python=3.10 'pydantic>=2.8,<3' orjson
+  require_conda python python=3.10 'pydantic>=2.8,<3' orjson aiohttp
   (cd sdk/python && "$python" -m mypy --cache-dir "$cache/mypy")
   "$python" -m pip install --quiet --no-index --no-build-isolation --root-user-action ignore --target "$wheel" ./sdk/python
   test -f "$wheel/meshnode/py.typed"
   OLDEST_PYTHON=$cache/python/bin/python PYTHON_SDK=$wheel process_test -parallel 4 ./tests/sdk
+}
+
+run_frameworks() {
+  local version
+  for version in 3.10 3.14; do
+    require_conda "frameworks-$version" "python=$version" aiohttp django gevent gunicorn fastapi uvicorn
+  done
+  FRAMEWORK_PYTHONS=$cache/frameworks-3.10/bin:$cache/frameworks-3.14/bin process_test ./tests/frameworks
 }
 
 # Builds in a copy of the whole tree, because pages link to source files. SITE_OUTPUT=DIRECTORY keeps the site.

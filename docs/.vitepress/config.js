@@ -24,7 +24,7 @@ const sections = [
     "install test use-collections find-entities use-transactions set-timers send-messages " +
       "run-workflows workflow-branches workflow-signals limit-workflows " +
       "change-workflows retry-workflows " +
-      "call-from-backend watch-queries subscribe serve-browsers stream migrate-state write-go-service tune-calls " +
+      "call-from-backend call-as-user watch-queries subscribe serve-browsers stream migrate-state write-go-service tune-calls " +
       "shard-work from-memberlist-grpc " +
       "state-handoff",
   ],

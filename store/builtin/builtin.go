@@ -94,12 +94,12 @@ type Store struct {
 	format int // see replica.Config.Format
 	// peerConflicts is set when a probe finds a replica that conflicts with a forced recovery; see
 	// directory.supersede. manage clears it.
-	peerConflicts atomic.Bool
-	caughtUp      atomic.Bool // this node's replica has caught up since Open, or it had none
-	needsDamaged  atomic.Bool // see survey.needsDamaged; as of this node's latest round as the leader
-	repairing     atomic.Bool // containDamage waits for a release
-	salvageLock   chan struct{}
-	scrubInterval time.Duration
+	peerConflicts      atomic.Bool
+	caughtUp           atomic.Bool // this node's replica has caught up since Open, or it had none
+	quorumNeedsDamaged atomic.Bool // see survey.quorumNeedsDamaged; as of this node's latest round as the leader
+	repairing          atomic.Bool // containDamage waits for a release
+	salvageLock        chan struct{}
+	scrubInterval      time.Duration
 
 	stats             replica.Stats
 	denied, malformed metrics.Counter

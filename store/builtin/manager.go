@@ -39,7 +39,7 @@ func (s *Store) manage() {
 			wait = s.manageOnce(r, &nextFull)
 		} else {
 			s.peerConflicts.Store(false)
-			s.needsDamaged.Store(false)
+			s.quorumNeedsDamaged.Store(false)
 			if r != nil && r.Status().Leader == 0 {
 				pause.Wake(s.locator.wanted) // the replica may have been removed or superseded
 			}
@@ -164,7 +164,7 @@ func (v *survey) isSpare(name string, leader *replica.Status) bool {
 	r := v.reports[name]
 	_, invited := leader.Config.Member(r.Next)
 	hasData := slices.ContainsFunc(leader.Config.Members, func(m roster.Member) bool { return r.runs(m.ID) || m.Node == name && m.Votes() && r.needsRebuild() })
-	if hasData && (!r.Released || r.Status.Leads() || !v.canSpare(name)) {
+	if hasData && (!r.Released || r.Status.Leads() || !v.hasWholeMajorityWithout(name)) {
 		return false
 	}
 	return r.Next != 0 && !invited && !r.Leaving && r.Format >= leader.Format && (r.Route.Store == 0 || r.Route.Group == leader.Group)

@@ -47,14 +47,14 @@ func (v *survey) isWhole(m roster.Member) bool {
 	return r.runs(m.ID) && !r.Released && !r.isDamaged() && v.describeReplica(m).Healthy
 }
 
-// canSpare reports whether the voters on other nodes form a whole majority, and none is being replaced.
-func (v *survey) canSpare(node string) bool {
+// hasWholeMajorityWithout reports whether the voters on other nodes form a whole majority, and none is being replaced.
+func (v *survey) hasWholeMajorityWithout(node string) bool {
 	settled := len(v.config.Members) == v.config.Voters()
 	return settled && v.config.Slack(func(m roster.Member) bool { return m.Node != node && v.isWhole(m) }) >= 0
 }
 
-// needsDamaged reports whether the quorum depends on a damaged voter.
-func (v *survey) needsDamaged() bool {
+// quorumNeedsDamaged reports whether the quorum depends on a damaged voter.
+func (v *survey) quorumNeedsDamaged() bool {
 	isDamaged := func(m roster.Member) bool { return v.reports[m.Node].isDamaged() }
 	return slices.ContainsFunc(v.config.Members, isDamaged) && v.config.Slack(func(m roster.Member) bool { return v.isUp(m) && !isDamaged(m) }) < 0
 }
@@ -62,16 +62,18 @@ func (v *survey) needsDamaged() bool {
 // containDamage keeps the damaged voters running while the quorum needs them, and starts to rebuild one otherwise.
 func (s *Store) containDamage(leader *replica.Replica, v *survey) {
 	var avoid []kv.Gap
-	needed := v.needsDamaged()
+	needed := v.quorumNeedsDamaged()
 	for _, m := range v.config.Members {
 		if r := v.reports[m.Node]; needed && r.runs(m.ID) {
 			avoid = append(avoid, r.Status.Gaps...)
 		}
 	}
 	leader.Avoid(avoid)
-	s.needsDamaged.Store(needed)
+	s.quorumNeedsDamaged.Store(needed)
 
-	i := slices.IndexFunc(v.config.Members, func(m roster.Member) bool { return v.reports[m.Node].needsRebuild() && v.canSpare(m.Node) })
+	i := slices.IndexFunc(v.config.Members, func(m roster.Member) bool {
+		return v.reports[m.Node].needsRebuild() && v.hasWholeMajorityWithout(m.Node)
+	})
 	if i < 0 || v.any(func(r *report) bool { return r.Released }) || s.repairing.Swap(true) {
 		return
 	}
@@ -95,7 +97,10 @@ func (s *Store) release(ctx context.Context, target roster.Member) error {
 	if _, isMember := v.config.Member(target.ID); !isMember { // A spare has replaced it meanwhile.
 		return nil
 	}
-	if v.config.Slack(verified) < 0 || v.reports[target.Node] == nil {
+	if v.reports[target.Node] == nil {
+		return errors.New("its node does not answer")
+	}
+	if v.config.Slack(verified) < 0 {
 		return errors.New("the other voters do not form a verified majority")
 	}
 	_, err := releaseMethod.Call(ctx, s.mesh.caller, &v.reports[target.Node].Next, rpc.Peer(target.Node))

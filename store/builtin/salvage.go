@@ -23,7 +23,7 @@ import (
 
 const salvageAdvice = "no copy of the store is whole; salvage them into a backup with 'meshnode store recover --force --to FILE'"
 
-var errSalvaging = errors.New("it was stopped for a salvage; create a new store from that backup with 'meshnode store init --from FILE'")
+var errSalvaging = errors.New("stopped for a salvage")
 
 // needsSalvage reports whether some copy is damaged, and no other is whole and as recent.
 func (v *survey) needsSalvage() bool {
@@ -95,8 +95,8 @@ func (s *Store) serveWalk(_ context.Context, _ string, b blobs) error {
 		return cmp.Or(err, state.ErrMalformed)
 	}
 	send := func(p *walkPiece) error {
-		data, err := rpc.Encode(nil, p)
-		return cmp.Or(err, b.send(data))
+		data, _ := rpc.Encode(nil, p) // It cannot fail.
+		return b.send(data)
 	}
 	sendItem := func(it kv.Item) error { return send(&walkPiece{Item: it, Deleted: it.Value == nil}) }
 	if req.Memtable {
@@ -104,7 +104,9 @@ func (s *Store) serveWalk(_ context.Context, _ string, b blobs) error {
 	}
 	gaps, err := s.dir.salvaged.Load().WalkFile(req.Keys, sendItem)
 	for _, g := range gaps {
-		err = cmp.Or(err, send(&walkPiece{Gap: &g}))
+		if err == nil {
+			err = send(&walkPiece{Gap: &g})
+		}
 	}
 	return err
 }
@@ -238,7 +240,7 @@ func (s *Store) salvage(ctx context.Context, w io.Writer, missing func(string)) 
 	defer db.Close()
 
 	newest := copies[0]
-	merged := &state.Salvage{DB: db, Now: newest.Now, Newest: newest, Unlocated: newest.Unlocated, Missing: missing}
+	merged := &state.Salvage{DB: db, Now: newest.Now, Newest: newest, Unlocated: newest.Unlocated, Unproven: newest.Unproven, Missing: missing}
 	for _, c := range copies[1:] {
 		switch {
 		case c.Unlocated: // It cannot tell that a range is complete.

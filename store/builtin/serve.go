@@ -128,7 +128,7 @@ func (s *Store) execute(ctx context.Context, group replica.Group, request []byte
 		return nil, errSplitBrain
 	}
 	reply, err := r.Execute(ctx, request, w)
-	if errors.Is(err, replica.ErrDamaged) && !s.needsDamaged.Load() {
+	if errors.Is(err, replica.ErrDamaged) && !s.quorumNeedsDamaged.Load() {
 		return nil, replica.ErrNotLeader // A whole voter is about to lead.
 	}
 	if errors.Is(err, replica.ErrTooFewVoters) {

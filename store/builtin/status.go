@@ -82,6 +82,8 @@ func (v *survey) cause() admin.WarningType {
 		return admin.VotersMissing
 	case v.route.Store == 0:
 		return admin.NotInitialized
+	case v.outage() == nil: // an election
+		return ""
 	}
 	return admin.MajorityLost
 }
@@ -93,6 +95,8 @@ func (v *survey) riskOf(m roster.Member) admin.WarningType {
 		return admin.Salvaged
 	case r.isDamaged() && v.needsSalvage():
 		return admin.NoWholeCopy
+	case r.isDamaged() && v.outage() != nil:
+		return admin.MajorityLost
 	case r.isDamaged():
 		return admin.ReplicaDamaged
 	case r != nil && r.Full, r.runs(m.ID) && r.Status.LowSpace:

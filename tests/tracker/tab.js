@@ -55,12 +55,16 @@ export class Tab {
         .filter(Boolean)
         .map((line) => JSON.parse(line));
     let process;
+    let pieces = "";
     this.urls.push(socket.url());
     this.sockets.push(record);
     socket.on("framesent", ({ payload }) => record.sent.push(...parse(payload)));
     socket.on("framereceived", ({ payload }) => {
       process ??= node.process;
-      record.received.push(...parse(payload));
+      pieces += payload.replace(/\\$/, "");
+      if (payload.endsWith("\\")) return;
+      record.received.push(...parse(pieces));
+      pieces = "";
     });
     socket.on("close", () => {
       if (process && !process.signaled && !this.closed && !record.replaced) {

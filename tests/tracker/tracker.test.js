@@ -12,6 +12,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { chromium } from "playwright-core";
 import { audience, Node, serveFiles, serveProvider, until } from "./cluster.js";
+import { slowLink } from "./link.js";
 import { Tab } from "./tab.js";
 
 const {
@@ -362,4 +363,23 @@ step("no token appears in a URL or a log", () => {
       `${name} has revealed a token`,
     );
   }
+});
+
+step("a phone's comments arrive once and in order, through a slow link with cuts", async () => {
+  const node = nodes.find(({ process }) => process && !process.signaled);
+  const link = await slowLink(node.public, { delay: 150, bitsPerSecond: 400_000 });
+  const phone = await open("Phil", [{ name: "the phone's link", public: link.address }]);
+  await phone.add("Written on a train");
+  await phone.select("Written on a train");
+  await phone.startCommenting();
+  for (let said = 4; said <= 16; said += 4) {
+    await until("the phone goes on", async () => (await phone.said()) >= said);
+    link.cut();
+  }
+  await phone.stopCommenting();
+  const all = Array.from({ length: await phone.said() }, (_, i) => `Phil ${i + 1}`);
+  await phone.page.waitForSelector(".comments form:not([aria-busy=true])");
+  await until("all are shown", async () => (await phone.comments()).length >= all.length);
+  assert.deepEqual(await phone.comments(), all);
+  await phone.close();
 });

@@ -25,6 +25,7 @@ const (
 // "meshnode dev" route a service to all five apps. It checks /readyz first, because a table also
 // lists all nodes while no app is healthy.
 const prelude = `set -aeo pipefail
+PYTHONPATH=${PYTHONPATH:-/usr/lib/python3/dist-packages} # Debian's aiohttp stands for that of pip.
 ready() {
 	curl --fail --fail-early "http://127.0.0.1:[7180-7184]/readyz"
 	for port in {7101..7105}; do

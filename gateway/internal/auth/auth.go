@@ -76,6 +76,8 @@ func (a *Authenticator) SetTokens(tokens []Token) { a.tokens.replace(tokens) }
 // Credentials are the parts of an HTTP request that identify its sender. A socket keeps those of its handshake.
 type Credentials struct {
 	Token string // the bearer token, or ""
+	// TokenOnly means that the sender acts for someone else. Neither an open port nor its certificate then gives any right.
+	TokenOnly bool
 
 	tls          *tls.ConnectionState
 	origin       string
@@ -90,6 +92,7 @@ func CredentialsOf(r *http.Request) Credentials {
 	h := r.Header
 	return Credentials{
 		Token:        bearerToken(h),
+		TokenOnly:    h.Get("Token-Only") != "",
 		tls:          r.TLS,
 		origin:       h.Get("Origin"),
 		host:         r.Host,
@@ -135,9 +138,16 @@ func (a *Authenticator) identify(ctx context.Context, c *Credentials) (Principal
 	token := a.tokens.find(c.Token)
 	fromUsersPage := a.isUsersPage(c)
 	switch {
+	case c.Token == rpc.Anonymous:
+		c.Token = ""
+		return a.anonymousOr(c, Unauthorized("sign in; no rule of the policy admits anonymous callers"))
+	case token != nil && c.TokenOnly:
+		return Principal{Identity: token.identity(), token: token, Owner: quota.Owner{Type: quota.Credential, Name: token.identity().Name}}, nil
 	case token != nil: // a known token, which is compared with the certificate below
 	case a.isJWT(c.Token):
 		return a.identifyUser(ctx, c.Token)
+	case c.TokenOnly:
+		return Principal{}, Unauthorized("the token is missing or unknown")
 	case fromUsersPage:
 		return a.anonymousOr(c, Unauthorized("a page of another origin needs a user's token"))
 	case c.viaProxy && a.cfg.RefuseProxies && !a.cfg.Required: // a user would become an admin by omitting the token

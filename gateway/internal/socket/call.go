@@ -23,10 +23,15 @@ type callLine struct {
 	Request json.RawMessage   `json:"request"`
 	Stream  bool              `json:"stream"`
 	Params  map[string]string `json:"params"`
+	// Follows is set by a client that pipelines. It is true if an earlier call to the entity is unanswered.
+	Follows *bool `json:"follows"`
 }
 
 // startCall admits a call on the reader, which keeps the order of the lines, and leaves the rest to a worker.
 func (s *socket) startCall(op *operation, line *callLine, size int) error {
+	if err := s.enterLane(op, line); err != nil {
+		return err
+	}
 	who := s.who.Load()
 	if limit := s.Quotas.MaxRequest(who.Owner); len(line.Request) > limit {
 		return problem.TooLong(limit)
@@ -48,9 +53,6 @@ func (s *socket) startCall(op *operation, line *callLine, size int) error {
 	refusal := s.reserveOperation(op, req, declared)
 	if refusal != nil && isKnown {
 		return refusal
-	}
-	if req.Dest.Kind == rpc.ToKey && !s.unordered {
-		s.joinLane(op, lane{wire.ServiceOf(req.Method), req.Dest.Key})
 	}
 	s.workers.Go(func() {
 		s.run(op, func() ([]byte, error) {

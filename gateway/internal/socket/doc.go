@@ -13,5 +13,6 @@
 //     that carries the claims and the connection id.
 //  4. The owner checks the policy again, now with the participants' keys, and scopes the call id to the user. It runs the
 //     kind's Authorize, and charges the stored reply to the user (internal/entities/access).
-//  5. problem/redact.go hides the text of errors that are not marked as public, and write.go batches the output.
+//  5. problem/redact.go hides the text of errors that are not marked as public, and write.go batches the output. window.go lets
+//     the client set its pace.
 package socket

@@ -26,6 +26,10 @@ type helloLine struct {
 	Client string `json:"client"`
 	// Unordered lets the methods of one entity run at once, as over HTTP.
 	Unordered bool `json:"unordered"`
+	// Acks means that the client acknowledges what it receives, and joins the pieces of long messages.
+	Acks bool `json:"acks"`
+	// TokenOnly is auth.Credentials.TokenOnly.
+	TokenOnly bool `json:"token_only"`
 }
 
 // hello reads the first line, authenticates the client, and charges the socket to it.
@@ -38,6 +42,7 @@ func (s *socket) hello() error {
 	if json.Unmarshal(text, &line) != nil || line.Hello == nil {
 		return problem.BadRequest(`the first line must be {"hello":{"token":"…"}}`)
 	}
+	s.credentials.TokenOnly = s.credentials.TokenOnly || line.Hello.TokenOnly
 	who, err := s.authenticate(line.Hello.Token)
 	if err != nil {
 		return err
@@ -55,6 +60,9 @@ func (s *socket) hello() error {
 	}
 	s.release() // the socket is no longer an idle connection
 	s.release = release
+	if line.Hello.Acks {
+		s.window = &window{turn: make(chan struct{}, 1)}
+	}
 	s.unordered = line.Hello.Unordered
 	s.backend = s.unordered && !who.IsUser()
 	s.timer.Stop()
@@ -96,7 +104,7 @@ func (s *socket) greetLocked(who *auth.Principal) {
 
 // renew replaces the socket's token. If the claims have changed, the subscriptions are authorized again.
 func (s *socket) renew(token string) error {
-	s.throttle(maxLineRate / 2) // it verifies a signature, and may reopen every subscription
+	s.throttle(maxLineRate / 50) // It verifies a signature.
 	old := s.who.Load()
 	who, err := s.authenticate(token)
 	if err != nil {
@@ -107,6 +115,9 @@ func (s *socket) renew(token string) error {
 	}
 	who.Connection = old.Connection
 	claimsChanged := !bytes.Equal(stableClaims(who.Claims), stableClaims(old.Claims))
+	if claimsChanged {
+		s.throttle(maxLineRate / 2) // It reopens every subscription.
+	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/format"
@@ -67,10 +68,12 @@ type operation struct {
 
 	releaseShare func() // of its service in socket.opShares, or nil
 
-	isCall bool
-	lane   lane
-	turn   chan struct{} // closed when it becomes the first of its lane; nil if it always was
-	extra  string        // further members of its last line, each with a leading comma
+	isCall    bool
+	lane      lane
+	turn      chan struct{} // closed when it becomes the first of its lane; nil if it always was
+	extra     string        // further members of its last line, each with a leading comma
+	pipelined bool          // its client has set callLine.Follows
+	skipped   atomic.Bool   // see stopLaneLocked
 
 	presence *entityrpc.Presence
 	reopen   func() // resubscribes with the current claims; guarded by socket.mu
@@ -197,6 +200,9 @@ func (s *socket) end(op *operation, reply []byte, err error) {
 		s.sendPacedLocked(op, last)
 		s.waitingReplies -= len(last)
 		last = nil
+	}
+	if op.pipelined && err != nil && op.ctx.Err() == nil {
+		s.stopLaneLocked(op, err)
 	}
 	s.retireLocked(op, last)
 	s.leaveLaneLocked(op)

@@ -33,6 +33,7 @@ type clientLine struct {
 	Hello     *helloLine      `json:"hello"`
 	Token     *string         `json:"token"`
 	Ping      *float64        `json:"ping"`
+	Ack       uint64          `json:"ack"`
 	ID        uint64          `json:"id"`
 	Call      *callLine       `json:"call"`
 	Subscribe *subscribeLine  `json:"subscribe"`
@@ -53,6 +54,7 @@ func (s *socket) read() error {
 		if len(bytes.TrimSpace(text)) == 0 {
 			continue
 		}
+		s.progress.Store(true)
 		if err := s.handle(text); err != nil {
 			return err
 		}
@@ -71,6 +73,8 @@ func (s *socket) handle(text []byte) error {
 	switch {
 	case line.Token != nil:
 		return s.renew(*line.Token)
+	case line.Ack > 0:
+		s.acknowledge(line.Ack)
 	case line.Ping != nil:
 		s.send(format.Line(object{"pong": line.Ping}))
 	case line.ID > 0 && starts:
@@ -78,7 +82,7 @@ func (s *socket) handle(text []byte) error {
 	case line.ID > 0 && updates:
 		s.update(&line)
 	default:
-		return problem.BadRequest("want a line with token or ping, or with a positive id and one of call, subscribe, watch, sync, presence and cancel")
+		return problem.BadRequest("want a line with token, ack or ping, or with a positive id and one of call, subscribe, watch, sync, presence and cancel")
 	}
 	return nil
 }

@@ -48,9 +48,10 @@ type socket struct {
 	// The hello sets these. A backend's socket stands for many HTTP connections, and has limits to match.
 	unordered bool
 	backend   bool
+	window    *window // nil unless the client sends acknowledgements
 
 	who        atomic.Pointer[auth.Principal] // nil before the hello
-	progress   atomic.Bool                    // a long transfer has advanced since the last ping
+	progress   atomic.Bool                    // the client has sent something, or a long transfer has advanced, since the last ping
 	lines      atomic.Int64                   // read since linesSince
 	framing    atomic.Int64                   // bytes read that no line accounts for
 	linesSince atomic.Pointer[time.Time]
@@ -68,6 +69,7 @@ type socket struct {
 	stopWatching   func() bool // stops watching the credential for expiry and revocation
 	ops            map[uint64]*operation
 	lanes          map[lane][]*operation // calls in the order of their lines; the first may run
+	stopped        map[uint64]bool       // by lane.hash; see stopLaneLocked
 	running        [allowances]int       // operations, including canceled ones that have not returned
 	calls          int                   // those that are not subscriptions
 }

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"strconv"
 
+	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/invoke"
+	"github.com/meshnode/meshnode/internal/entities/realtime/live"
 )
 
 type watchLine struct {
@@ -49,12 +51,27 @@ func (s *socket) relayUpdates(op *operation, watch invoke.Watch) {
 	s.mu.Unlock()
 
 	for u, err := viewer.Next(ctx); err == nil && ctx.Err() == nil; u, err = viewer.Next(ctx) {
-		// Sending fails only with op.ctx.
-		if u.Result != nil {
-			_ = s.sendPaced(op, op.line("update", s.Invoker.UpdateOf(who, u.Result), ""))
+		done := s.awaitWindow(op)
+		if u = viewer.Refresh(u); ctx.Err() == nil {
+			s.sendUpdate(op, who, u)
 		}
-		if u.Synced != 0 {
-			_ = s.sendPaced(op, op.line("synced", strconv.AppendUint(nil, u.Synced, 10), ""))
-		}
+		done()
+	}
+}
+
+func (s *socket) sendUpdate(op *operation, who *auth.Principal, u live.Update) {
+	var lines []byte
+	if u.Result != nil {
+		lines = op.line("update", s.Invoker.UpdateOf(who, u.Result), "")
+	}
+	if u.Synced != 0 {
+		lines = append(lines, op.line("synced", strconv.AppendUint(nil, u.Synced, 10), "")...)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.window == nil {
+		s.sendPacedLocked(op, lines)
+	} else {
+		s.sendForLocked(op, lines)
 	}
 }

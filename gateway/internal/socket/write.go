@@ -66,9 +66,14 @@ func (s *socket) sendPaced(op *operation, line []byte) error {
 }
 
 func (s *socket) sendPacedLocked(op *operation, line []byte) {
-	for len(s.out) > frameSize && op.ctx.Err() == nil {
+	for (len(s.out) > frameSize || !s.backend && s.isWindowFullLocked()) && op.ctx.Err() == nil {
 		s.drained.Wait()
 	}
+	s.sendForLocked(op, line)
+}
+
+// sendForLocked queues the line of an operation that has waited for room.
+func (s *socket) sendForLocked(op *operation, line []byte) {
 	if op.ctx.Err() != nil {
 		return
 	}
@@ -102,7 +107,13 @@ func (s *socket) flush() {
 			}
 			return
 		}
-		if err := s.write(out[:len(out)-1]); err != nil { // the end of the message ends the last line
+		var err error
+		if s.window != nil {
+			err = s.writePieces(out)
+		} else {
+			err = s.write(out[:len(out)-1]) // The end of the message ends the last line.
+		}
+		if err != nil {
 			s.abort(err)
 			_ = s.conn.CloseNow() // an unfinished message would block the next write for ever
 		}
@@ -122,6 +133,9 @@ func (s *socket) takeOutput() (out []byte, held charges, status websocket.Status
 	defer s.mu.Unlock()
 	out = s.out
 	held = s.outCharges
+	if s.window != nil {
+		s.window.bytes += len(out)
+	}
 	s.out = nil
 	s.outPaced = 0
 	s.outCharges = nil

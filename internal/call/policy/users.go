@@ -36,7 +36,8 @@ type claims struct {
 	decoded   map[string]any
 }
 
-// values returns the elements of a claim that is an array, or else the claim, which is nil if it is missing.
+// values returns the elements of a claim that is an array, or else the claim, which is nil if it is missing. A scope
+// also has each of its words.
 func (c *claims) values(name string) []any {
 	if c.decoded == nil {
 		var decoded map[string]any
@@ -49,7 +50,15 @@ func (c *claims) values(name string) []any {
 	if array, ok := value.([]any); ok {
 		return array
 	}
-	return []any{value}
+	values := []any{value}
+	if words, ok := value.(string); ok && (name == "scope" || name == "scp") { // RFC 8693, section 4.2
+		for word := range strings.SplitSeq(words, " ") {
+			if word != "" {
+				values = append(values, word)
+			}
+		}
+	}
+	return values
 }
 
 // lookUp returns the member with a name, or else the one at that path, as in "app_metadata.org". Names may have dots

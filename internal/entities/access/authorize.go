@@ -58,7 +58,7 @@ func newQuestion(r *runtime.Run, method string, req any, users []rpc.Identity) *
 
 // CheckRun asks Authorize about the run's call, on the state that its handler will get.
 func (g *Guard) CheckRun(r *runtime.Run, req any) error {
-	if !g.Authorizes(&r.Info().Caller) || g.isInline() {
+	if !g.Authorizes(&r.Info().Caller) || g.isInline() && r.DeferCheck() {
 		return nil
 	}
 	verdicts, err := g.decide(r, QuestionFor(r, req))
@@ -99,6 +99,9 @@ func (g *Guard) decide(r *runtime.Run, q *Question) (verdicts []entityrpc.Verdic
 		return nil, rpc.Errorf(rpc.Internal, "%s is a query, so it must have no effects", g.authorizeName)
 	case err == nil && len(verdicts) != len(q.Users):
 		return nil, rpc.Errorf(rpc.Internal, "%s has given %d verdicts for %d users", g.authorizeName, len(verdicts), len(q.Users))
+	}
+	if err == nil && slices.Contains(verdicts, entityrpc.Admitted) {
+		err = r.ConfirmCheck()
 	}
 	if slices.Contains(verdicts, entityrpc.Undecided) {
 		r.UseUntracked() // The failure may pass.

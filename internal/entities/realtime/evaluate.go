@@ -240,6 +240,7 @@ func TracksQueries(r *runtime.Run) bool { return IsWatched(r) && !r.HasLoans() &
 
 // Query makes a query or a find for a watched handler, whose result then depends on that one's reads too.
 func Query(ctx context.Context, r *runtime.Run, call live.Call) ([]byte, error) {
+	r.NoteCall()
 	r.BeginOperation()
 	defer r.EndOperation()
 	// ctx derives from the run, so a call with it would count as untracked.

@@ -97,7 +97,7 @@ func (re *restorer) checkOrigin(ctx context.Context, ancestry Ancestry) error {
 	own := fmt.Sprintf("%016x", info.ID)
 	if origin := re.report.Store; err == nil && origin != own && origin != ancestry.Store {
 		return rpc.Errorf(rpc.FailedPrecondition, "the backup is from the store %s, but this cluster has the store %s; nothing has changed; "+
-			"check --addr, or to replace this store's data anyway, add --store-id %[1]s", origin, own)
+			"check --addr, or to replace this store's data anyway, name the backup's file, and add --store-id %[1]s", origin, own)
 	}
 	return err
 }

@@ -20,7 +20,7 @@ const (
 // Otherwise they would share the processors, and all be late. Handlers that block hold up nothing.
 //
 // Invariant: beyond one running handler per slot, a handler starts only with a slot. It frees that when it returns, or when
-// fewer goroutines want a processor than there are slots.
+// fewer goroutines want a processor than there are slots, or after maxCompute.
 type Processors struct {
 	starts     *Queue
 	background *Queue       // see byCPU

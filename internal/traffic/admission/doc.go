@@ -10,7 +10,7 @@
 //
 //	startWindow   what the node can see: calls that an app's process has not started
 //	fixed         the same for processors (cpu.go), and what the user declares as a number
-//	byCPU         the same for background work in Go, which leaves a processor to calls
+//	byCPU         background work in Go: it halves while goroutines wait for a processor
 //	byLatency     what the user declares as "auto"
 //	safetyNet     the default for handlers: no limit until most of them time out
 //	byThroughput  messages, timers and steps, which can wait, and so start with a limit

@@ -12,7 +12,7 @@ const maxGroupNames = 64
 // Group has one value for each name, such as the limits of a method, so that slow work does not take the slots of fast
 // work. It is safe for concurrent use.
 //
-// Invariant: undeclared names beyond maxGroupNames share the value with the empty name.
+// Invariant: once it has maxGroupNames names, new undeclared ones share the value with the empty name.
 type Group[T any] struct {
 	create func(name string) *T
 

@@ -45,7 +45,7 @@ type Work struct {
 // Queue hands out a limited number of slots. Work that finds none waits, unless it would then miss its deadline.
 // Create it with NewMethod, NewBackgroundQueue or NewWindow. It is safe for concurrent use.
 //
-// Invariant: work waits only while all slots are taken, and no work gets a slot ahead of work that waits.
+// Invariant: work waits only while all slots are taken, and new work never bypasses the queue.
 type Queue struct {
 	// These three let work pass without mu while nothing waits. Only running changes without it.
 	running atomic.Int64

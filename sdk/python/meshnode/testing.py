@@ -6,8 +6,9 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any, TypeVar
 
+from ._client.bridge import _wait
 from ._client.client import AsyncClient
-from ._client.sync import Client, _wait
+from ._client.sync import Client
 from ._client.transport import Endpoint
 from ._common.duration import Duration, milliseconds
 from ._common.json import dumps, loads

@@ -21,6 +21,11 @@ async def add(ctx: Context[int], _padding: str = "") -> int:
     return ctx.state
 
 
+@counter.query("Get")
+def get(ctx: Context[int]) -> int:
+    return ctx.state
+
+
 @counter.query("Text", cached_read=True)
 async def text(_ctx: Context[int], length: int) -> str:
     return "x" * length
@@ -144,10 +149,32 @@ class BackendTest(unittest.IsolatedAsyncioTestCase):
                 self.assertEqual(await client.call("counter.Add", "k", idempotency_key="é€"), 1)
 
     async def test_a_call_never_uses_the_socket_of_another_token(self) -> None:
-        self.client._nodes._token = lambda: "another"
-        with suppress(CallError):
-            await self.client.call("scratch.Add", "k")
-        self.assertEqual(self.proxy.connections, 2)
+        for token in ("another", "", None):  # The port is open, and the client has a socket.
+            with self.assertRaises(CallError) as refusal:
+                await self.client.with_token(token).call("scratch.Add", "k")
+            self.assertEqual(refusal.exception.status, 401)
+
+    async def test_a_watch_shares_the_socket_and_survives_other_calls(self) -> None:
+        async for count in self.client.watch("counter.Get", "watched"):
+            if count == 20:
+                break
+            self.assertEqual(await self.client.call("counter.Add", "watched"), count + 1)
+        self.assertEqual(self.proxy.connections, 1)
+
+    async def test_a_cancellation_is_never_swallowed(self) -> None:
+        client = AsyncClient(self.proxy.address, socket=False, timeout=30)
+
+        async def repeat() -> None:
+            while True:
+                await client.call("scratch.Add", "k")
+
+        for turns in range(60):
+            task = asyncio.create_task(repeat())
+            for _ in range(turns):
+                await asyncio.sleep(0.0001)
+            task.cancel()
+            await asyncio.wait([task], timeout=20)
+            self.assertTrue(task.cancelled())
 
     async def test_calls_spread_over_the_addresses_and_leave_a_silent_one(self) -> None:
         other = await self.start_proxy()

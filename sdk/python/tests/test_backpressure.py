@@ -22,20 +22,16 @@ class BackpressureTest(NodeTest):
         async def mixed(_: Any, seconds: float) -> None:
             await asyncio.sleep(seconds)
 
-        mesh = self.start(model)
+        mesh = self.start(model, faults=False)
         calls = []
         with ThreadPoolExecutor(200) as pool:
             for i in range(240):
                 calls.append(
-                    pool.submit(
-                        mesh.entity(model, f"m{i}").call, "Mixed", 0.005 if i % 10 < 7 else 3
-                    )
+                    pool.submit(mesh.call, "model.Mixed", f"m{i}", 0.005 if i % 10 < 7 else 3)
                 )
                 if i % 3 == 0:
                     calls.append(
-                        pool.submit(
-                            mesh.entity(model, f"s{i}").call, "Slower", 0.3 if i < 90 else 3
-                        )
+                        pool.submit(mesh.call, "model.Slower", f"s{i}", 0.3 if i < 90 else 3)
                     )
                 time.sleep(1 / 30)
         for call in calls:
@@ -48,7 +44,7 @@ class BackpressureTest(NodeTest):
         async def job(run: Run) -> None:
             await run.step("meet", everyone.wait)
 
-        mesh = self.start(job)
+        mesh = self.start(job, faults=False)
         runs = [mesh.workflow(job, f"r{i}") for i in range(100)]
         for handle in runs:
             handle.start()
@@ -70,5 +66,5 @@ class BackpressureTest(NodeTest):
         mesh = self.start(mail)
         with ThreadPoolExecutor(30) as pool:
             self.assertEqual(
-                max(pool.map(lambda i: mesh.entity(mail, f"k{i}").call("Send"), range(30))), 3
+                max(pool.map(lambda i: int(mesh.call("mail.Send", f"k{i}")), range(30))), 3
             )

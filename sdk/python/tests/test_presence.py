@@ -104,8 +104,8 @@ class ClientTest(unittest.IsolatedAsyncioTestCase):
         fixed = AsyncClient("http://127.0.0.1:1", token="secret\n")
         renewed = AsyncClient("http://127.0.0.1:1", token=lambda: "secret\r\n")
         for client in (fixed, renewed):
-            self.assertEqual(await client._nodes.token(), "secret")
+            self.assertEqual((await client._caller().bearer()).token, "secret")
 
     async def test_a_token_function_must_return_a_token(self) -> None:
-        with self.assertRaisesRegex(TypeError, "token"):
+        with self.assertRaisesRegex(CallError, "token"):
             await AsyncClient("http://127.0.0.1:1", token=lambda: "").call("room.Say", "k")

@@ -212,7 +212,6 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
     async def test_cancelled_handlers_exhaust_the_threads_and_can_read_the_state(self) -> None:
         await self.call("Stuck", [7])
         self.write({"id": 1, "cancel": True})
-        await self.read()
         with mock.patch("meshnode._entity.threads.MAX_THREADS", 1), self.assertLogs("meshnode"):
             self.assertRegex(str(await self.call("Thread")), "503.*threads are stuck")
         seen: queue.Queue[object] = queue.Queue()

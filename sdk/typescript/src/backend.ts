@@ -1,5 +1,6 @@
 // The entry for Node.js, Bun and Deno. It gives clients a WebSocket that can let the process exit,
 // and HTTP at a fraction of the cost of `fetch`.
+import { AsyncResource } from "node:async_hooks";
 import { request as plainRequest } from "node:http";
 import { request as secureRequest } from "node:https";
 import { type Fetch, transports } from "./client/http.js";
@@ -46,7 +47,13 @@ const fetch: Fetch = (url, { method, headers, body }, watchdog) =>
 
 transports.backend ??= {
   fetch,
+  bind(f) {
+    const context = new AsyncResource("meshnode");
+    return () => context.runInAsyncScope(f);
+  },
   async connect(url) {
+    // Bundlers replace the optional native addon of ws by an empty module, which it would call.
+    process.env.WS_NO_BUFFER_UTIL ??= "1";
     // A process that only serves entities never loads it.
     const { WebSocket } = await import("ws");
     return new WebSocket(url, { perMessageDeflate: false });

@@ -186,8 +186,8 @@ for (const runtime of process.env.RUNTIMES?.split(",") ?? ["node"]) {
 }
 
 test("a token from a file loses its newline before any transport gets it", async () => {
-  const { Token } = await import(new URL("../dist/client/token.js", import.meta.url).href);
+  const { callersOf } = await import(new URL("../dist/client/token.js", import.meta.url).href);
   for (const source of ["secret\n", async () => "secret\r\n"]) {
-    assert.equal(await new Token(source, () => {}).get(), "secret");
+    assert.equal((await callersOf(source)().bearer()).token, "secret");
   }
 });

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { entity, workflow } from "meshnode";
+import { Client, entity, workflow } from "meshnode";
 import { start } from "./mesh.js";
 
 const times = <T>(length: number, make: (i: number) => T) =>
@@ -10,13 +10,13 @@ const times = <T>(length: number, make: (i: number) => T) =>
 test("handlers that become slow, or are slow at times, fail no call", async (t) => {
   const wait = (_: unknown, ms: number) => sleep(ms);
   const model = entity("model", { state: {}, methods: { Slower: wait, Mixed: wait } });
-  const mesh = await start(t, [model]);
+  const mesh = await start(t, [model], { faults: false });
   await Promise.all([
     ...times(80, (i) =>
-      sleep(100 * i).then(() => mesh.entity(model, `s${i}`).Slower(i < 30 ? 300 : 3000)),
+      sleep(100 * i).then(() => mesh.call("model.Slower", `s${i}`, i < 30 ? 300 : 3000)),
     ),
     ...times(240, (i) =>
-      sleep(33 * i).then(() => mesh.entity(model, `m${i}`).Mixed(i % 10 < 7 ? 5 : 3000)),
+      sleep(33 * i).then(() => mesh.call("model.Mixed", `m${i}`, i % 10 < 7 ? 5 : 3000)),
     ),
   ]);
 });
@@ -28,7 +28,7 @@ test("100 slow steps run at once", async (t) => {
       if (waiting.push(resolve) === 100) for (const release of waiting) release();
     });
   const job = workflow("job", (run) => run.step("meet", meet));
-  const mesh = await start(t, [job]);
+  const mesh = await start(t, [job], { faults: false });
   const runs = times(100, (i) => mesh.workflow(job, `r${i}`));
   await Promise.all(runs.map((run) => run.start()));
   await Promise.all(runs.map((run) => run.result()));
@@ -36,8 +36,9 @@ test("100 slow steps run at once", async (t) => {
 
 test("a batch of 5,000 calls completes", async (t) => {
   const counter = entity("counter", { state: { n: 0 }, methods: { Add: (ctx) => ++ctx.state.n } });
-  const mesh = await start(t, [counter]);
-  await Promise.all(times(5000, (i) => mesh.entity(counter, `k${i}`).Add()));
+  const mesh = await start(t, [counter], { faults: false });
+  const client = new Client({ addresses: mesh.addresses });
+  await Promise.all(times(5000, (i) => client.call("counter.Add", `k${i}`)));
 });
 
 test("a method's concurrency caps its handlers, also after their timeouts", async (t) => {
@@ -49,8 +50,8 @@ test("a method's concurrency caps its handlers, also after their timeouts", asyn
     running--;
   }
   const mail = entity("mail", { state: {}, concurrency: { Send: 3 }, methods: { Send } });
-  const mesh = await start(t, [mail]);
-  await assert.rejects(mesh.entity(mail, "late").Send(1000, { timeout: 300 }));
-  await Promise.all(times(30, (i) => mesh.entity(mail, `k${i}`).Send(50)));
+  const mesh = await start(t, [mail], { faults: false });
+  await assert.rejects(mesh.call("mail.Send", "late", 1000, { timeout: 300 }));
+  await Promise.all(times(30, (i) => mesh.call("mail.Send", `k${i}`, 50)));
   assert.equal(peak, 3);
 });

@@ -134,3 +134,33 @@ test("hooks share their presence, which recovers from a refusal", async (t) => {
     ["mine", "mine"],
   );
 });
+
+test("no input makes a hook throw", async (t) => {
+  const { show } = await render(t, (client, text) => {
+    const found = useFind(client, "c", "title", { prefix: text });
+    usePresence(client, "c", text, text);
+    return `${found.stale} ${useQuery(client, "c.Get", "k", text).error?.status}`;
+  });
+  for (const text of ["x".repeat(5000), "\ud800"]) assert.equal(await show(text), "failed 400");
+  assert.equal(await show("a"), "loading undefined");
+});
+
+test("the edits of others show during a stream of optimistic calls", async (t) => {
+  t.mock.method(performance, "now", () => Date.now());
+  let add!: () => unknown;
+  const { step, say, socket } = await render(t, (client) => {
+    const { mutate } = useMutation(client, "c.Add", {
+      optimistic: (update) => update("c.Get", "k", (n) => n + 1),
+    });
+    add = () => mutate("k");
+    return `${useQuery(client, "c.Get", "k").data}`;
+  });
+  await say("watch", result(0));
+  await step(add);
+  assert.equal(await say("watch", result(101)), "1"); // It may or may not have the call.
+  assert.equal(await step(add, 10), "2");
+  assert.equal(socket().sent("call").length, 1);
+  await say("call", { reply: 101 });
+  assert.equal(await say("watch", { synced: 1 }), "102");
+  assert.equal(socket().sent("call").length, 2);
+});

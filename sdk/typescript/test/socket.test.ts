@@ -28,20 +28,23 @@ test("a lost call is resent with its id, and a later method does not overtake it
   assert.deepEqual(
     at(0)
       .sent("call")
-      .map((call) => call.request),
-    [1, 3],
+      .map((call) => `${call.request} ${call.follows}`),
+    ["1 false", "2 true", "3 false"],
   );
   at(0).say(
-    { id: 2, reply: null, absent: true },
+    { id: 3, reply: null, absent: true },
     { error: { status: 503, outcome: "not-executed" } },
   );
   await advance();
-  const [first] = at(0).sent("call");
+  const lost = at(0)
+    .sent("call")
+    .filter((call) => call.key === "k");
   assert.equal(at(1).url, "wss://b/v1/connect");
   assert.deepEqual(at(1).sent("hello"), at(0).sent("hello"));
-  assert.deepEqual(at(1).sent("call"), [
-    { ...first, params: { "call-id": first.params["call-id"], retry: "true" } },
-  ]);
+  assert.deepEqual(
+    at(1).sent("call"),
+    lost.map((call) => ({ ...call, params: { ...call.params, retry: "true" } })),
+  );
   at(1).say({ id: 1, error: { status: 412, outcome: "not-executed" } }); // the kind is not durable
   await advance();
   at(1).say({ id: 2, reply: 2 });
@@ -51,16 +54,14 @@ test("a lost call is resent with its id, and a later method does not overtake it
 test("a method that times out in the queue is not executed, and keeps the order of the others", async (t) => {
   const { client, at, advance } = scripted(t);
   const calls = [undefined, 100, undefined].map((timeout) =>
-    outcome(client.call("c.Add", "k", 1, { timeout })),
+    outcome(
+      client.call("c.Add", "k", timeout ? "too long for a socket".repeat(999) : 1, { timeout }),
+    ),
   );
   await advance();
-  assert.equal(at(0).sent("call").length, 1);
+  assert.equal(at(0).sent("call").length, 2);
   client.close();
-  assert.deepEqual(await Promise.all(calls), [
-    "499 unknown",
-    "504 not-executed",
-    "499 not-executed",
-  ]);
+  assert.deepEqual(await Promise.all(calls), ["499 unknown", "504 not-executed", "499 unknown"]);
   assert.equal(at(0).readyState, 3);
 });
 
@@ -84,6 +85,7 @@ test("a move keeps the old socket until its calls have ended and its subscriptio
   const { client, at, advance } = scripted(t);
   const subscription = client.subscribe("c", "k", { presence: 0 });
   const { seen } = collect(subscription);
+  await advance();
   const call = client.call("c.Add", "k");
   await advance();
   for (let i = 1; i <= 100; i++) subscription.setPresence(i);
@@ -156,7 +158,7 @@ test("a socket renews its token before it expires, although the function fails o
   assert.equal(await done, "401 not-executed");
 });
 
-test("HTTP shares a token, and renews it before its expiry and once after a refusal", async (t) => {
+test("a browser's HTTP shares a token, and renews it before its expiry and once after a refusal", async (t) => {
   let [asked, status] = [0, 200];
   const { client, advance } = scripted(t, {
     socket: false,

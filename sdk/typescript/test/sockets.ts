@@ -52,7 +52,7 @@ export function scripted(t: TestContext, options: ClientOptions = {}) {
       return this.lines.filter((line) => member in line).map((line) => line[member]);
     }
   }
-  const client = new Client({
+  const client = inBrowser({
     ...viaFetch,
     addresses: ["http://a", "https://b"],
     socket: FakeSocket,
@@ -72,3 +72,13 @@ export const notice = (id: number, type: string, rest: object = {}) => ({
   notice: { type, ...rest },
 });
 export const entry = (connection: string) => ({ connection, user: connection, value: 1 });
+
+/** Returns a client that takes this process for a browser. */
+export function inBrowser(options: ClientOptions): Client {
+  Object.assign(globalThis, { document: {} });
+  try {
+    return new Client(options);
+  } finally {
+    Reflect.deleteProperty(globalThis, "document");
+  }
+}

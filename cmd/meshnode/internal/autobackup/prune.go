@@ -73,12 +73,13 @@ type line struct {
 	now      time.Time // store time
 }
 
-// isAncestors reports whether a file may be from the store whose line a restore has continued.
-func (l *line) isAncestors(e archive.Entry) bool {
+// mayBeFromAncestor reports whether a file may be from the store whose line a restore has continued.
+func (l *line) mayBeFromAncestor(e archive.Entry) bool {
 	return l.ancestry.Line != "" && e.StoreTime < l.ancestry.Restored
 }
 
-// isProtected reports whether a file is the source of the latest restore, was taken between those two, or is an earlier writer's.
+// isProtected reports whether a file is the source of the latest restore, was taken between that source and the restore,
+// or is within an earlier writer's retention.
 func (l *line) isProtected(e archive.Entry) bool {
 	precedesSource := slices.ContainsFunc(l.entries, func(later archive.Entry) bool {
 		return !later.Partial && e.StoreTime < later.StoreTime && later.StoreTime <= l.ancestry.Taken
@@ -101,7 +102,7 @@ func (l *line) surplus(verified archive.Entry, keep int, isFull bool) (names []s
 			if isOlder || isFull && l.own[e.Tag] {
 				names = append(names, e.Name)
 			}
-		case !l.own[e.Tag] && !l.isAncestors(e):
+		case !l.own[e.Tag] && !l.mayBeFromAncestor(e):
 			return nil, fmt.Errorf("%w: this store has no record of writing %s; give each cluster a new --backup-to", errSharedLocation, e.Name)
 		case !isOlder:
 		case kept < keep:

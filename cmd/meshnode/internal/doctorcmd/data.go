@@ -50,7 +50,7 @@ func storeFix(warning admin.WarningType) string {
 	case admin.NotInitialized:
 		return "in a new cluster, run 'meshnode store init'; if it has had data, bring back its disks or its database, or run 'meshnode store init --from BACKUP'"
 	case admin.MajorityLost:
-		return "start the voters that are down; if their disks are lost, run 'meshnode store recover'"
+		return "start the voters that are down; if their disks are lost or damaged, run 'meshnode store recover'"
 	case admin.TwoHistories:
 		return "choose one with 'meshnode store recover --keep NODE'"
 	case admin.VotersMissing:
@@ -66,7 +66,7 @@ func storeFix(warning admin.WarningType) string {
 	case admin.NoWholeCopy:
 		return "keep all data directories, and run 'meshnode store recover --force --to salvaged.backup', which stops the store"
 	case admin.Salvaged:
-		return "once the salvage has written its file, restart all nodes with new data directories, and run 'meshnode store init --from FILE --continue-backups'"
+		return "once the salvage has written its file, restart all nodes with new data directories, and run 'meshnode store init --nodes N --from FILE --continue-backups'"
 	case admin.ScrubOverdue:
 		return "run 'meshnode store verify'"
 	case admin.StoreMismatch:

@@ -130,7 +130,7 @@ func (p *project) nextCommands(template string) (next []string) {
 	}
 	switch {
 	case template == "python":
-		return append(next, "python -m pip install pytest", "python -m pytest", "meshnode dev")
+		return append(next, "python -m pip install pytest aiohttp", "python -m pytest", "meshnode dev")
 	case template == "react" && slices.Contains(p.Kept, "package.json"):
 		return append(next, `# app.ts needs "type": "module" in package.json`, "npm install ./vendor/meshnode-0.3.0.tgz tsx@4 react@19 react-dom@19",
 			"npm install --save-dev vite@8 @vitejs/plugin-react vitest@4 @types/node@20 @types/react@19 @types/react-dom@19",

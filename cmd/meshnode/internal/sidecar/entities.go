@@ -15,7 +15,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/apps/appconn"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
-	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -50,7 +49,6 @@ type entities struct {
 	node     *node.Node
 	cfg      EntityConfig
 	pool     *appconn.Pool
-	window   httpWindow
 	suspects suspects
 	rejected atomic.Bool // the latest declaration has failed, so the app gets no calls
 
@@ -67,7 +65,6 @@ type entities struct {
 // because its manifest may declare their storage.
 func (a *App) ServeEntities(n *node.Node, registry *metrics.Registry, cfg EntityConfig) error {
 	e := &entities{app: a, node: n, cfg: cfg, lock: make(chan struct{}, 1)}
-	e.window.starts = admission.NewWindow()
 	e.suspects = suspects{awaitApp: e.awaitApp, all: map[callKey]suspect{}}
 	e.pool = appconn.NewPool(appconn.Config{
 		Node: n.Name(), Secret: cfg.Secret, Logger: a.cfg.Logger,

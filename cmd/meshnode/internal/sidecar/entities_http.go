@@ -87,15 +87,9 @@ func (e *entities) post(ctx context.Context, req *appproto.Request) (*appproto.R
 	}
 	r.Header.Set("Content-Type", mediaJSON)
 	setInfoHeaders(ctx, r.Header)
-	resp, err := e.window.roundTrip(ctx, req, r, func(r *http.Request) (*http.Response, error) {
-		resp, err := e.app.client.Transport.RoundTrip(r)
-		if err != nil {
-			return nil, e.transportError(ctx, err)
-		}
-		return resp, nil
-	})
+	resp, err := e.app.client.Transport.RoundTrip(r)
 	if err != nil {
-		return nil, err
+		return nil, e.transportError(ctx, err)
 	}
 	defer resp.Body.Close()
 	e.app.Responded()

@@ -123,16 +123,8 @@ func (a *simulatedApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		State, Request json.RawMessage
 		Schema         int
 	}
-	a.thread <- struct{}{}
 	body, _ := io.ReadAll(r.Body)
 	_ = json.Unmarshal(body, &call)
-	if strings.HasSuffix(r.URL.Path, ".Compute") {
-		var text string
-		_ = json.Unmarshal(call.Request, &text)
-		d, _ := time.ParseDuration(text)
-		pause.For(a.test.Context(), d)
-	}
-	<-a.thread
 	count := 0
 	_ = json.Unmarshal(call.State, &count)
 	wait := func(d time.Duration) {
@@ -147,6 +139,14 @@ func (a *simulatedApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if a.blocked.Load() {
 		wait(time.Hour)
 	}
+	a.thread <- struct{}{}
+	if strings.HasSuffix(r.URL.Path, ".Compute") {
+		var text string
+		_ = json.Unmarshal(call.Request, &text)
+		d, _ := time.ParseDuration(text)
+		pause.For(a.test.Context(), d)
+	}
+	<-a.thread
 	switch method := strings.TrimPrefix(r.URL.Path, "/counter."); method {
 	case "Compute", "/job.Compute":
 		_, _ = io.WriteString(w, `{"reply": 1}`)

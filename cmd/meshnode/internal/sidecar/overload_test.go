@@ -31,7 +31,8 @@ func forBothApps(t *testing.T, test func(e *entityTest, n *node.Node)) {
 	for name, start := range map[string]func(e *entityTest) *node.Node{
 		"SDK": func(e *entityTest) *node.Node { return e.startSDKWith("a", 1, oneLine(overloadKinds)).Node },
 		"HTTP": func(e *entityTest) *node.Node {
-			e.manifest.Store(`{"kinds": ` + overloadKinds + `}`)
+			// The node cannot see such an app's queue.
+			e.manifest.Store(`{"kinds": ` + strings.ReplaceAll(overloadKinds, `"Compute"`, `"Compute", "concurrency": 8`) + `}`)
 			return e.start("a")
 		},
 	} {

@@ -61,7 +61,8 @@ func salvage(ctx context.Context, a *cli.App, c rpc.Caller, path string) error {
 	if _, err := os.Stat(path); err == nil || path == "-" {
 		return cli.Usagef("--to: want a file that does not exist yet, not %s", path)
 	}
-	partial, err := os.OpenFile(path+".partial", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	_ = os.Remove(path + ".partial") // of an interrupted attempt
+	partial, err := os.OpenFile(path+".partial", os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return cli.Usagef("--to: %w", err)
 	}
@@ -87,7 +88,7 @@ func salvage(ctx context.Context, a *cli.App, c rpc.Caller, path string) error {
 		lines = append(lines, "nothing is missing")
 	}
 	lines = append(lines, "", "The store is stopped. Stop all nodes, move their data directories away, start them, and run",
-		"'meshnode store init --from "+render.ShellQuote(path)+" --continue-backups'.")
+		"'meshnode store init --nodes N --from "+render.ShellQuote(path)+" --continue-backups'.")
 	if err := a.Print(result, lines...); err != nil || len(result.Missing) == 0 {
 		return err
 	}
@@ -96,8 +97,9 @@ func salvage(ctx context.Context, a *cli.App, c rpc.Caller, path string) error {
 
 const (
 	recoverPreview = `Nothing has changed. The list of voters comes from that copy, and may be out of date: if its node
-was cut off, the store may be running on others. If the lost voters cannot return, wipe their
-data directories, and run this again with --force.`
+was cut off, the store may be running on others. If the lost voters cannot return, make sure
+that they never start with their data directories, and run this again with --force. If their
+copies are only damaged, keep those: --force --to FILE also salvages their recent writes.`
 	keepPreview = `Nothing has changed. With --force, the other history is retired, and its files are kept.`
 )
 

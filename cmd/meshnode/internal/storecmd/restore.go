@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -78,7 +79,7 @@ func (f *restoreFlags) run(ctx context.Context, a *cli.App, c rpc.Caller, locati
 	if id := f.source.Store; id != "" && id != summary.Store && id != summary.Line {
 		return cli.Failf(rpc.FailedPrecondition, "%s is from the store %s, not from %s; nothing was restored", b.Path, summary.Store, id)
 	}
-	f.Foreign = f.source.Store != ""
+	f.Foreign = f.source.Store != "" && (b.Path == filepath.Clean(location) || b.Path == location || location == "-") // In a folder, the id only selects.
 	if create != nil {
 		if err := create(); err != nil {
 			return err

@@ -100,6 +100,9 @@ func (e InvalidEffects) Error() string { return e.Err.Error() }
 
 // Call is what a backend knows about a call.
 type Call struct {
+	// Overtaken makes Backend.Read call its function again, because a commit has followed the state that it got.
+	Overtaken bool
+
 	context.Context
 	Info   *rpc.Info
 	Key    string
@@ -166,6 +169,7 @@ type Snapshot struct {
 
 // Known is an entity with the Version of a Snapshot that Read has returned.
 type Known struct {
+	Call    *Call // that has read it, if that may have been on a fallback owner
 	Key     string
 	Version store.Version
 }

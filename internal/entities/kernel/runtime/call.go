@@ -17,6 +17,8 @@ import (
 
 // call is one call to an entity, and the driver of its machine. Only its own goroutine changes it.
 type call struct {
+	checksFirst bool // see Run.DeferCheck
+
 	backend.Call
 	kind         *Kind
 	method       *Method

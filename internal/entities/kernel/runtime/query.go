@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/meshnode/meshnode/internal/call/visibility"
@@ -44,6 +45,9 @@ func (c *call) query() (reply any, err error) {
 			})
 		default:
 			err = r.invoke()
+		}
+		if r.checkDeferred {
+			err = cmp.Or(r.ConfirmCheck(), err) // An error can reveal the state too.
 		}
 	}
 	var failure error

@@ -42,8 +42,9 @@ type Run struct {
 	wroteRows     bool
 	effectInQuery bool // fails the query, even if its handler ignores the error
 
-	prechecked bool // see Query.Precheck
-	replaced   bool // see SystemRun.Replace
+	prechecked    bool // see Query.Precheck
+	checkDeferred bool // see DeferCheck
+	replaced      bool // see SystemRun.Replace
 }
 
 func (r *Run) Deadline() (time.Time, bool) { return r.call.Deadline() }

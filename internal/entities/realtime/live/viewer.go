@@ -1,6 +1,7 @@
 package live
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/maphash"
@@ -133,6 +134,17 @@ func (v *Viewer) Next(ctx context.Context) (Update, error) {
 		case <-ctx.Done():
 			return Update{}, ctx.Err()
 		}
+	}
+}
+
+// Refresh adds what has arrived since Next has returned u, which has not been passed on yet.
+func (v *Viewer) Refresh(u Update) Update {
+	select {
+	case <-v.ready:
+		newer := v.take()
+		return Update{Result: cmp.Or(newer.Result, u.Result), Synced: max(newer.Synced, u.Synced)}
+	default:
+		return u
 	}
 }
 

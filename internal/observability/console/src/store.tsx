@@ -146,7 +146,9 @@ function Replication({ status }: { status: StoreStatus }) {
       <div>
         <dt>Size</dt>
         <dd>{size(Math.max(0, ...status.nodes.map((n) => n.bytes)))}</dd>
-        <dd class="note">per copy{scrubAge > 0 && `, scrubbed ${Math.round(scrubAge / 3600)} h ago`}</dd>
+        <dd class="note">
+          per copy{scrubAge > 0 && `, scrubbed ${Math.round(scrubAge / 3600)} h ago`}
+        </dd>
       </div>
     </>
   );

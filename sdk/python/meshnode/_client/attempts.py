@@ -6,6 +6,7 @@ from .._common.errors import CallError
 from .nodes import Nodes
 from .request import Call, Get
 from .retry import Retries, RetryBudget, is_overload, is_transient
+from .token import Caller
 from .transport import Endpoint
 
 # Times are in seconds.
@@ -26,10 +27,13 @@ class Attempts:
         nodes: Nodes,
         budget: RetryBudget,
         request: Call | Get,
+        caller: Caller,
         deadline: float,
         retry_until: float,
     ) -> None:
         self.request = request
+        self.caller = caller
+        self._renewed_token = False
         self.deadline = deadline
         self._nodes = nodes
         self._endpoints = nodes.endpoints  # it must not move on to the harness of a later test
@@ -81,6 +85,10 @@ class Attempts:
         if self._unknown and "call-id" in self.request.params:
             self.request.params["retry"] = "true"
 
+        is_refused = error.status == 401 and error.outcome == "not-executed" and not streamed
+        if is_refused and self.caller.renewable and not self._renewed_token:
+            self._renewed_token = True
+            return 0
         transient = is_transient(error, self._failures > 1)
         is_no_node = error.outcome == "unknown" and not error.code  # such as a proxy's 404
         if transient or is_no_node or error._silent:

@@ -1,3 +1,4 @@
+import os
 import secrets
 import ssl
 from collections.abc import AsyncGenerator, Sequence
@@ -14,10 +15,11 @@ from .._entity.run import current_run
 from .._workflow.workflow import Workflow
 from .handle import AsyncWorkflowHandle
 from .handler import Messages, call_params, find_as_caller
-from .nodes import Nodes, Token
+from .nodes import Nodes
 from .request import Call, Get
 from .requests import Requests
 from .subscription import Notice, follow
+from .token import Caller, Token
 from .transport import check_text, percent_encode
 from .watch import AsyncWatch
 
@@ -62,23 +64,38 @@ class AsyncClient:
     seconds after its start. retry_budget is how many retries per call the client may spend on the
     rejections of overloaded nodes, beyond a small reserve; math.inf retries them all.
 
-    token may be a function, which should cache its result: it runs before each call and each
-    connection of a subscription. A plain function runs in a thread.
+    token is a bearer token, None for the anonymous user, or a function that returns either. An
+    empty one fails the call. The function runs before each attempt, in the context of the call, so
+    it should be quick. A plain function runs in a thread; with Client, in the caller's own.
     """
 
     def __init__(
         self,
         addresses: str | Sequence[str] | None = None,
         *,
-        token: Token | None = None,
+        token: Token = ABSENT,
         timeout: float | None = None,
         retry_for: float = 15,
         retry_budget: float = 0.1,
         tls: ssl.SSLContext | None = None,
         socket: bool = True,
     ) -> None:
-        self._nodes = Nodes(addresses, token, tls, socket)
+        if token is ABSENT and addresses is None:  # The app's token is valid only at its own node.
+            token = os.environ.get("MESHNODE_APP_TOKEN") or ABSENT
+        self._caller = Caller(token, token_only=False).another
+        self._nodes = Nodes(addresses, tls, socket)
         self._requests = Requests(self._nodes, timeout, retry_for, retry_budget)
+
+    def with_token(self, token: Token) -> "AsyncClient":
+        """Return a view for one user, or with None for the anonymous one.
+
+        It shares this client's connections, needs no close, and never has this client's own rights.
+        """
+        view = object.__new__(AsyncClient)
+        view._nodes = self._nodes
+        view._requests = self._requests
+        view._caller = Caller(token, token_only=True).another
+        return view
 
     @property
     def addresses(self) -> list[str]:
@@ -120,7 +137,9 @@ class AsyncClient:
         """
         codec = cached_codec_of(returns, "reply")
         call = Call(method, key, request, call_params(independent), idempotency_key)
-        return convert(codec.load, await self._requests.reply(call, timeout), "reply")
+        return convert(
+            codec.load, await self._requests.reply(call, self._caller(), timeout), "reply"
+        )
 
     def stream(
         self,
@@ -134,7 +153,7 @@ class AsyncClient:
     ) -> AsyncStream:
         """Like call, but yield the chunks. It never retries after the first chunk."""
         call = Call(method, key, request, call_params(independent), idempotency_key, stream=True)
-        return AsyncStream(self._requests.stream(call, timeout))
+        return AsyncStream(self._requests.stream(call, self._caller(), timeout))
 
     async def send(
         self,
@@ -161,7 +180,7 @@ class AsyncClient:
         params = {"durable": check_text(id, "id")}
         if after:
             params["delay"] = check_text(duration(after), "after")
-        await self._requests.reply(Call(method, key, request, params), timeout)
+        await self._requests.reply(Call(method, key, request, params), self._caller(), timeout)
         return id
 
     @overload
@@ -218,7 +237,9 @@ class AsyncClient:
             page = await find_as_caller(kind, request)
         else:
             path = f"/v1/entities/{percent_encode(kind, 'kind')}?{_query_string(request)}"
-            page = await self._requests.reply(Get(path, call_params(independent)), timeout)
+            page = await self._requests.reply(
+                Get(path, call_params(independent)), self._caller(), timeout
+            )
         return _page_of(page, returns)
 
     def watch(
@@ -226,7 +247,9 @@ class AsyncClient:
     ) -> AsyncWatch:
         """Watch a query, such as "board.Notes". Its request has at most 4 KiB."""
         load = cached_codec_of(returns, "reply").load
-        return AsyncWatch(self._nodes, query, key, request, lambda r: convert(load, r, "result"))
+        return AsyncWatch(
+            self._nodes, self._caller(), query, key, request, lambda r: convert(load, r, "result")
+        )
 
     def watch_find(
         self,
@@ -249,6 +272,7 @@ class AsyncClient:
         request = _find_request(index, bounds, key_prefix, reverse, limit or 100, cursor, query)
         return AsyncWatch(
             self._nodes,
+            self._caller(),
             f"{kind}.FindStates",
             key_prefix or "",
             request,
@@ -266,7 +290,7 @@ class AsyncClient:
         entity's presence set, or None to only observe that set. Without it, you get no presence
         notices.
         """
-        return follow(self._nodes, kind, key, after, presence)
+        return follow(self._nodes, self._caller(), kind, key, after, presence)
 
 
 def _find_request(

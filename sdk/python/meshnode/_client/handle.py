@@ -90,13 +90,14 @@ class AsyncWorkflowHandle(Generic[T]):
         deadline = time.monotonic() + timeout
         failed = False
         start_unresolved = False
+        caller = self._client._caller()
         while True:
             call = start or Call(
                 f"{self._kind}.Result", self.id, ABSENT, call_params(False), awaits_run=True
             )
             try:
                 wait = min(deadline - time.monotonic(), _RESULT_TIMEOUT)
-                reply = await self._client._requests.reply(call, wait)
+                reply = await self._client._requests.reply(call, caller, wait)
                 if self._declared and not isinstance(reply, bytes):
                     reply = convert(self._declared.reply.load, reply, "result")
                 return cast(T, reply)

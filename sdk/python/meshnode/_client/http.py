@@ -1,52 +1,116 @@
-"""HTTP/1.1 framing for the client. Malformed input raises ValueError."""
+"""The client's use of aiohttp. Import it late: serving entities needs only the standard library."""
 
 import asyncio
-import re
-from collections.abc import AsyncGenerator
+import contextvars
+import io
+import ssl
+from typing import Any
 
-MAX_BODY = 64 << 20  # exceeds the node's limit on a reply, even with JSON escapes
-MAX_HEAD = 256 << 10  # percent-encoding inflates the node's largest keys and metadata
-BROKEN = (OSError, EOFError, ValueError, asyncio.LimitOverrunError)
+from .._common import fork
 
+try:
+    import aiohttp
+    from yarl import URL
+except ImportError as error:
+    raise ImportError("meshnode's clients and its Harness need: pip install aiohttp") from error
 
-async def read_head(reader: asyncio.StreamReader) -> tuple[str, dict[str, str]]:
-    """Return the first line, and the headers by lower-case name."""
-    first, *lines = (await reader.readuntil(b"\r\n\r\n"))[:-4].decode("latin-1").split("\r\n")
-    headers: dict[str, str] = {}
-    for line in lines:
-        name, value = line.split(":", 1)
-        name = name.lower()
-        value = value.strip()
-        headers[name] = f"{headers[name]}, {value}" if name in headers else value
-    return first, headers
+Response = aiohttp.ClientResponse
+WebSocket = aiohttp.ClientWebSocketResponse
+TEXT = aiohttp.WSMsgType.TEXT
+BROKEN = (aiohttp.ClientError, OSError, EOFError, ValueError)
 
-
-async def read_parts(
-    reader: asyncio.StreamReader, headers: dict[str, str]
-) -> AsyncGenerator[bytes, None]:
-    """Yield a body as it arrives. Without framing headers, it is empty."""
-    if "transfer-encoding" not in headers:
-        yield await reader.readexactly(_size(headers.get("content-length", "0"), 10))
-        return
-    if headers["transfer-encoding"].lower() != "chunked" or "content-length" in headers:
-        raise ValueError("unsupported framing")
-    while size := _size((await reader.readuntil(b"\r\n"))[:-2].decode().partition(";")[0], 16):
-        yield await reader.readexactly(size)
-        await reader.readexactly(2)
-    while await reader.readuntil(b"\r\n") != b"\r\n":  # trailers
-        pass
+_MAX_IDLE_TIME = 10.0  # seconds; less than the node's, so that a call does not race with its close
 
 
-async def read_body(parts: AsyncGenerator[bytes, None]) -> bytes:
-    body = bytearray()
-    async for part in parts:
-        body += part
-        if len(body) > MAX_BODY:
-            raise ValueError("the body is too large")
-    return bytes(body)
+class NotConnected(aiohttp.ClientError):
+    """Nothing was sent."""
 
 
-def _size(text: str, base: int) -> int:
-    if not re.fullmatch("[0-9a-fA-F]{1,16}", text) or int(text, base) > MAX_BODY:
-        raise ValueError("the body's length is invalid or too large")
-    return int(text, base)
+class Connector(aiohttp.TCPConnector):
+    """Tells a failure to connect from later ones, and needs no close at the end of the process."""
+
+    latest: asyncio.Transport | None = None
+
+    async def connect(self, *args: Any, **options: Any) -> aiohttp.connector.Connection:
+        try:
+            connection = await super().connect(*args, **options)
+        except (*BROKEN, asyncio.TimeoutError) as error:
+            raise NotConnected(str(error) or "timed out") from error
+        fork.connections.add(connection.protocol)
+        self.latest = connection.transport
+        return connection
+
+    def __del__(self, *_: Any) -> None:
+        pass  # A forked child must not touch the loop of its parent.
+
+
+_shared: dict[asyncio.AbstractEventLoop, tuple[Connector, asyncio.Task[None]]] = {}
+
+
+def start_detached(coroutine: Any) -> asyncio.Task[None]:
+    """Start a task that outlives the handler or step that needs it, and may outlive the process."""
+    task: asyncio.Task[None] = contextvars.Context().run(asyncio.ensure_future, coroutine)
+    task._log_destroy_pending = False  # type: ignore[attr-defined]
+    return task
+
+
+def _shared_connector() -> Connector:
+    """All clients of a loop share their connections, so one client per request leaks none."""
+    loop = asyncio.get_running_loop()
+    if loop not in _shared or _shared[loop][0].closed:
+        for other in list(_shared):
+            if other.is_closed():
+                _shared.pop(other, None)
+        connector = Connector(limit=0, keepalive_timeout=_MAX_IDLE_TIME, use_dns_cache=False)
+        _shared[loop] = connector, start_detached(_close_with_loop(connector))
+    return _shared[loop][0]
+
+
+async def _close_with_loop(connector: Connector) -> None:
+    try:
+        await asyncio.Future()
+    except asyncio.CancelledError:
+        await connector.close()
+
+
+def _session(connector: Connector, connect_timeout: float | None) -> aiohttp.ClientSession:
+    timeout = aiohttp.ClientTimeout(connect=connect_timeout)
+    jar = aiohttp.DummyCookieJar()
+    return aiohttp.ClientSession(
+        connector=connector, connector_owner=False, cookie_jar=jar, timeout=timeout
+    )
+
+
+async def send(
+    verb: str,
+    url: str,
+    headers: dict[str, str],
+    body: bytes,
+    tls: ssl.SSLContext | None,
+    connect_timeout: float | None,
+) -> Response:
+    session = _session(_shared_connector(), connect_timeout)
+    options: dict[str, Any] = {"ssl": tls} if tls else {}
+    if body:
+        options["data"] = body if len(body) < 1 << 20 else io.BytesIO(body)
+    try:
+        return await session.request(
+            verb, URL(url, encoded=True), headers=headers, allow_redirects=False, **options
+        )
+    finally:
+        session.detach()
+
+
+async def upgrade(url: str, tls: ssl.SSLContext | None) -> tuple[WebSocket, asyncio.Transport]:
+    connector = Connector()
+    session = _session(connector, None)
+    options: dict[str, Any] = {"ssl": tls} if tls else {}
+    try:
+        socket = await session.ws_connect(url, **options)
+    except (*BROKEN, asyncio.CancelledError):
+        await connector.close()
+        raise
+    finally:
+        session.detach()
+    assert connector.latest
+    return socket, connector.latest

@@ -5,12 +5,13 @@ import contextvars
 import json
 import math
 import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from .._common.errors import CallError
-from . import websocket
-from .http import BROKEN, MAX_BODY
-from .transport import Endpoint, timeout_error
+from .token import Bearer
+from .transport import MAX_BODY, Endpoint, timeout_error
 
 Answer = dict[str, Any]  # a node's line, with its length as "size"
 
@@ -20,11 +21,14 @@ _PING_TICKS = 3
 _SILENT_TICKS = 8
 _PATIENT_TICKS = 40  # for a handshake, and if there is no other address
 _IDLE_TICKS = 120
+_BRIEF_TICKS = 4  # replace them for a link that has had fewer than _MIN_REUSE calls
+_MIN_REUSE = 8
 # A loop that has missed its ticks for this long was frozen, and its connection may be gone.
 _MIN_FREEZE = 3.0
 _EXPIRY_MARGIN = 60.0  # the node closes a socket, with its calls, when its token expires
 # One kind may take only a share of an allowance, and canceled calls linger in the node.
 _USABLE_SHARE = 0.7
+_ACKNOWLEDGE_AFTER = 6 << 10  # characters; as bytes, they still fit into the node's window
 
 
 class Link:
@@ -33,13 +37,22 @@ class Link:
     Invariant: the calls up to _last_sent may have reached the node, and no later one has.
     """
 
-    def __init__(self, endpoint: Endpoint, token: str | None) -> None:
-        self.token = token
+    def __init__(
+        self, endpoint: Endpoint, bearer: Bearer, on_close: Callable[["Link"], None]
+    ) -> None:
+        from .http import start_detached
+
+        self.bearer = bearer
+        self.created = time.monotonic()
+        self._on_close: Callable[[Link], None] | None = on_close
         self.retired = False  # it takes no new calls, and closes after its last
         self._loop = asyncio.get_running_loop()
         self.greeted: asyncio.Future[bool] = self._loop.create_future()  # False if it has failed
         self._endpoint = endpoint
-        self._writer: asyncio.StreamWriter | None = None
+        self._transport: asyncio.Transport | None = None
+        self._tasks = [start_detached(self._run())]
+        self._unsent_lines = asyncio.Event()
+        self._watches: dict[int, Callable[[Answer], None]] = {}  # each is in _calls too
         self._calls: dict[int, asyncio.Future[Answer]] = {}
         self._room = {"calls": 0.0, "waits": 0.0}
         self._batch: list[bytes] = []
@@ -50,12 +63,7 @@ class Link:
         self._idle_ticks = 0
         self._last_tick = time.time()  # the monotonic clock may stop with the process
         self._usable_until = math.inf
-        # It outlives the handler or step whose call has opened it.
-        detached = contextvars.Context()
-        self._ticker = self._loop.call_later(_TICK, self._tick, context=detached)
-        self._task = detached.run(lambda: self._loop.create_task(self._run()))
-        # A process may exit without closing its client.
-        self._task._log_destroy_pending = False  # type: ignore[attr-defined]
+        self._ticker = self._loop.call_later(_TICK, self._tick, context=contextvars.Context())
 
     def has_room(self, allowance: str) -> bool:
         return self._room[allowance] > 0 and self._last_tick < self._usable_until
@@ -67,41 +75,69 @@ class Link:
 
     def retire(self) -> None:
         self.retired = True
+        for id in self._watches:
+            if id in self._calls and not self._calls[id].done():
+                self._calls[id].set_exception(CallError("the socket is closing", "not-executed"))
         if not self._calls:
             self._close("it is no longer used")
 
     async def call(self, line: bytes, allowance: str, timeout: float | None) -> Answer:
-        self._last_id += 1
-        id = self._last_id
-        answer: asyncio.Future[Answer] = self._loop.create_future()
-        self._calls[id] = answer
-        self._room[allowance] -= 1
-        self._idle_ticks = 0
-        self._send(b'{"id":%d,"call":%b}' % (id, line))
+        id, answer = self._begin(b"call", line, allowance)
         timer = None if timeout is None else self._loop.call_later(timeout, self._expire, answer)
         try:
             return await answer
         finally:
-            self._room[allowance] += 1
             if timer:
                 timer.cancel()
-            if self._calls.pop(id, None) is not None:
-                self._send(b'{"id":%d,"cancel":true}' % id)
-            if self.retired:
-                self.retire()
+            self._end(id, allowance)
+
+    @contextmanager
+    def watch(
+        self, line: bytes, receive: Callable[[Answer], None]
+    ) -> Iterator[tuple[Callable[[int], None], asyncio.Future[Answer]]]:
+        """Pass on the lines of a watch. Yield the function that syncs it, and its last line."""
+        id, last = self._begin(b"watch", line, "waits")
+        self._watches[id] = receive
+        try:
+            yield lambda token: self._send(b'{"id":%d,"sync":%d}' % (id, token)), last
+        finally:
+            del self._watches[id]
+            self._end(id, "waits")
+
+    def _begin(
+        self, type: bytes, line: bytes, allowance: str
+    ) -> tuple[int, asyncio.Future[Answer]]:
+        self._last_id += 1
+        id = self._last_id
+        self._calls[id] = self._loop.create_future()
+        self._room[allowance] -= 1
+        self._idle_ticks = 0
+        self._send(b'{"id":%d,"%b":%b}' % (id, type, line))
+        return id, self._calls[id]
+
+    def _end(self, id: int, allowance: str) -> None:
+        self._room[allowance] += 1
+        if self._calls.pop(id, None) is not None:
+            self._send(b'{"id":%d,"cancel":true}' % id)
+        if not self._calls and (self.retired or self.bearer.user):
+            self.retire()
 
     def _expire(self, answer: asyncio.Future[Answer]) -> None:
         if not answer.done():
             answer.set_exception(timeout_error(self._endpoint.address))
 
     async def _run(self) -> None:
+        from .http import BROKEN, start_detached, upgrade
+
         try:
-            reader, self._writer = await self._endpoint.upgrade("/v1/connect")
-            self._send(json.dumps({"hello": {"token": self.token, "unordered": True}}).encode())
-            while True:
-                for line in (await self._read_message(reader)).split("\n"):
-                    if line:
-                        self._receive(json.loads(line), len(line))
+            socket, self._transport = await upgrade(
+                self._endpoint.base + "/v1/connect", self._endpoint.tls
+            )
+            token, token_only, _ = self.bearer
+            hello = {"token": token, "token_only": token_only, "unordered": True, "acks": True}
+            self._send(json.dumps({"hello": hello}).encode())
+            self._tasks.append(start_detached(self._write(socket)))
+            await self._read(socket)
         except EOFError:
             self._close("the node has closed it")
         except (
@@ -117,23 +153,32 @@ class Link:
         except asyncio.CancelledError:
             self._close("the event loop is closing")
 
-    async def _read_message(self, reader: asyncio.StreamReader) -> str:
-        message = bytearray()
-        while len(message) <= MAX_BODY:
-            opcode, final, payload = await websocket.read_frame(reader)
+    async def _read(self, socket: Any) -> None:
+        partial = ""
+        messages = 0
+        unacknowledged = 0
+        async for message in socket:
+            text = message.data
+            if not isinstance(text, str) or len(partial) > MAX_BODY:
+                raise ValueError("a message is invalid or too large")
             self._quiet_ticks = 0
-            if opcode == websocket.CLOSE:
-                raise EOFError
-            if opcode == websocket.PING:
-                self._write(websocket.PONG, payload)
-            elif opcode != websocket.PONG:
-                message += payload
-                if final:
-                    return message.decode()
-        raise ValueError("a message is too large")
+            messages += 1
+            unacknowledged += len(text)
+            if unacknowledged >= _ACKNOWLEDGE_AFTER:
+                unacknowledged = 0
+                self._send(b'{"ack":%d}' % messages)
+            lines = text.removesuffix("\\").split("\n")
+            lines[0] = partial + lines[0]
+            partial = lines.pop() if text.endswith("\\") else ""
+            for line in filter(None, lines):
+                self._receive(json.loads(line), len(line))
+        raise EOFError
 
     def _receive(self, line: Answer, size: int) -> None:
-        if "id" in line:
+        if "update" in line or "synced" in line:
+            if receive := self._watches.get(line["id"]):
+                receive(line)
+        elif "id" in line:
             line["size"] = size
             answer = self._calls.pop(line["id"], None)
             if answer is not None and not answer.done():
@@ -154,10 +199,11 @@ class Link:
         connecting = not self.greeted.done()
         if not self._calls and not connecting:
             self._idle_ticks += 1
-            if self._idle_ticks >= _IDLE_TICKS:
+            # A server may create a client for each request, and keep it.
+            if self._idle_ticks >= (_IDLE_TICKS if self._last_id >= _MIN_REUSE else _BRIEF_TICKS):
                 self.retire()
             return
-        unsent = self._writer.transport.get_write_buffer_size() if self._writer else 0
+        unsent = self._transport.get_write_buffer_size() if self._transport else 0
         uploading = unsent < self._unsent  # a ping waits behind those bytes
         self._unsent = unsent
         self._quiet_ticks = 0 if uploading else self._quiet_ticks + 1
@@ -169,29 +215,34 @@ class Link:
 
     def _send(self, line: bytes) -> None:
         if not self._batch and not self._loop.is_closed():
-            self._loop.call_soon(self._flush)
+            self._unsent_lines.set()
         self._batch.append(line)
 
-    def _flush(self) -> None:
-        if self._write(websocket.TEXT, b"\n".join(self._batch)):
+    async def _write(self, socket: Any) -> None:
+        while await self._unsent_lines.wait():
+            self._unsent_lines.clear()
+            lines, self._batch = self._batch, []
+            if not self._transport or self._transport.is_closing():
+                return  # The reader reports why.
             self._last_sent = self._last_id
-        self._batch.clear()
-
-    def _write(self, opcode: int, payload: bytes) -> bool:
-        if not self._writer or self._writer.is_closing():
-            return False
-        self._writer.write(websocket.encode_frame(opcode, payload))
-        return True
+            try:
+                await socket.send_str(b"\n".join(lines).decode())
+            except OSError as error:
+                return self._close(str(error))
 
     def _close(self, reason: str) -> None:
+        on_close, self._on_close = self._on_close, None
+        if not on_close:
+            return
         self.retired = True
         self._ticker.cancel()
-        self._task.cancel()
+        for task in self._tasks:
+            task.cancel()
         if not self.greeted.done():
             self.greeted.set_result(False)
-        if self._writer:
-            self._writer.transport.abort()
-            self._writer = None
+        if self._transport:
+            self._transport.abort()
+        on_close(self)
         message = f"{self._endpoint.address}: the connection failed: {reason}"
         for id, answer in self._calls.items():
             if not answer.done():

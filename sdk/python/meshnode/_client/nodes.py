@@ -1,40 +1,32 @@
 import asyncio
-import inspect
 import os
 import random
 import ssl
 import time
 import weakref
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import ClassVar
 
 from .pool import Pool, Slot
+from .token import Bearer
 from .transport import Endpoint
-
-Token = str | Callable[[], str | Awaitable[str]]
 
 _DEV_ADDRESS = "http://127.0.0.1:7180"
 _STAY_FOR = 0.1  # seconds at one address, so that concurrent calls share frames
 _AVOID_FOR = 30.0  # seconds for which an address that has failed gets only retries
 
 
-def authorization(token: str | None) -> dict[str, str]:
-    return {"authorization": f"Bearer {token}"} if token else {}
-
-
-def _close_dropped(pools: dict[asyncio.AbstractEventLoop, Pool], endpoints: list[Endpoint]) -> None:
+def _close_dropped(pools: dict[asyncio.AbstractEventLoop, Pool]) -> None:
     """Close the connections of a client that was collected. Their loops would keep them open."""
     for loop, pool in pools.items():
         with suppress(RuntimeError):  # the loop is closed
             for slot in pool.slots.values():
                 loop.call_soon_threadsafe(slot.close)
-            for endpoint in endpoints:
-                loop.call_soon_threadsafe(endpoint.close)
 
 
 class Nodes:
-    """What the calls and subscriptions of one client share: the nodes, and the token for them.
+    """What the calls and subscriptions of one client share: the nodes, and the sockets.
 
     Invariant: there is at least one endpoint, and current is the index of one.
     """
@@ -45,7 +37,6 @@ class Nodes:
     def __init__(
         self,
         addresses: str | Sequence[str] | None,
-        token: Token | None,
         tls: ssl.SSLContext | None,
         socket: bool,
     ) -> None:
@@ -54,8 +45,6 @@ class Nodes:
         if addresses is None:
             self.redirect = lambda: Nodes.find_harness() if Nodes.find_harness else None
             addresses = os.environ.get("MESHNODE_HTTP") or _DEV_ADDRESS
-            # The app's token is valid only at its own node, so other addresses do not get it.
-            token = token or os.environ.get("MESHNODE_APP_TOKEN")
         urls = [addresses] if isinstance(addresses, str) else list(addresses)
         if not urls:
             raise ValueError("addresses is empty")
@@ -68,9 +57,7 @@ class Nodes:
         self._avoid_until = [0.0] * len(urls)
         # A forked child runs a loop of its own, so it never writes to its parent's sockets.
         self._pools: dict[asyncio.AbstractEventLoop, Pool] = {}
-        weakref.finalize(self, _close_dropped, self._pools, self._endpoints).atexit = False
-        self.renews_token = callable(token)
-        self._token = token
+        weakref.finalize(self, _close_dropped, self._pools).atexit = False
 
     @property
     def endpoints(self) -> list[Endpoint]:
@@ -90,8 +77,6 @@ class Nodes:
         return self._pools[loop]
 
     def close(self) -> None:
-        for endpoint in self._endpoints:
-            endpoint.close()
         for slot in self.pool().slots.values():
             slot.close()
 
@@ -101,7 +86,7 @@ class Nodes:
             self._avoid_until[index] = time.monotonic() + _AVOID_FOR
         self.current = (index + 1) % len(self._endpoints)
 
-    def rotate(self, token: str | None) -> None:
+    def rotate(self, bearer: Bearer) -> None:
         """Move on to the next address whose socket is open, if that is due."""
         now = time.monotonic()
         if now < self._stay_until:
@@ -110,18 +95,6 @@ class Nodes:
         for step in range(1, len(self._endpoints)):
             index = (self.current + step) % len(self._endpoints)
             avoided = now < self._avoid_until[index]
-            if not avoided and self.pool().slots[self._endpoints[index]].link(token, "calls"):
+            if not avoided and self.pool().slots[self._endpoints[index]].link(bearer, "calls"):
                 self.current = index
                 return
-
-    async def token(self) -> str | None:
-        if not callable(self._token):
-            return self._token and self._token.strip()
-        is_async = inspect.iscoroutinefunction(self._token)
-        token: object = self._token() if is_async else await asyncio.to_thread(self._token)
-        if inspect.isawaitable(token):
-            token = await token
-        # A call without a token may have more rights than the user.
-        if not isinstance(token, str) or not token.strip():
-            raise TypeError("token: the function must return a string that is not empty")
-        return token.strip()

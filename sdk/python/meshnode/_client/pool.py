@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 
 from .._common.errors import CallError
 from .link import Link
+from .token import Bearer
 from .transport import Endpoint
 
 # Times are in seconds.
 _MAX_CONNECT_WAIT = 1.0  # after which calls take HTTP until the socket is open
-_MIN_TOKEN_USE = 5.0  # before another token replaces a socket; each call may have its own
 _MIN_RECONNECT_DELAY = 0.25
 _MAX_RECONNECT_DELAY = 30.0
 
@@ -23,7 +23,7 @@ _BURST_TIME = 5.0
 
 
 class Slot:
-    """The socket to one address.
+    """The sockets to one address, one per token.
 
     It need not know why a handshake fails: until one succeeds, calls take HTTP, which either works
     or reports the cause.
@@ -33,39 +33,40 @@ class Slot:
 
     def __init__(self, endpoint: Endpoint) -> None:
         self._endpoint = endpoint
-        self._link: Link | None = None
+        self._links: dict[Bearer, Link] = {}
         self._reconnect_delay = 0.0  # 0 unless the last handshake has failed
         self._reconnect_at = 0.0
-        self._hold_until = 0.0
 
-    def link(self, token: str | None, allowance: str) -> Link | None:
+    def link(self, bearer: Bearer, allowance: str) -> Link | None:
         """Return the link, or else start to connect if that is due."""
-        if link := self._link:
+        if link := self._links.get(bearer):
             link.retire_if_thawed()
-            if link.token != token and time.monotonic() > self._reconnect_at + _MIN_TOKEN_USE:
-                link.retire()
             if not link.retired:
-                return link if link.token == token and link.has_room(allowance) else None
-            self._forget(link)
-        now = time.monotonic()
-        if now >= self._reconnect_at:
-            self._reconnect_at = now
-            self._link = Link(self._endpoint, token)
-            self._hold_until = 0.0 if self._reconnect_delay else now + _MAX_CONNECT_WAIT
+                return link if link.has_room(allowance) else None
+        if time.monotonic() >= self._reconnect_at:
+            self._links[bearer] = Link(self._endpoint, bearer, self._forget)
         return None
 
-    async def connected(self, timeout: float) -> None:
-        """Wait briefly for a handshake, so that a burst does not open one connection per call."""
-        timeout = min(timeout, self._hold_until - time.monotonic())
-        if self._link and timeout > 0 and not self._link.greeted.done():
-            await asyncio.wait([self._link.greeted], timeout=timeout)
+    def has(self, bearer: Bearer) -> bool:
+        return bearer in self._links
+
+    async def connected(self, bearer: Bearer, allowance: str, timeout: float) -> Link | None:
+        """Is link, but waits briefly for a handshake, so that a burst opens one connection."""
+        if link := self.link(bearer, allowance):
+            return link
+        if (link := self._links.get(bearer)) and not self._reconnect_delay:
+            timeout = min(timeout, link.created + _MAX_CONNECT_WAIT - time.monotonic())
+            if timeout > 0 and not link.greeted.done():
+                await asyncio.wait([link.greeted], timeout=timeout)
+        return self.link(bearer, allowance)
 
     def close(self) -> None:
-        if self._link:
-            self._link.retire()
+        for link in list(self._links.values()):
+            link.retire()
 
     def _forget(self, link: Link) -> None:
-        self._link = None
+        if self._links.get(link.bearer) is link:
+            del self._links[link.bearer]
         doubled = min(max(2 * self._reconnect_delay, _MIN_RECONNECT_DELAY), _MAX_RECONNECT_DELAY)
         self._reconnect_delay = 0.0 if link.greeted.result() else doubled
         self._reconnect_at = time.monotonic() + self._reconnect_delay

@@ -14,10 +14,11 @@ from .._workflow.loop import Loop
 from .attempts import Attempts
 from .handler import FROM_HANDLER, Messages, tracked, tracked_stream
 from .link import Answer
-from .nodes import Nodes, authorization
+from .nodes import Nodes
 from .pool import Slot
 from .request import Call, Get
 from .retry import RetryBudget
+from .token import Bearer, Caller
 from .transport import BinaryReply, Endpoint, parse_json, problem_error
 
 CLIENT_IN_WORKFLOW = "the function uses a client; use run.call, or do that in a step"
@@ -42,13 +43,13 @@ class Requests:
         self._last_answer = 0.0
         self._large_methods: set[str] = set()  # whose last reply would have delayed a socket
 
-    def reply(self, request: Call | Get, timeout: float | None) -> Awaitable[Any]:
+    def reply(self, request: Call | Get, caller: Caller, timeout: float | None) -> Awaitable[Any]:
         """Return the reply of a request without chunks."""
-        return tracked(lambda: self._in_window(request, timeout), request.params)
+        return tracked(lambda: self._in_window(request, caller, timeout), request.params)
 
-    def stream(self, call: Call, timeout: float | None) -> Messages:
+    def stream(self, call: Call, caller: Caller, timeout: float | None) -> Messages:
         """A stream takes HTTP, where a slow reader slows only its own handler."""
-        return tracked_stream(self._stream(call, timeout), call.params)
+        return tracked_stream(self._stream(call, caller, timeout), call.params)
 
     async def _prepare(self, request: Call | Get) -> None:
         """Wait until the caller may make a request, and add the parameters that identify it."""
@@ -61,53 +62,66 @@ class Requests:
         if (step := current_attempt.get()) and "traceparent" in step.metadata:
             request.params["traceparent"] = quote(step.metadata["traceparent"])
 
-    def _attempts(self, request: Call | Get, start: float, timeout: float | None) -> Attempts:
+    def _attempts(
+        self, request: Call | Get, caller: Caller, start: float, timeout: float | None
+    ) -> Attempts:
         deadline = math.inf if timeout is None else start + timeout
         # Time in the window's queue counts only while no node answers. So a long queue keeps its
         # retries, but fails together in an outage.
         retry_until = max(start, self._last_answer) + self._retry_for
-        return Attempts(self._nodes, self._budget, request, deadline, retry_until)
+        return Attempts(self._nodes, self._budget, request, caller, deadline, retry_until)
 
-    async def _in_window(self, request: Call | Get, timeout: float | None) -> Any:
+    async def _in_window(self, request: Call | Get, caller: Caller, timeout: float | None) -> Any:
         await self._prepare(request)
         timeout = self._timeout if timeout is None else timeout
         start = time.monotonic()
+        bearer = await caller.bearer()  # before any wait
         pool = self._nodes.pool()
         with self._budget.backlog:
             # A handler's call must not queue behind the call that runs the handler.
             if isinstance(request, Get) or current_run():
-                return await self._reply(self._attempts(request, start, timeout), pool.slots)
+                return await self._reply(
+                    self._attempts(request, caller, start, timeout), bearer, pool.slots
+                )
             await pool.windows.enter(request.method, request.allowance, timeout)
             try:
-                return await self._reply(self._attempts(request, start, timeout), pool.slots)
+                return await self._reply(
+                    self._attempts(request, caller, start, timeout), bearer, pool.slots
+                )
             finally:
                 pool.windows.leave(request.method, request.allowance)
 
-    async def _reply(self, attempts: Attempts, slots: dict[Endpoint, Slot]) -> Any:
-        token = await self._nodes.token()
+    async def _reply(
+        self, attempts: Attempts, bearer: Bearer | None, slots: dict[Endpoint, Slot]
+    ) -> Any:
         while True:
             attempts.extend_to(self._budget.backlog.shrank_at + self._retry_for)
             endpoint = attempts.next_endpoint()
             try:
-                answer = await self._over_socket(attempts, slots.get(endpoint), token)
+                bearer = bearer or await attempts.caller.bearer()
+                answer = await self._over_socket(attempts, slots.get(endpoint), bearer)
                 if answer is None:
-                    answer = [line async for line in _over_http(attempts, endpoint, token)][-1]
+                    answer = [line async for line in _over_http(attempts, endpoint, bearer)][-1]
                 return self._reply_in(answer, attempts.request, endpoint)
             except CallError as failure:
                 error = failure
+            bearer = None
             await asyncio.sleep(attempts.wait_after(error))
 
     async def _over_socket(
-        self, attempts: Attempts, slot: Slot | None, token: str | None
+        self, attempts: Attempts, slot: Slot | None, bearer: Bearer
     ) -> Answer | None:
         """Make an attempt, or return None if it must take HTTP."""
         call = attempts.request
         if not slot or isinstance(call, Get) or call.method in self._large_methods:
             return None
-        self._nodes.rotate(token)
-        if not (link := slot.link(token, call.allowance)):
-            await slot.connected((attempts.deadline - time.monotonic()) / 2)
-            link = slot.link(token, call.allowance)
+        if not bearer.user:
+            self._nodes.rotate(bearer)
+        elif not slot.has(bearer):  # A user's sockets count against their quota.
+            return None
+        if not (link := slot.link(bearer, call.allowance)):
+            patience = (attempts.deadline - time.monotonic()) / 2
+            link = await slot.connected(bearer, call.allowance, patience)
         attempts.set_timeout()
         if link and (line := call.over_socket()):
             return await link.call(line, call.allowance, attempts.read_timeout())
@@ -120,7 +134,8 @@ class Requests:
             raise problem_error(answer["error"], "not-executed")
         if "reply" not in answer:
             raise CallError(f"{endpoint.address}: the answer has no reply")
-        self._nodes.completed_calls += 1
+        if isinstance(request, Call) and not answer.get("query"):
+            self._nodes.completed_calls += 1
         self._last_answer = time.monotonic()
         if isinstance(request, Call) and answer["size"] > _LARGE_REPLY:
             self._large_methods.add(request.method)
@@ -128,17 +143,16 @@ class Requests:
             self._large_methods.discard(request.method)
         return base64.b64decode(answer["reply"]) if answer.get("bytes") else answer["reply"]
 
-    async def _stream(self, call: Call, timeout: float | None) -> Messages:
+    async def _stream(self, call: Call, caller: Caller, timeout: float | None) -> Messages:
         await self._prepare(call)
-        token = await self._nodes.token()
         timeout = self._timeout if timeout is None else timeout
-        attempts = self._attempts(call, time.monotonic(), timeout)
+        attempts = self._attempts(call, caller, time.monotonic(), timeout)
         with self._budget.backlog:
             while True:
                 streamed = False
                 try:
                     async with aclosing(
-                        _over_http(attempts, attempts.next_endpoint(), token)
+                        _over_http(attempts, attempts.next_endpoint(), await caller.bearer())
                     ) as lines:
                         async for line in lines:
                             streamed = True
@@ -150,11 +164,11 @@ class Requests:
                 await asyncio.sleep(attempts.wait_after(error, streamed))
 
 
-async def _over_http(attempts: Attempts, endpoint: Endpoint, token: str | None) -> Messages:
+async def _over_http(attempts: Attempts, endpoint: Endpoint, bearer: Bearer) -> Messages:
     attempts.set_timeout()
     request = attempts.request
     verb, path, headers, body = request.over_http()
-    headers.update(authorization(token))
+    headers.update(bearer.headers())
     last: Answer = {}
     try:
         async with aclosing(

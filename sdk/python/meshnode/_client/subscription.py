@@ -13,8 +13,9 @@ from .._common.errors import CallError
 from .._common.hints import export
 from .._common.json import ABSENT
 from .._entity.presence import PresenceEntry, entries_of
-from .nodes import Nodes, authorization
+from .nodes import Nodes
 from .retry import backoff, is_transient
+from .token import Caller
 from .transport import parse_json, percent_encode, problem_error
 
 _MAX_SILENCE = 45.0  # seconds; three of the node's heartbeats
@@ -44,7 +45,7 @@ class Notice:
 
 
 async def follow(
-    nodes: Nodes, kind: str, key: str, after: str | None, presence: Any
+    nodes: Nodes, caller: Caller, kind: str, key: str, after: str | None, presence: Any
 ) -> AsyncGenerator[Notice, None]:
     """Make the attempts of one subscription, and yield their notices."""
     if key in ("", ".", ".."):
@@ -57,13 +58,13 @@ async def follow(
     endpoints = nodes.endpoints  # it must not move on to the harness of a later test
     failures = 0  # since the last notice
     for attempt in itertools.count():
-        headers = {**authorization(await nodes.token()), "accept": "text/event-stream"}
         parameters = [*fixed, f"after={percent_encode(after, 'after')}"] if after else fixed
         url = f"{path}?{'&'.join(parameters)}" if parameters else path
         index = nodes.current
         opened = False
         retry_after = None
         try:
+            headers = {**(await caller.bearer()).headers(), "accept": "text/event-stream"}
             lines = endpoints[index].request("GET", url, headers, b"", lambda: _MAX_SILENCE)
             async with aclosing(lines):
                 async for notice in _notices(lines, entries):
@@ -72,7 +73,7 @@ async def follow(
                     opened = True
                     yield notice
         except CallError as error:
-            token_expired = error.status == 401 and opened and nodes.renews_token
+            token_expired = error.status == 401 and opened and caller.renewable
             if not token_expired and not _is_resumable(error, attempt > 0):
                 raise
             retry_after = error.retry_after

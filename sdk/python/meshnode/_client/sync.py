@@ -1,85 +1,20 @@
-import asyncio
-import functools
 import math
-import os
 import ssl
-import sys
-import threading
-from collections.abc import AsyncGenerator, Awaitable, Coroutine, Generator, Sequence
+from collections.abc import Generator, Sequence
 from typing import Any, Generic, TypeVar, overload
 
 from .._common.duration import Duration
 from .._common.json import ABSENT
-from .._entity.context import running_loop
 from .._entity.index import IndexValue, Page
-from .._entity.run import scope
-from .._workflow.attempt import current_attempt
-from .._workflow.loop import Loop
-from .._workflow.outcome import Dropped
 from .._workflow.workflow import Workflow
+from .bridge import _iterate, _wait
 from .client import AsyncClient, AsyncStream
 from .handle import AsyncWorkflowHandle
-from .nodes import Token
-from .requests import CLIENT_IN_WORKFLOW
 from .subscription import Notice
+from .token import Token
 from .watch import AsyncWatch, Update
 
 T = TypeVar("T")
-
-_starting: dict[int, threading.Lock] = {}  # by process, because a fork may copy one that is held
-
-
-@functools.cache
-def _loop(pid: int) -> asyncio.AbstractEventLoop:
-    """Return the event loop of all blocking clients. A forked process needs its own."""
-    loop = asyncio.new_event_loop()
-    threading.Thread(target=loop.run_forever, name="meshnode-client", daemon=True).start()
-    return loop
-
-
-def _wait(awaitable: Awaitable[T]) -> T:
-    async def run() -> T:
-        return await awaitable
-
-    current = scope.get()
-    attempt = current_attempt.get()
-    caller = running_loop()
-    in_async_handler = current and current.run.loop is caller
-    in_async_step = attempt and attempt._loop is caller
-    if in_async_handler or in_async_step or isinstance(caller, Loop):
-        if isinstance(awaitable, Coroutine):
-            awaitable.close()
-        if isinstance(caller, Loop):
-            caller.invalid(CLIENT_IN_WORKFLOW)
-            raise Dropped
-        raise RuntimeError(
-            "Client would block the event loop that serves the entities; "
-            "in an async handler or step, use AsyncClient"
-        )
-    pid = os.getpid()
-    with _starting.setdefault(pid, threading.Lock()):
-        loop = _loop(pid)
-    future = asyncio.run_coroutine_threadsafe(run(), loop)
-    try:
-        return future.result()
-    finally:
-        future.cancel()  # after KeyboardInterrupt
-
-
-def _iterate(source: AsyncGenerator[T, None]) -> Generator[T, None, None]:
-    while True:
-        try:
-            item = _wait(anext(source))
-        except StopAsyncIteration:
-            return
-        try:
-            yield item
-        except GeneratorExit:
-            if not sys.is_finalizing():  # the loop's thread no longer runs then
-                # The garbage collector may get here on the loop's own thread, so this must not
-                # wait.
-                _loop(os.getpid()).call_soon_threadsafe(asyncio.ensure_future, source.aclose())
-            raise
 
 
 class Stream:
@@ -154,7 +89,7 @@ class Client:
         self,
         addresses: str | Sequence[str] | None = None,
         *,
-        token: Token | None = None,
+        token: Token = ABSENT,
         timeout: float | None = None,
         retry_for: float = 15,
         retry_budget: float = 0.1,
@@ -170,6 +105,12 @@ class Client:
             tls=tls,
             socket=socket,
         )
+
+    def with_token(self, token: Token) -> "Client":
+        """Return a view for one user. See AsyncClient.with_token."""
+        view = object.__new__(Client)
+        view._client = self._client.with_token(token)
+        return view
 
     @property
     def addresses(self) -> list[str]:

@@ -1,6 +1,8 @@
 """Follows a query's result across reconnects."""
 
 import asyncio
+import json
+import math
 import random
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
@@ -11,10 +13,13 @@ from urllib.parse import quote
 from .._common.errors import CallError
 from .._common.hints import export
 from .._common.json import ABSENT
-from .nodes import Nodes, authorization
+from .link import Answer
+from .nodes import Nodes
 from .retry import backoff, is_transient
-from .transport import parse_json, percent_encode, problem_error
+from .token import Bearer, Caller
+from .transport import Endpoint, parse_json, percent_encode, problem_error
 
+_MAX_REQUEST = 4 << 10
 # Times are in seconds.
 _MAX_SILENCE = 45.0  # three of the node's heartbeats
 _REFUSAL_DELAY = 2.0
@@ -43,13 +48,25 @@ class AsyncWatch:
     """
 
     def __init__(
-        self, nodes: Nodes, query: str, key: str, request: Any, load: Callable[[Any], Any]
+        self,
+        nodes: Nodes,
+        caller: Caller,
+        query: str,
+        key: str,
+        request: Any,
+        load: Callable[[Any], Any],
     ) -> None:
         self._nodes = nodes
         self._load = load
+        self._caller = caller
         self._path = f"/v1/watch/{percent_encode(query, 'query')}?key={percent_encode(key, 'key')}"
+        self._line = json.dumps({"method": query, "key": key}).encode()
         if request is not ABSENT:
-            self._path += "&request=" + quote(export(request, "request"), safe="")
+            body = export(request, "request")
+            if len(body) > _MAX_REQUEST:
+                raise ValueError("request: that of a watch has at most 4 KiB")
+            self._path += "&request=" + quote(body, safe="")
+            self._line = b'%b,"request":%b}' % (self._line[:-1], body)
 
     async def __aiter__(self) -> AsyncGenerator[Any, None]:
         async with aclosing(self._updates(outages=False)) as updates:
@@ -63,7 +80,7 @@ class AsyncWatch:
         return self._updates(outages=True)
 
     async def _updates(self, outages: bool) -> AsyncGenerator[Update, None]:
-        watcher = _Watcher(self._nodes, self._path)
+        watcher = _Watcher(self._nodes, self._caller, self._path, self._line)
         previous = None
         epoch = None
         try:
@@ -86,65 +103,90 @@ def _is_outage(error: CallError, was_open: bool) -> bool:
 
 
 class _Watcher:
-    """Reads a watch in a task of its own, so that it keeps only the newest update."""
+    """Reads a watch in a task of its own, so that it keeps only the newest update.
 
-    def __init__(self, nodes: Nodes, path: str) -> None:
+    Invariant: _latest is an error, or covers the first _covered of the client's completed calls.
+    """
+
+    def __init__(self, nodes: Nodes, caller: Caller, path: str, line: bytes) -> None:
         self._nodes = nodes
+        self._caller = caller
         self._endpoints = nodes.endpoints  # it must not move on to the harness of a later test
         self._path = path
-        self._latest: dict[str, Any] | CallError = {}
+        self._line = line
+        self._latest: Answer | CallError = {}
+        self._returned: Answer | CallError = self._latest
+        self._covered = 0
+        self._requested = 0  # what _covered will be once the node has answered
+        self._sync: Callable[[int], None] | None = None  # of the attempt that is open
+        self._changed = asyncio.Event()
         self._start()
 
     def _start(self) -> None:
-        self._covered = self._nodes.completed_calls
-        changed = self._changed = asyncio.Event()
-        self._task = asyncio.create_task(self._run(changed))
-        self._task.add_done_callback(lambda _: changed.set())
+        self._sync = None
+        self._task = asyncio.create_task(self._run())
+        self._task.add_done_callback(lambda _: self._changed.set())
 
     def close(self) -> None:
-        self._changed = asyncio.Event()
         self._task.cancel()
 
-    async def next(self) -> dict[str, Any] | CallError:
-        calls = self._nodes.completed_calls
-        await self._changed.wait()
-        # Only a new request is sure to see the writes.
-        if calls > self._covered and not isinstance(self._latest, CallError):
-            self.close()
-            self._start()
-            await self._changed.wait()
-        if self._task.done():
-            self._task.result()  # raises the error of the token's function
-        self._changed.clear()
-        return self._latest
+    def _reopen(self, _calls: int) -> None:
+        """Over HTTP, only a new request is sure to see the writes."""
+        self.close()
+        self._start()
 
-    async def _run(self, changed: asyncio.Event) -> None:
+    async def next(self) -> Answer | CallError:
+        calls = self._nodes.completed_calls
+        while True:
+            if self._task.done():
+                self._task.result()  # raises the error of the token's function
+            if self._latest is not self._returned:
+                if calls <= self._covered or isinstance(self._latest, CallError):
+                    self._returned = self._latest
+                    return self._latest
+                if self._sync and calls > self._requested:
+                    self._requested = calls
+                    self._sync(calls)
+            self._changed.clear()
+            await self._changed.wait()
+
+    async def _run(self) -> None:
         failures = 0
         while True:
             index = self._nodes.current
-            headers = {**authorization(await self._nodes.token()), "accept": "text/event-stream"}
-            error = CallError("the node has ended the watch")
-            lines = self._endpoints[index].request(
-                "GET", self._path, headers, b"", lambda: _MAX_SILENCE
-            )
+            before = self._latest
             try:
-                async with aclosing(lines):
-                    async for line in lines:
-                        if changed is not self._changed:  # wait_for can swallow a cancellation
-                            return
-                        if line.startswith(b"data:"):
-                            failures = 0
-                            update = parse_json(line[len(b"data:") :])
-                            problem = update.get("error")
-                            self._latest = problem_error(problem, "answered") if problem else update
-                            changed.set()
+                error = await self._attempt(self._endpoints[index], await self._caller.bearer())
             except CallError as failure:
                 error = failure
-            if changed is not self._changed:
-                return
+            self._sync = None
+            failures = failures + 1 if self._latest is before else 0
             self._latest = error
-            changed.set()
+            self._changed.set()
             self._nodes.move_on_from(index)
             delay = error.retry_after if _is_outage(error, True) else _REFUSAL_DELAY
             await asyncio.sleep(backoff(failures, delay) + random.uniform(0, _RECONNECT_SPREAD))
-            failures += 1
+
+    async def _attempt(self, endpoint: Endpoint, bearer: Bearer) -> CallError:
+        slot = self._nodes.pool().slots.get(endpoint)
+        link = await slot.connected(bearer, "waits", math.inf) if slot else None
+        calls = self._requested = self._nodes.completed_calls
+
+        def receive(line: Answer) -> None:
+            if update := line.get("update"):
+                problem = update.get("error")
+                self._latest = problem_error(problem, "answered") if problem else update
+            self._covered = max(self._covered, line.get("synced", calls))
+            self._changed.set()
+
+        if link:
+            with link.watch(self._line, receive) as (self._sync, last):
+                return problem_error((await last)["error"], "not-executed")
+        self._sync = self._reopen
+        headers = {**bearer.headers(), "accept": "text/event-stream"}
+        lines = endpoint.request("GET", self._path, headers, b"", lambda: _MAX_SILENCE)
+        async with aclosing(lines):
+            async for line in lines:
+                if line.startswith(b"data:"):
+                    receive({"update": parse_json(line[len(b"data:") :])})
+        return CallError("the node has ended the watch")

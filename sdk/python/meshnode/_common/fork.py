@@ -1,6 +1,5 @@
 """Keeps a forked child, as of multiprocessing, from acting as its parent."""
 
-import asyncio
 import os
 import signal
 import threading
@@ -8,8 +7,9 @@ import weakref
 from typing import Any
 
 sockets: set[Any] = set()  # to the node; a child's copy would hide the parent's death
-# Those of clients. A child that closed one would remove it from the selector of its parent's loop.
-connections: weakref.WeakSet[asyncio.StreamWriter] = weakref.WeakSet()
+# The protocols of clients.
+# A child that closed one would remove it from the selector of its parent's loop.
+connections: weakref.WeakSet[Any] = weakref.WeakSet()
 # The handlers that serve has replaced. Its own would stop the parent.
 handlers: dict[signal.Signals, Any] = {}
 _forking = threading.local()
@@ -30,7 +30,8 @@ def _detach() -> None:
         signal.signal(number, handler or signal.SIG_DFL)
         signal.set_wakeup_fd(-1)
     _unblock_signals()
-    sockets.update(w.get_extra_info("socket") for w in connections if not w.transport.is_closing())
+    transports = [c.transport for c in connections if c.transport]
+    sockets.update(t.get_extra_info("socket") for t in transports if not t.is_closing())
     while sockets:
         if (descriptor := sockets.pop().fileno()) >= 0:
             with open(os.devnull) as null:  # the socket object still owns the number

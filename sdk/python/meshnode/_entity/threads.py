@@ -40,7 +40,7 @@ class Pool:
         variables = contextvars.copy_context()
         # The executor's callbacks would otherwise keep the scope alive.
         work = contextvars.Context().run(
-            self.threads.submit, variables.run, self._work, run, function
+            lambda: self.threads.submit(lambda: variables.run(self._work, run, function))
         )
         run.thread_work = weakref.ref(work)
         return contextvars.Context().run(lambda: asyncio.wrap_future(work, loop=run.loop))

@@ -21,7 +21,6 @@ class HarnessEndpoint(Endpoint):
     """
 
     _connect_timeout = None
-    _max_idle_connections = 0
 
     def __init__(self, address: str) -> None:
         super().__init__(address, None, monitored=False)
@@ -45,7 +44,9 @@ class HarnessEndpoint(Endpoint):
     ) -> AsyncGenerator[bytes, None]:
         self._check()
         try:
-            async with aclosing(super().request(verb, path, headers, body, lambda: None)) as lines:
+            async with aclosing(
+                super().request(verb, path, {**headers, "connection": "close"}, body, lambda: None)
+            ) as lines:
                 async for line in lines:
                     yield line
         except CallError:

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Generic, TypeVar, cast
 
+from .._client.bridge import _wait
 from .._client.client import AsyncClient
-from .._client.sync import _wait
 from .._common.codec import dump_or_plain
 from .._common.errors import CallError, EntityError
 from .._common.json import dumps

@@ -1,8 +1,9 @@
-import type { CallError } from "../common/errors.js";
+import { CallError } from "../common/errors.js";
 import { randomToken } from "../common/json.js";
 import type { Nodes } from "./nodes.js";
 import { Call, type Get } from "./request.js";
 import { isOverload, isTransient, Retries, type RetryBudget } from "./retry.js";
+import { type Caller, needsToken } from "./token.js";
 
 const maxMethodTimeout = 3_600_000; // milliseconds
 // The status of a call whose method may run for longer than its id is valid.
@@ -25,6 +26,7 @@ export class Attempts {
     private readonly nodes: Nodes,
     budget: RetryBudget,
     readonly request: Call | Get,
+    readonly caller: Caller,
     private readonly deadline: number,
     private retryUntil: number,
   ) {
@@ -67,7 +69,7 @@ export class Attempts {
     }
     if (this.unresolved && "call-id" in params) params.retry = "true";
 
-    const renew = !this.#renewedToken && this.nodes.needsToken(error);
+    const renew = !this.#renewedToken && needsToken(this.caller, error);
     this.#renewedToken ||= renew;
     if (!renew && !isTransient(error, retrying)) throw this.giveUp(error, index, silent);
     this.nodes.moveOnFrom(index, !renew && !isOverload(error));
@@ -75,6 +77,14 @@ export class Attempts {
     const wait = this.#retries.waitAfter(error, left, this.unresolved);
     if (wait === undefined) throw this.#finalError(error);
     return wait;
+  }
+
+  /** Is `waitAfter` for an attempt without a token, which says nothing about any node. */
+  waitForToken(error: CallError): number {
+    const left = this.retryUntil - performance.now();
+    const wait = isTransient(error, false) ? this.#retries.waitAfter(error, left, true) : undefined;
+    if (wait !== undefined) return wait;
+    throw this.unresolved ? new CallError(error.message, "unknown", error) : error;
   }
 
   /** Is `waitAfter` for an attempt that must be the last. It returns the request's error. */

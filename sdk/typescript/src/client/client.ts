@@ -32,6 +32,7 @@ import type { CallOptions, ClientOptions, SendOptions, SubscribeOptions } from "
 import { Call, Get, type Params } from "./request.js";
 import { Requests } from "./requests.js";
 import { follow, type Notice, Subscriber, type Subscription } from "./subscription.js";
+import { type Callers, callersOf, type TokenSource } from "./token.js";
 import { Target, type Watch, watchOf } from "./watch.js";
 
 /** The page of the index N of the kind K, with the results of the query Q. */
@@ -44,6 +45,7 @@ export type PageOf<
 
 /** Gives the React hooks a client's internals, even if a bundler loads the SDK twice. */
 export const nodesOf = Symbol.for("meshnode.nodes");
+export const callersOfClient = Symbol.for("meshnode.callers");
 
 /** The chunks of one call, which starts with the iteration. Leaving the loop early cancels it. */
 export interface Stream<Chunk, Reply> extends AsyncIterable<Chunk> {
@@ -59,12 +61,25 @@ export interface Stream<Chunk, Reply> extends AsyncIterable<Chunk> {
 export class Client<E extends Entity = Entity> {
   #nodes: Nodes;
   #requests: Requests;
+  #callers: Callers;
 
-  constructor(options: ClientOptions = {}) {
+  constructor(options?: ClientOptions);
+  /** @internal */
+  constructor(options: ClientOptions, parent: Client<any>);
+  constructor(options: ClientOptions = {}, parent?: Client<any>) {
     const { addresses, token, socket, fetch, timeout, retryFor, retryBudget, ...unknown } = options;
     rejectOptions("Client", unknown);
-    this.#nodes = new Nodes(options);
-    this.#requests = new Requests(this.#nodes, options);
+    this.#nodes = parent ? parent.#nodes : new Nodes(options);
+    this.#requests = parent ? parent.#requests : new Requests(this.#nodes, options);
+    this.#callers = parent ? callersOf(token, true) : this.#nodes.callers;
+  }
+
+  /**
+   * Returns a view for one user, or with null for the anonymous one. It shares this client's
+   * connections, needs no `close`, and never has this client's own rights.
+   */
+  withToken(token: TokenSource): Client<E> {
+    return new Client<E>({ token }, this);
   }
 
   /** The URLs of the nodes. */
@@ -82,17 +97,23 @@ export class Client<E extends Entity = Entity> {
     return this.#nodes;
   }
 
+  /** @internal */
+  get [callersOfClient](): Callers {
+    return this.#callers;
+  }
+
   /**
-   * Asks the `token` function again. If the token is another user's, the previous user's calls and
-   * subscriptions fail, and the hooks drop their data.
+   * Makes a browser ask its `token` function again. If the token has another user or other claims,
+   * the earlier calls and subscriptions fail, and the hooks drop their data. Later calls have the new
+   * token, even if you do not await this.
    */
-  refreshToken(): Promise<void> {
-    return this.#nodes.refreshToken();
+  async refreshToken(): Promise<void> {
+    await this.#nodes.session?.refresh();
   }
 
   /** Ends the subscriptions and watches, fails the calls, and closes the socket for good. */
   close() {
-    this.#nodes.close();
+    if (this.#callers === this.#nodes.callers) this.#nodes.close();
   }
 
   /**
@@ -105,7 +126,11 @@ export class Client<E extends Entity = Entity> {
     ...args: Arguments<HandlerOf<E, N>, CallOptions>
   ): Promise<ReplyOf<HandlerOf<E, N>>> {
     const [request, options] = args;
-    return await this.#requests.reply(new Call(method, key, bodyOf(request), {}), options ?? {});
+    return await this.#requests.reply(
+      new Call(method, key, bodyOf(request), {}),
+      this.#callers(),
+      options ?? {},
+    );
   }
 
   /** Calls a method and yields its chunks. It never retries after the first chunk. */
@@ -115,8 +140,13 @@ export class Client<E extends Entity = Entity> {
     ...args: Arguments<HandlerOf<E, N>, CallOptions>
   ): Stream<ChunkOf<HandlerOf<E, N>>, ReplyOf<HandlerOf<E, N>>> {
     const [request, options] = args;
+    const caller = this.#callers();
     const call = () =>
-      this.#requests.stream(new Call(method, key, bodyOf(request), {}, true), options ?? {});
+      this.#requests.stream(
+        new Call(method, key, bodyOf(request), {}, true),
+        caller,
+        options ?? {},
+      );
     let result: { reply: any } | undefined;
     const chunks = (async function* () {
       result = { reply: yield* call() };
@@ -153,7 +183,7 @@ export class Client<E extends Entity = Entity> {
     quote(id, "id");
     const params: Params = after ? { durable: id, delay: duration(after)! } : { durable: id };
     const message = new Call(method, key, bodyOf(args[0]), params);
-    await this.#requests.reply(message, { timeout, signal, independent });
+    await this.#requests.reply(message, this.#callers(), { timeout, signal, independent });
     return id;
   }
 
@@ -186,7 +216,11 @@ export class Client<E extends Entity = Entity> {
     }
     const page = asCaller
       ? await findAsCaller(kind, index, filter)
-      : await this.#requests.reply(new Get(path), { timeout, signal, independent });
+      : await this.#requests.reply(new Get(path), this.#callers(), {
+          timeout,
+          signal,
+          independent,
+        });
     for (const match of page.entities) {
       if (typeof match.value === "bigint") {
         match.value = Number(match.value); // an index holds floats
@@ -203,7 +237,7 @@ export class Client<E extends Entity = Entity> {
   ): Watch<ReplyOf<HandlerOf<E, N>>> {
     const { signal, ...unknown } = args[1] ?? {};
     rejectOptions("watch", unknown);
-    return watchOf(this.#nodes, new Target(query, key, args[0]), signal);
+    return watchOf(this.#nodes, this.#callers(), new Target(query, key, args[0]), signal);
   }
 
   /** Watches a page of `find`, including the result of each match's `query`. */
@@ -216,7 +250,7 @@ export class Client<E extends Entity = Entity> {
     index: N,
     { signal, ...filter }: Filter<IndexesOf<E, K>[N], Q> & Pick<CallOptions, "signal"> = {},
   ): Watch<PageOf<E, K, N, Q>> {
-    return watchOf(this.#nodes, findTarget(kind, index, filter), signal);
+    return watchOf(this.#nodes, this.#callers(), findTarget(kind, index, filter), signal);
   }
 
   /**
@@ -250,7 +284,7 @@ export class Client<E extends Entity = Entity> {
       }
       subscriber.setPresence(value);
     };
-    return Object.assign(follow(this.#nodes, subscriber, signal), { setPresence });
+    return Object.assign(follow(this.#nodes, this.#callers(), subscriber, signal), { setPresence });
   }
 
   /** Returns the handle of a workflow's run, which need not exist yet. */
@@ -261,9 +295,14 @@ export class Client<E extends Entity = Entity> {
     const kind = typeof workflow === "string" ? workflow : workflow.kind;
     this.#nodes.socket?.queries.add(`${kind}.Result`).add(`${kind}.Status`);
     return workflowHandle({
-      call: async (method, request, options = {}) =>
-        await this.#requests.reply(new Call(`${kind}.${method}`, id, bodyOf(request), {}), options),
-      wait: async (method, request, options) => {
+      caller: this.#callers,
+      call: async (method, request, options = {}, caller = this.#callers()) =>
+        await this.#requests.reply(
+          new Call(`${kind}.${method}`, id, bodyOf(request), {}),
+          caller,
+          options,
+        ),
+      wait: async (method, request, options, caller) => {
         const call = new Call(
           `${kind}.${method}`,
           id,
@@ -271,7 +310,7 @@ export class Client<E extends Entity = Entity> {
           method === "Start" ? { wait: "true" } : {},
         );
         call.awaitsRun = true;
-        return await this.#requests.reply(call, options);
+        return await this.#requests.reply(call, caller, options);
       },
       subscribe: (options) => (this as Client<any> as Client).subscribe(kind, id, options),
       isOrdered: this.#nodes.socket !== undefined,

@@ -6,38 +6,55 @@ import type { RunStatus } from "../types/workflow.js";
 import type { CallOptions, SubscribeOptions } from "./options.js";
 import { isOverload, isTransient } from "./retry.js";
 import type { Notice } from "./subscription.js";
+import type { Caller } from "./token.js";
 
 const resultTimeout = 30_000; // milliseconds, of the query Result
 const runCanceled = 410;
 
 /** How a handle reaches its run. */
 export interface RunCalls {
-  call(method: string, request: unknown, options?: CallOptions): Promise<any>;
+  /** Returns the identity of an operation that begins now. All its requests have it. */
+  caller(): Caller;
+  call(method: string, request: unknown, options?: CallOptions, caller?: Caller): Promise<any>;
   /** Makes a call that answers with the run's result. */
-  wait(method: "Start" | "Result", request: unknown, options: CallOptions): Promise<any>;
+  wait(
+    method: "Start" | "Result",
+    request: unknown,
+    options: CallOptions,
+    caller: Caller,
+  ): Promise<any>;
   subscribe(options?: SubscribeOptions): AsyncGenerator<Notice, void>;
   /** Whether the calls are ordered, so that signals would queue behind a start that waits. */
   isOrdered: boolean;
 }
 
-export function workflowHandle({ call, wait, subscribe, isOrdered }: RunCalls): WorkflowHandle {
+export function workflowHandle({
+  caller,
+  call,
+  wait,
+  subscribe,
+  isOrdered,
+}: RunCalls): WorkflowHandle {
   return {
     start: (...args) => call("Start", args[0], args[1]),
     run(...[input, { timeout = Infinity, signal, ...unknown } = {}]) {
       rejectOptions("run", unknown);
-      const result = (timeout?: number) => wait("Result", undefined, { timeout, signal });
+      const who = caller();
+      const result = (timeout?: number) => wait("Result", undefined, { timeout, signal }, who);
       const first = (timeout?: number) =>
         isOrdered
-          ? call("Start", input, { timeout, signal }).then(() => result(timeout))
-          : wait("Start", input, { timeout, signal });
+          ? call("Start", input, { timeout, signal }, who).then(() => result(timeout))
+          : wait("Start", input, { timeout, signal }, who);
       return awaitResult(result, timeout, first);
     },
     signal: (name, value, { start, ...options } = {}) =>
       call("Signal", { name, value, start }, options),
     cancel: ({ force, ...options } = {}) => call("Cancel", { force }, options),
     status: (options) => call("Status", undefined, options),
-    result: ({ timeout = Infinity, signal } = {}) =>
-      awaitResult((timeout) => wait("Result", undefined, { timeout, signal }), timeout),
+    result({ timeout = Infinity, signal } = {}) {
+      const who = caller();
+      return awaitResult((timeout) => wait("Result", undefined, { timeout, signal }, who), timeout);
+    },
     events: (options) => untilEnd(subscribe(options)),
   };
 }

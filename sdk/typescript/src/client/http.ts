@@ -8,12 +8,12 @@ import type { Watchdog } from "./watchdog.js";
 /** The content type of a streamed call. */
 export const ndjson = "application/x-ndjson";
 
-const maxLine = 64 << 20;
+export const maxLine = 64 << 20;
 
 /** The client's part of what exists once per process. */
 export const transports = shared as {
-  /** Those of Node.js, Bun and Deno. `connect` returns a WebSocket. */
-  backend?: { fetch: Fetch; connect(url: string): Promise<object> };
+  /** Those of Node.js, Bun and Deno. `connect` returns a WebSocket. `bind` keeps the async context. */
+  backend?: { fetch: Fetch; connect(url: string): Promise<object>; bind<T>(f: () => T): () => T };
 };
 
 export interface HttpRequest {

@@ -3,9 +3,10 @@ import { CallError } from "../common/errors.js";
 import { parse } from "../common/json.js";
 import { unref } from "../common/timers.js";
 import { failure, problemError, unsent } from "./failures.js";
+import { maxLine } from "./http.js";
 import type { Monitor } from "./monitor.js";
 import { Operation, type Start } from "./operation.js";
-import { renewalDelay, type Token } from "./token.js";
+import { type Bearer, renewalDelay, type Session } from "./token.js";
 import type { Watchdog } from "./watchdog.js";
 
 /** A node limits the calls of a socket separately from its subscriptions and waits for runs. */
@@ -13,7 +14,8 @@ export type Allowance = "calls" | "waits";
 
 /** What the links of one client share. */
 export interface LinkOwner {
-  readonly token: Token;
+  /** Renews the token of an open link. */
+  readonly session?: Session;
   /** Identifies the client at every node. */
   readonly client: string;
   /** A backend's links are unordered, close when they are idle, and let the process exit. */
@@ -34,6 +36,7 @@ interface AnyWebSocket extends WebSocket {
 // One kind may take only a share of an allowance, and canceled operations linger in the node.
 const usableShare = 0.7;
 const maxBatch = 64 << 10;
+const acknowledgeAfter = 8 << 10; // characters; as bytes, they still fit into the node's window
 const maxUnavailable = 20_000; // longer than a failover, during which every node answers 503
 // Silence is counted in ticks and not by the clock, so a throttled or suspended tab gets to read
 // its pong.
@@ -43,6 +46,10 @@ const silentTicks = 10;
 const maxIdleTicks = 60;
 // A process that has missed its ticks for this long was frozen, and its connection may be gone.
 const minFreeze = 3000; // milliseconds
+
+/** Of all backends in the process, oldest first. A server may create a client for each request. */
+const idleLinks = new Set<Link>();
+const maxIdleLinks = 32;
 
 /**
  * One WebSocket.
@@ -67,6 +74,9 @@ export class Link {
   #lastQueued = 0;
   #lastSent = 0;
   #batch = "";
+  #partialLine = "";
+  #messages = 0;
+  #unacknowledged = 0; // characters
   #token: string | undefined;
   #quietTicks = pingTicks; // the handshake stands for the first ping
   #idleTicks = 0;
@@ -79,6 +89,7 @@ export class Link {
   constructor(
     private readonly owner: LinkOwner,
     private readonly address: string,
+    private readonly bearer: Bearer,
     delay: number,
     private readonly monitor?: Monitor,
   ) {
@@ -120,7 +131,7 @@ export class Link {
     this.#open[operation.start.allowance]--;
     if (this.#operations.size > 0) return;
     this.#setBusy(false);
-    if (this.retired) this.close();
+    if (this.retired || (this.owner.backend && this.bearer.isUser)) this.close();
   }
 
   /** The connection may be dead after a freeze, and a call on it would have an unknown outcome. */
@@ -131,6 +142,7 @@ export class Link {
   close(cause: unknown = new Error("the socket has closed")) {
     if (this.#closed) return;
     this.#closed = true;
+    idleLinks.delete(this);
     this.retired = true;
     this.#batch = "";
     this.#unwatch?.();
@@ -163,33 +175,44 @@ export class Link {
     if (!this.owner.backend) return;
     this.#idleTicks = 0;
     this.#unwatch?.();
-    if (busy) this.#unwatch = this.monitor?.add((reason) => this.close(reason));
+    idleLinks.delete(this);
+    if (busy) {
+      this.#unwatch = this.monitor?.add((reason) => {
+        if (this.#quietTicks > 1) this.close(reason); // On a slow link, its data delays the probe.
+      });
+    } else if (idleLinks.add(this).size > maxIdleLinks) {
+      idleLinks.values().next().value!.close();
+    }
     this.#webSocket?._socket?.[busy ? "ref" : "unref"]?.();
   }
 
   async #connect() {
     const { owner } = this;
-    this.#token = await owner.token.get();
+    this.#token = this.bearer.token;
     if (this.#closed) return;
     const connecting = owner.connect(`${this.address.replace("http", "ws")}/v1/connect`);
     const webSocket = (
       connecting instanceof Promise ? await connecting : connecting
     ) as AnyWebSocket;
     this.#webSocket = webSocket;
-    const hello = { token: this.#token, client: owner.client, unordered: owner.backend };
+    const hello = {
+      token: this.#token,
+      client: owner.client,
+      unordered: owner.backend,
+      acks: true,
+      token_only: this.bearer.tokenOnly,
+    };
     webSocket.onopen = () => this.#send(JSON.stringify({ hello }));
     const onClose = () => {
-      const advice = "cannot connect; check the address, and the node's --http-origin";
+      const advice =
+        "cannot connect; this device is offline, or the server is down or refuses this page";
       this.close(this.greeted ? undefined : new Error(advice));
     };
     webSocket.onclose = onClose;
     webSocket.onerror = onClose;
     webSocket.onmessage = ({ data }) => {
-      this.#quietTicks = 0;
       try {
-        for (const text of data.split("\n")) {
-          if (text && !this.#closed) this.#receive(parse(text), text.length);
-        }
+        this.#onMessage(data);
       } catch (cause) {
         this.close(cause);
       }
@@ -204,7 +227,7 @@ export class Link {
     if (this.owner.backend) {
       this.retireIfThawed();
       const keepsProcessAlive = this.greeted && !this.#webSocket?._socket?.unref;
-      const limit = keepsProcessAlive ? 1 : maxIdleTicks;
+      const limit = keepsProcessAlive || (this.greeted && this.bearer.isUser) ? 1 : maxIdleTicks;
       if (this.#operations.size === 0 && this.#idleTicks++ >= limit) this.close();
     }
     this.#lastTick = Date.now();
@@ -213,9 +236,27 @@ export class Link {
     if (this.#quietTicks === silentTicks) this.close(new Error("the node does not respond"));
   }
 
+  #onMessage(data: string) {
+    this.#quietTicks = 0;
+    this.#messages++;
+    this.#unacknowledged += data.length;
+    if (this.#unacknowledged >= acknowledgeAfter) {
+      this.#unacknowledged = 0;
+      this.#send(`{"ack":${this.#messages}}`);
+    }
+    const isContinued = data.endsWith("\\");
+    const texts = (isContinued ? data.slice(0, -1) : data).split("\n");
+    texts[0] = this.#partialLine + texts[0];
+    this.#partialLine = isContinued ? texts.pop()! : "";
+    if (this.#partialLine.length > maxLine) throw new Error("a line is too long");
+    for (const text of texts) {
+      if (text && !this.#closed) this.#receive(parse(text), text.length);
+    }
+  }
+
   #receive(line: any, size: number) {
     const refusal = line.error?.outcome === "answered" ? undefined : line.error?.status;
-    if (refusal === 401) this.owner.token.discard(this.#token);
+    if (refusal === 401) this.owner.session?.discard(this.#token);
     if (line.id) {
       const operation = this.#operations.get(line.id);
       operation?.push(line, size);
@@ -243,7 +284,7 @@ export class Link {
   /** The node also answers a renewed token with a hello. */
   #onHello({ connection, expires_in = Infinity, max_calls = 0, max_waits = 0 }: any) {
     this.owner.connection = connection;
-    if (this.owner.token.renewable) this.#renewBefore(Date.now() + expires_in * 1000);
+    if (this.owner.session) this.#renewBefore(Date.now() + expires_in * 1000);
     if (this.greeted) return;
     this.greeted = true;
     this.#limits = { calls: max_calls, waits: max_waits };
@@ -266,18 +307,26 @@ export class Link {
   #renewBefore(expiry: number) {
     const renew = async () => {
       this.#renewBefore(expiry); // in case the function fails, or returns the same token
-      this.owner.token.discard(this.#token);
-      const token = await this.owner.token.get().catch(() => this.#token);
-      if (!token || token === this.#token) return;
-      this.#token = token;
-      this.#send(JSON.stringify({ token }));
+      this.owner.session?.discard(this.#token);
+      // Another user's token has closed this link by the time that it arrives.
+      await this.owner.session?.current().then(
+        (bearer) => this.#sendToken(bearer),
+        () => {},
+      );
     };
     clearTimeout(this.#timer);
     this.#timer = setTimeout(renew, renewalDelay(expiry - Date.now()));
     unref(this.#timer);
   }
 
+  #sendToken({ token }: Bearer) {
+    if (token === this.#token || this.#closed) return;
+    this.#token = token;
+    this.#send(JSON.stringify({ token }));
+  }
+
   #start(operation: Operation) {
+    this.#sendToken(operation.start.bearer);
     this.#lastQueued = operation.id;
     this.update(operation, `"${operation.start.type}":${operation.start.body()}`);
   }

@@ -1,4 +1,3 @@
-import { CallError } from "../common/errors.js";
 import { runningHandler, shared } from "../common/shared.js";
 import { closedError } from "./failures.js";
 import type { Fetch, HttpRequest, HttpResponse } from "./http.js";
@@ -9,7 +8,7 @@ import type { ClientOptions } from "./options.js";
 import { Pool } from "./pool.js";
 import { type Answer, Call, type Get } from "./request.js";
 import { Socket } from "./socket.js";
-import { Token } from "./token.js";
+import { type Bearer, type Caller, type Callers, callersOf, ownRights, Session } from "./token.js";
 import type { Watchdog } from "./watchdog.js";
 
 const devAddress = "http://127.0.0.1:7180";
@@ -31,6 +30,9 @@ export class Nodes {
   readonly addresses: string[];
   readonly socket: Socket | undefined;
   readonly pool: Pool | undefined;
+  /** Is set if the client has one user at a time, and a token function. */
+  readonly session: Session | undefined;
+  readonly callers: Callers;
   /** Those of the running attempts. */
   readonly watchdogs = new Set<Watchdog>();
   /** Where the next attempt goes, except on a browser's socket. */
@@ -47,7 +49,6 @@ export class Nodes {
   /** Are called when `user` or `status` changes. */
   readonly listeners = new Set<() => void>();
   #monitors: Monitor[] = []; // empty if there is no other address to move to
-  #token: Token;
   #fetch: Fetch;
   #stayUntil: number | undefined;
   #avoidUntil: number[] = []; // by address
@@ -57,7 +58,6 @@ export class Nodes {
   constructor(options: ClientOptions) {
     // The app's token is valid only at its own node, so other addresses do not get it.
     const env = options.addresses ? {} : (globalThis.process?.env ?? {});
-    this.#token = new Token(options.token ?? env.MESHNODE_APP_TOKEN, () => this.#switchUser());
     const inBrowser = "document" in globalThis || "importScripts" in globalThis;
     const backend = inBrowser || options.fetch ? undefined : transports.backend;
     this.#fetch = backend?.fetch ?? adaptFetch(options.fetch ?? ((url, init) => fetch(url, init)));
@@ -75,18 +75,26 @@ export class Nodes {
         "socket: this runtime has no WebSocket; pass a class, such as that of the package ws",
       );
     }
+    const token = "token" in options ? options.token : env.MESHNODE_APP_TOKEN;
+    if (typeof token === "function" && (inBrowser || socket)) {
+      const session = new Session(token, inBrowser, () => this.#switchUser());
+      this.session = session;
+      this.callers = () => session.caller();
+    } else {
+      this.callers = token || "token" in options ? callersOf(token, false) : ownRights();
+    }
     if (socket) {
       this.socket = new Socket(
         socket === true ? WebSocket : socket,
         this.addresses,
-        this.#token,
+        this.session,
         (open) => {
           this.status = open ? "connected" : "disconnected";
           for (const listener of this.listeners) listener();
         },
       );
     } else if (backend && options.socket === undefined) {
-      this.pool = new Pool(backend.connect, this.#token, this.addresses, this.#monitors);
+      this.pool = new Pool(backend.connect, this.addresses, this.#monitors);
       this.current = Math.floor(Math.random() * this.addresses.length);
     }
   }
@@ -98,7 +106,7 @@ export class Nodes {
   }
 
   /** Moves on to the next address whose socket is open, if that is due. */
-  #rotate() {
+  #rotate(bearer: Bearer) {
     const now = performance.now();
     this.#stayUntil ??= now + stayFor;
     if (now < this.#stayUntil) return;
@@ -107,7 +115,7 @@ export class Nodes {
     for (let step = 1; step < length && !this.closed; step++) {
       const index = (this.current + step) % length;
       const avoided = now < (this.#avoidUntil[index] ?? 0);
-      if (!avoided && this.pool!.link(index, "calls")) {
+      if (!avoided && this.pool!.link(index, "calls", bearer)) {
         this.current = index;
         return;
       }
@@ -122,28 +130,50 @@ export class Nodes {
     return !call.stream && !this.#largeMethods.has(call.method);
   }
 
+  /** Returns the token of an attempt. */
+  async bearerOf(caller: Caller, watchdog: Watchdog): Promise<Bearer> {
+    const bearer = caller.bearer();
+    return bearer instanceof Promise
+      ? await watchdog.before(bearer, "waiting for the token")
+      : bearer;
+  }
+
+  /** Returns the ordered socket, unless the caller is that of a view. */
+  socketOf(caller: Caller): Socket | undefined {
+    if (!this.socket) return undefined;
+    return (this.session ? caller.session : caller === this.callers()) ? this.socket : undefined;
+  }
+
   /** Starts an operation on the socket to the address at `index`, unless it must take HTTP. */
-  async open(start: Start, index: number, watchdog: Watchdog): Promise<Operation | undefined> {
-    const { socket, pool } = this;
-    if (!pool || this.#harness()) return socket?.link().open(start, watchdog);
-    this.#rotate();
-    const link = pool.link(index, start.allowance);
-    const connecting = pool.connecting(index);
+  async open(
+    start: Start,
+    caller: Caller,
+    index: number,
+    watchdog: Watchdog,
+  ): Promise<Operation | undefined> {
+    const { pool } = this;
+    const { allowance, bearer } = start;
+    caller.checkCurrent?.();
+    if (!pool || this.#harness()) return this.socketOf(caller)?.link(bearer).open(start, watchdog);
+    // A user's sockets count against their quota, so a call opens none.
+    if (bearer.isUser && start.type === "call" && !pool.has(index, bearer)) return undefined;
+    if (!bearer.isUser) this.#rotate(bearer);
+    const link = pool.link(index, allowance, bearer);
+    const connecting = pool.connecting(index, bearer);
     if (!connecting) return link?.open(start, watchdog);
     await watchdog.before(connecting, this.addresses[index]!);
-    return pool.link(index, start.allowance)?.open(start, watchdog);
+    return pool.link(index, allowance, bearer)?.open(start, watchdog);
   }
 
   /** Sends a request to the address at `index`. It throws a CallError for an error response. */
   async fetch(
     path: string,
     request: HttpRequest,
+    { token, tokenOnly }: Bearer,
     index: number,
     watchdog: Watchdog,
   ): Promise<HttpResponse> {
-    let pending = this.#token.get();
-    if (this.#token.renewable) pending = watchdog.before(pending, "waiting for the token");
-    const token = await pending;
+    if (tokenOnly) request.headers["token-only"] = "true";
     if (token) request.headers.authorization = `Bearer ${token}`;
     watchdog.watch(this.#monitors[index]);
     const harness = this.#harness();
@@ -154,7 +184,7 @@ export class Nodes {
       watchdog,
     );
     this.#setClock(Number(response.header("mesh-store-time")));
-    if (response.status === 401) this.#token.discard(token);
+    if (response.status === 401) this.session?.discard(token);
     if (response.status >= 300) throw await errorOf(response);
     return response;
   }
@@ -182,21 +212,6 @@ export class Nodes {
   /** Records the store's time, in Unix seconds, if a node has reported it. */
   #setClock(storeTime: number | undefined) {
     if (storeTime) this.clockOffset = storeTime * 1000 - Date.now();
-  }
-
-  /** Reports whether a node has refused a token that the client can renew. */
-  needsToken(error: unknown): boolean {
-    const refused =
-      error instanceof CallError && error.status === 401 && error.outcome !== "answered";
-    return refused && this.#token.renewable;
-  }
-
-  get maySwitchUser(): boolean {
-    return this.#token.renewable;
-  }
-
-  refreshToken(): Promise<void> {
-    return this.#token.refresh();
   }
 
   /** Ends all that was started for the previous user. */

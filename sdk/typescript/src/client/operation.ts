@@ -1,6 +1,7 @@
 import { CallError } from "../common/errors.js";
 import type { Allowance, Link } from "./link.js";
 import type { Answers } from "./request.js";
+import type { Bearer } from "./token.js";
 
 const maxUnread = 8 << 20; // characters
 
@@ -8,6 +9,7 @@ const maxUnread = 8 << 20; // characters
 export interface Start {
   type: "call" | "subscribe" | "watch";
   allowance: Allowance;
+  bearer: Bearer;
   /** Is evaluated when the line is sent, so that its timeout or presence is current. */
   body(): string;
 }
@@ -24,7 +26,7 @@ export class Operation implements Answers {
   #reader: { resolve(line: any): void; reject(error: CallError): void } | undefined;
 
   constructor(
-    private readonly link: Link,
+    readonly link: Link,
     readonly id: number,
     readonly start: Start,
   ) {}

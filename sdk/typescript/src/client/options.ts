@@ -1,5 +1,6 @@
 import type { Duration } from "../common/duration.js";
 import type { SocketConstructor } from "./socket.js";
+import type { TokenSource } from "./token.js";
 
 /** The options of `new Client`. */
 export interface ClientOptions {
@@ -10,10 +11,13 @@ export interface ClientOptions {
    */
   addresses?: string | string[];
   /**
-   * A bearer token, or a function that is asked again before its token expires. Without
-   * `addresses`, the default is $MESHNODE_APP_TOKEN.
+   * A bearer token, null for the anonymous user, or a function that returns either. An undefined or
+   * empty token fails the call. Without this option and `addresses`, it is $MESHNODE_APP_TOKEN.
+   *
+   * A server asks the function for each attempt, in the context of the call. A browser keeps its
+   * result until that expires, or until `refreshToken`.
    */
-  token?: string | (() => string | Promise<string>);
+  token?: TokenSource;
   /**
    * By default, Node.js, Bun and Deno keep one WebSocket per address, and use HTTP where that fails.
    * `true`, or the class of a WebSocket, selects what browsers have by default: a single socket,

@@ -20,6 +20,8 @@ export interface Answer {
   absent?: boolean;
   bytes?: boolean;
   query?: boolean;
+  /** It has not run, because an earlier call of its entity has failed. */
+  skipped?: boolean;
   store_time?: number;
 }
 
@@ -73,8 +75,9 @@ export class Call {
     return `/v1/call/${encodeURIComponent(this.method)}?key=${encodeURIComponent(this.key)}`;
   }
 
-  overSocket(): string {
-    return `{${this.#members},"params":${JSON.stringify(this.params)}}`;
+  overSocket(follows: boolean | undefined): string {
+    const order = follows === undefined ? "" : `,"follows":${follows}`;
+    return `{${this.#members}${order},"params":${JSON.stringify(this.params)}}`;
   }
 
   overHttp(): HttpRequest {

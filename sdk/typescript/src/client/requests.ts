@@ -3,12 +3,14 @@ import type { CallError } from "../common/errors.js";
 import { rejectOptions } from "../common/options.js";
 import { runningHandler, shared } from "../common/shared.js";
 import { Attempts } from "./attempts.js";
-import { closedError, failure, problemError, switchedError } from "./failures.js";
+import { closedError, failure, problemError, unsent } from "./failures.js";
 import { quote } from "./http.js";
+import { Place } from "./lane.js";
 import type { Nodes } from "./nodes.js";
 import type { CallOptions, ClientOptions } from "./options.js";
 import { type Answer, type Answers, answersOf, Call, type Get, replyIn } from "./request.js";
 import { RetryBudget, sleep } from "./retry.js";
+import { type Bearer, type Caller, TokenFailure } from "./token.js";
 import { Watchdog } from "./watchdog.js";
 import { type Turn, Windows } from "./window.js";
 
@@ -17,6 +19,7 @@ const defaultRetryFor = 15_000;
 const defaultRetryBudget = 0.1; // retries per call
 // Lets the node report a timeout first, because it may know the outcome.
 const maxDeadlineLag = 1000;
+const behindOthers = "behind the client's earlier calls";
 
 /** The attempt that has got a chunk or the reply, after which nothing is retried. Always close it. */
 interface Answered {
@@ -47,8 +50,8 @@ export class Requests {
   }
 
   /** Returns the reply of a request without chunks. */
-  reply(request: Call | Get, options: CallOptions): Promise<any> {
-    const reply = this.#begin(request, options).then(({ first, close }) => {
+  reply(request: Call | Get, caller: Caller, options: CallOptions): Promise<any> {
+    const reply = this.#begin(request, caller, options).then(({ first, close }) => {
       close();
       return replyIn(first);
     });
@@ -56,8 +59,8 @@ export class Requests {
   }
 
   /** Yields the chunks of a call, and returns its reply. */
-  async *stream(call: Call, options: CallOptions): AsyncGenerator<any, any> {
-    const { first, next, close } = await tracked(this.#begin(call, options), options);
+  async *stream(call: Call, caller: Caller, options: CallOptions): AsyncGenerator<any, any> {
+    const { first, next, close } = await tracked(this.#begin(call, caller, options), options);
     try {
       for (let answer = first; ; answer = await tracked(next(), options)) {
         if (!("chunk" in answer)) {
@@ -72,7 +75,7 @@ export class Requests {
   }
 
   /** Makes a request in its turn, which ends once it can no longer be retried. */
-  async #begin(request: Call | Get, options: CallOptions): Promise<Answered> {
+  async #begin(request: Call | Get, caller: Caller, options: CallOptions): Promise<Answered> {
     const run = runningHandler();
     addParams(request, options, run !== undefined);
     if (run) {
@@ -84,25 +87,31 @@ export class Requests {
     if (typeof (timeout ?? 0) !== "number" || Number.isNaN(timeout)) {
       throw new TypeError("timeout: want a number of milliseconds");
     }
-    const { user } = this.#nodes;
     const start = performance.now();
     const deadline = start + (timeout ?? Infinity);
     // A handler's call must not queue behind the call that runs the handler.
-    const turn = request instanceof Call && !run ? this.#turnOf(request) : undefined;
+    const turn = request instanceof Call && !run ? this.#turnOf(request, caller) : undefined;
+    const place = turn instanceof Place ? turn : undefined;
     const { backlog } = this.#budget;
     let succeeded = false;
     backlog.enter();
     try {
-      if (turn?.ready) await awaitTurn(turn.ready, signal, timeout);
+      const ready = turn?.ready;
+      if (ready) await awaitTurn(ready, signal, timeout);
       // Time in the queue counts only while no node answers. So a long queue keeps its retries, but
       // fails together in an outage.
       const retryUntil = Math.min(Math.max(start, this.#lastAnswer) + this.#retryFor, deadline);
-      const attempts = new Attempts(this.#nodes, this.#budget, request, deadline, retryUntil);
+      const attempts = new Attempts(
+        this.#nodes,
+        this.#budget,
+        request,
+        caller,
+        deadline,
+        retryUntil,
+      );
       for (;;) {
-        if (this.#nodes.user !== user)
-          throw switchedError(attempts.unresolved ? "unknown" : "not-executed");
         attempts.extendTo(backlog.shrankAt + this.#retryFor);
-        const outcome = await this.#attempt(attempts, signal);
+        const outcome = await this.#attempt(attempts, place, signal);
         succeeded = typeof outcome !== "number";
         if (typeof outcome !== "number") return outcome;
         if (outcome > 0) await sleep(outcome, signal);
@@ -113,14 +122,21 @@ export class Requests {
     }
   }
 
-  #turnOf(call: Call): Turn | undefined {
-    const { socket } = this.#nodes;
-    if (socket) return "durable" in call.params ? undefined : socket.turn(call.method, call.key);
+  #turnOf(call: Call, caller: Caller): Turn | undefined {
+    const socket = this.#nodes.socketOf(caller);
+    if (socket)
+      return "durable" in call.params
+        ? undefined
+        : socket.enter(call.method, call.key, call.fitsSocket);
     return this.#windows.enter(call.method, call.awaitsRun);
   }
 
   /** Makes one attempt. If it fails, it returns the wait before the next one, or throws. */
-  async #attempt(attempts: Attempts, signal: AbortSignal | undefined): Promise<Answered | number> {
+  async #attempt(
+    attempts: Attempts,
+    place: Place | undefined,
+    signal: AbortSignal | undefined,
+  ): Promise<Answered | number> {
     const nodes = this.#nodes;
     if (nodes.closed) throw closedError(attempts.unresolved ? "unknown" : "not-executed");
     const index = nodes.current;
@@ -145,9 +161,15 @@ export class Requests {
       }
     };
 
+    let bearer: Bearer | undefined;
+    let first: Answer | undefined;
     try {
-      answers = await this.#send(attempts, index, watchdog);
-      const first = await answers.next();
+      const { caller } = attempts;
+      bearer = caller.renewable
+        ? await nodes.bearerOf(caller, watchdog)
+        : (caller.bearer() as Bearer);
+      answers = await this.#send(attempts, bearer, place, index, watchdog);
+      first = await answers.next();
       nodes.learnFrom(attempts.request, first, answers.received);
       if (first.error) throw problemError(first.error, "not-executed");
       if (attempts.request instanceof Call && !first.query) nodes.completedCalls++;
@@ -155,29 +177,52 @@ export class Requests {
       return { first, next, close };
     } catch (cause) {
       close();
-      return attempts.waitAfter(errorOf(cause), index, watchdog.aborted);
+      const error = errorOf(cause);
+      if (error.outcome !== "answered") place?.lane.failed(place);
+      if (error instanceof TokenFailure) throw error.cause; // It may be a framework's redirect.
+      if (!bearer) return attempts.waitForToken(error);
+      return first?.skipped ? 0 : attempts.waitAfter(error, index, watchdog.aborted);
     }
   }
 
   /** Sends an attempt over a socket if it can, and otherwise over HTTP. */
-  async #send(attempts: Attempts, index: number, watchdog: Watchdog): Promise<Answers> {
-    const { request } = attempts;
+  async #send(
+    attempts: Attempts,
+    bearer: Bearer,
+    place: Place | undefined,
+    index: number,
+    watchdog: Watchdog,
+  ): Promise<Answers> {
+    const { request, caller } = attempts;
     const setTimeLeft = () => {
       const left = attempts.timeLeft();
       if (left < Infinity) request.params.timeout = duration(Math.max(left, 1))!;
     };
-    watchdog.throwIfAborted();
+    // From the last check on, nothing may come between a call and its link.
+    for (let ready = place?.ready; ready; ready = place?.ready)
+      await watchdog.before(ready, behindOthers);
+    if (watchdog.aborted) throw unsent(watchdog.reason, "before it was sent");
+    caller.checkCurrent?.();
+    const follows = place?.lane.isBusy;
+    place?.lane.sent(place.fitsSocket ? this.#nodes.socket!.link(bearer) : undefined);
     if (request instanceof Call && this.#nodes.prefersSocket(request)) {
       const body = () => {
         setTimeLeft();
-        return request.overSocket();
+        return request.overSocket(follows);
       };
       const allowance = request.awaitsRun ? "waits" : "calls";
-      const operation = await this.#nodes.open({ type: "call", allowance, body }, index, watchdog);
+      const operation = await this.#nodes.open(
+        { type: "call", allowance, bearer, body },
+        caller,
+        index,
+        watchdog,
+      );
       if (operation) return operation;
     }
     setTimeLeft();
-    return answersOf(await this.#nodes.fetch(request.path, request.overHttp(), index, watchdog));
+    return answersOf(
+      await this.#nodes.fetch(request.path, request.overHttp(), bearer, index, watchdog),
+    );
   }
 }
 
@@ -189,7 +234,7 @@ function tracked<T>(promise: Promise<T>, { independent }: CallOptions): Promise<
 
 async function awaitTurn(ready: Promise<unknown>, signal?: AbortSignal, timeout = Infinity) {
   const watchdog = new Watchdog(signal, timeout);
-  await watchdog.before(ready, "behind the client's earlier calls").finally(() => {
+  await watchdog.before(ready, behindOthers).finally(() => {
     watchdog.close();
     signal?.throwIfAborted();
   });

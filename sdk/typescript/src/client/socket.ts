@@ -1,7 +1,7 @@
 import { randomToken } from "../common/json.js";
+import { Lane, type Place } from "./lane.js";
 import { Link, type LinkOwner } from "./link.js";
-import type { Token } from "./token.js";
-import type { Turn } from "./window.js";
+import type { Bearer, Session } from "./token.js";
 
 /** The class WebSocket of a browser, of Node.js or of the package ws. */
 export type SocketConstructor = new (url: string) => { send(text: string): void; close(): void };
@@ -17,14 +17,15 @@ export class Socket implements LinkOwner {
   /** The names that are known to be queries. */
   readonly queries = new Set<string>();
   #link: Link | undefined;
+  #open = new Set<Link>(); // including those that finish their calls
   #connects = 0;
   #failures = 0;
-  #lastTurns = new Map<string, Promise<unknown>>();
+  #lanes = new Map<string, Lane>();
 
   constructor(
     private readonly WebSocket: SocketConstructor,
     private readonly addresses: string[],
-    readonly token: Token,
+    readonly session: Session | undefined,
     private readonly onStatus: (open: boolean) => void,
   ) {}
 
@@ -37,16 +38,23 @@ export class Socket implements LinkOwner {
   }
 
   /** Returns the current link, which may still be connecting. */
-  link(): Link {
+  link(bearer: Bearer): Link {
     if (!this.#link || this.#link.retired) {
       this.#failures = this.#link?.age === 0 ? this.#failures + 1 : 0;
       const round = Math.floor(this.#failures / this.addresses.length);
       const delay = this.#link ? Math.min(200 * 2 ** round, 5000) * Math.random() : 0;
-      const link = new Link(this, this.addresses[this.#connects++ % this.addresses.length]!, delay);
+      const link = new Link(
+        this,
+        this.addresses[this.#connects++ % this.addresses.length]!,
+        bearer,
+        delay,
+      );
       link.onChange = () => {
+        if (link.retired) this.#open.delete(link);
         if (this.#link === link) this.onStatus(!link.retired);
       };
       this.#link = link;
+      this.#open.add(link);
     }
     return this.#link;
   }
@@ -55,25 +63,15 @@ export class Socket implements LinkOwner {
    * Queues a method behind the earlier ones of its entity, so that it cannot overtake their
    * retries.
    */
-  turn(method: string, key: string): Turn | undefined {
+  enter(method: string, key: string, fitsSocket: boolean): Place | undefined {
     if (!key || this.queries.has(method)) return undefined;
     const entity = `${method.slice(0, method.lastIndexOf("."))}/${key}`;
-    const ready = this.#lastTurns.get(entity);
-    let done!: () => void;
-    const finished = new Promise<void>((resolve) => {
-      done = resolve;
-    });
-    const turn: Promise<void> = Promise.all([ready, finished]).then(() => {
-      if (this.#lastTurns.get(entity) === turn) this.#lastTurns.delete(entity);
-    });
-    this.#lastTurns.set(entity, turn);
-    void ready?.then(() => {
-      if (this.queries.has(method)) done();
-    });
-    return { ready, done };
+    const lane = this.#lanes.get(entity) ?? new Lane(() => this.#lanes.delete(entity));
+    this.#lanes.set(entity, lane);
+    return lane.enter(fitsSocket);
   }
 
   close() {
-    this.#link?.close();
+    for (const link of this.#open) link.close();
   }
 }

@@ -1,11 +1,12 @@
 import { CallError } from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
-import { problemError, switchedError } from "./failures.js";
+import { problemError } from "./failures.js";
 import type { HttpResponse } from "./http.js";
 import { lines, percentEncode } from "./http.js";
 import type { Nodes } from "./nodes.js";
 import type { Operation, Start } from "./operation.js";
 import { backoff, isTransient, sleep } from "./retry.js";
+import { type Bearer, type Caller, needsToken } from "./token.js";
 import { Watchdog } from "./watchdog.js";
 
 /**
@@ -46,6 +47,7 @@ const maxTokenRefusals = 2; // the expiry, and then the cached token
 /** Makes the attempts of one subscription, and yields their notices. */
 export async function* follow(
   nodes: Nodes,
+  caller: Caller,
   subscriber: Subscriber,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<unknown, void> {
@@ -54,7 +56,6 @@ export async function* follow(
     throw new TypeError(`cannot subscribe to the key "${key}": a URL path cannot hold it`);
   }
   const path = `/v1/entities/${percentEncode(kind, "kind")}/${percentEncode(key, "key")}/events`;
-  const { user } = nodes;
   let failures = 0; // since the last notice
   let refusals = 0; // of the token, since the last notice
   try {
@@ -63,10 +64,16 @@ export async function* follow(
       const watchdog = new Watchdog(signal, Infinity, nodes.watchdogs);
       let retryAfter: number | undefined;
       try {
-        const operation = await nodes.open(subscriber.begin(watchdog), index, watchdog);
+        const bearer = await nodes.bearerOf(caller, watchdog);
+        const operation = await nodes.open(
+          subscriber.begin(bearer, watchdog),
+          caller,
+          index,
+          watchdog,
+        );
         const notices = operation
           ? subscriber.notices(operation)
-          : await noticesOverHttp(nodes, path + subscriber.query(), index, watchdog);
+          : await noticesOverHttp(nodes, path + subscriber.query(), bearer, index, watchdog);
         for await (const notice of notices) {
           failures = 0;
           refusals = 0;
@@ -75,8 +82,8 @@ export async function* follow(
       } catch (cause) {
         signal?.throwIfAborted();
         if (nodes.closed) return;
-        if (nodes.user !== user) throw switchedError("not-executed");
-        const renewToken = nodes.needsToken(cause) && refusals++ < maxTokenRefusals;
+        caller.checkCurrent?.();
+        const renewToken = needsToken(caller, cause) && refusals++ < maxTokenRefusals;
         if (!renewToken && !isResumable(cause, attempt > 0)) throw cause;
         if (cause instanceof CallError) retryAfter = cause.retryAfter;
       } finally {
@@ -99,10 +106,16 @@ function isResumable(cause: unknown, retrying: boolean): boolean {
   return restarting || cause.status === 504 || isTransient(cause, retrying);
 }
 
-async function noticesOverHttp(nodes: Nodes, path: string, index: number, watchdog: Watchdog) {
+async function noticesOverHttp(
+  nodes: Nodes,
+  path: string,
+  bearer: Bearer,
+  index: number,
+  watchdog: Watchdog,
+) {
   const headers = { accept: "text/event-stream" };
   watchdog.reset(maxSilence);
-  const response = await nodes.fetch(path, { method: "GET", headers }, index, watchdog);
+  const response = await nodes.fetch(path, { method: "GET", headers }, bearer, index, watchdog);
   return serverSentNotices(response, watchdog);
 }
 
@@ -152,13 +165,13 @@ export class Subscriber {
   }
 
   /** Begins an attempt, and returns its line. */
-  begin(watchdog: Watchdog): Start {
+  begin(bearer: Bearer, watchdog: Watchdog): Start {
     const target = stringify({ kind: this.kind, key: this.key, after: this.after }).slice(1, -1);
     if (this.#attempt !== this.#established) this.#attempt?.close();
     this.#watchdog = watchdog;
     this.#overHttp = false;
     const body = () => (this.presence ? `{${target},"presence":${this.presence}}` : `{${target}}`);
-    return { type: "subscribe", allowance: "waits", body };
+    return { type: "subscribe", allowance: "waits", bearer, body };
   }
 
   /** Yields the notices of an attempt over the socket. */

@@ -1,10 +1,11 @@
 import type { CallError } from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
-import { closedError, failure, problemError, switchedError } from "./failures.js";
+import { closedError, failure, problemError } from "./failures.js";
 import { lines, quote } from "./http.js";
 import type { Nodes } from "./nodes.js";
 import type { Operation } from "./operation.js";
 import { backoff, isTransient, sleep } from "./retry.js";
+import { type Caller, type Callers, needsToken } from "./token.js";
 import { Watchdog } from "./watchdog.js";
 
 /**
@@ -77,6 +78,8 @@ export class Watcher {
 
   constructor(
     private readonly nodes: Nodes,
+    /** Is asked for each attempt. */
+    private readonly callers: Callers,
     private readonly target: Target,
     private readonly onChange: () => void,
   ) {
@@ -126,7 +129,8 @@ export class Watcher {
       const watchdog = new Watchdog(signal, Infinity, nodes.watchdogs);
       const before = this.latest;
       const { user } = nodes;
-      const cause = await this.#attempt(index, watchdog).catch((cause) => cause);
+      const caller = this.callers();
+      const cause = await this.#attempt(caller, index, watchdog).catch((cause) => cause);
       this.#operation?.close();
       this.#operation = undefined;
       this.#overHttp = undefined;
@@ -136,7 +140,7 @@ export class Watcher {
 
       if (this.latest !== before) failures = 0;
       const error = failure(cause, nodes.addresses[index]!);
-      const renews = nodes.needsToken(error) && failures < 2;
+      const renews = needsToken(caller, error) && failures < 2;
       if (!renews) this.#show({ error }, nodes.completedCalls);
       nodes.moveOnFrom(index, false);
       const delay = renews || isOutage(error, true) ? error.retryAfter : refusalDelay;
@@ -146,7 +150,7 @@ export class Watcher {
   }
 
   /** Ends only by throwing. */
-  async #attempt(index: number, watchdog: Watchdog): Promise<never> {
+  async #attempt(caller: Caller, index: number, watchdog: Watchdog): Promise<never> {
     let calls = 0; // that the attempt's first update covers
     const body = () => {
       calls = this.nodes.completedCalls;
@@ -156,8 +160,10 @@ export class Watcher {
     const receive = ({ error, ...result }: any) =>
       this.#show(error ? { error: problemError(error, "answered") } : result, calls);
     this.#reopening = false;
+    const bearer = await this.nodes.bearerOf(caller, watchdog);
     this.#operation = await this.nodes.open(
-      { type: "watch", allowance: "waits", body },
+      { type: "watch", allowance: "waits", bearer, body },
+      caller,
       index,
       watchdog,
     );
@@ -175,7 +181,7 @@ export class Watcher {
     watchdog.reset(maxSilence);
     const request = { method: "GET", headers: { accept: "text/event-stream" } } as const;
     for await (const line of lines(
-      await this.nodes.fetch(this.target.path, request, index, watchdog),
+      await this.nodes.fetch(this.target.path, request, bearer, index, watchdog),
     )) {
       watchdog.throwIfAborted();
       watchdog.reset(maxSilence);
@@ -190,8 +196,13 @@ export function isOutage(error: CallError, wasOpen: boolean): boolean {
   return isTransient(error, wasOpen) || [429, 504].includes(error.status);
 }
 
-export function watchOf<T>(nodes: Nodes, target: Target, signal?: AbortSignal): Watch<T> {
-  const updates = (returned: AbortSignal) => updatesOf(nodes, target, returned, signal);
+export function watchOf<T>(
+  nodes: Nodes,
+  caller: Caller,
+  target: Target,
+  signal?: AbortSignal,
+): Watch<T> {
+  const updates = (returned: AbortSignal) => updatesOf(nodes, caller, target, returned, signal);
   return {
     updates: () => interruptible(updates),
     [Symbol.asyncIterator]: () => interruptible((returned) => resultsOf<T>(updates(returned))),
@@ -228,13 +239,18 @@ function textOf({ result, error }: Latest): string {
 
 async function* updatesOf(
   nodes: Nodes,
+  caller: Caller,
   target: Target,
   returned: AbortSignal,
   signal?: AbortSignal,
 ): AsyncGenerator<Update<any>, void> {
-  const { user } = nodes;
   let wake = () => {};
-  const watcher = new Watcher(nodes, target, () => wake());
+  const watcher = new Watcher(
+    nodes,
+    () => caller,
+    target,
+    () => wake(),
+  );
   const close = () => {
     watcher.close();
     wake();
@@ -255,7 +271,7 @@ async function* updatesOf(
       await watcher.sync(calls);
       signal?.throwIfAborted();
       if (nodes.closed || returned.aborted) return;
-      if (nodes.user !== user) throw switchedError("not-executed");
+      caller.checkCurrent?.();
       seen = watcher.latest!;
       const text = textOf(seen);
       if (text === previous) continue; // after a reconnect

@@ -53,7 +53,7 @@ export function useMutation<E extends Entity, N extends MethodName<E, "methods">
       const { user } = store.nodes;
       setPending((count) => count + 1);
       setFailure(undefined);
-      const reply = withGuesses(store, key, (update) => {
+      const reply = withGuesses(store, method as string, key, (update) => {
         latest.current.optimistic?.(update as UpdateQuery<any>, key, request);
         return (client as Client<any> as Client).call(method as string, key, request, callOptions);
       });
@@ -73,6 +73,7 @@ type Change = (data: any, request: any) => any;
 /** Makes a call, and waits until the watches of its key, and those with guesses, have its write. */
 async function withGuesses(
   store: Store,
+  method: string,
   key: string,
   call: (update: (query: string, key: string, change: Change) => void) => Promise<unknown>,
 ) {
@@ -82,6 +83,7 @@ async function withGuesses(
       for (const entry of store.entries.values()) {
         const apply = changeOf(entry, query, key, change);
         if (!apply) continue;
+        holdForRebase(store, method, key, entry);
         const guess = { apply, confirmed: false };
         guesses.set(guess, entry);
         entry.addGuess(guess);
@@ -97,6 +99,12 @@ async function withGuesses(
   } finally {
     for (const [guess, entry] of guesses) entry.settle(guess);
   }
+}
+
+/** Makes the entity's next calls wait, if the entry needs that. They keep their order. */
+function holdForRebase({ nodes, callers }: Store, method: string, key: string, entry: Entry) {
+  const place = callers === nodes.callers ? nodes.socket?.enter(method, key, false) : undefined;
+  if (place) void Promise.resolve(entry.beforeGuess()).then(() => place.done());
 }
 
 /** Returns how the change of a query applies to an entry's data, if it does. */

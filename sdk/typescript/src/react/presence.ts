@@ -24,7 +24,11 @@ class Feed {
   share(hook: object, value: unknown) {
     this.#values.delete(hook);
     if (value !== null) this.#values.set(hook, value);
-    if (this.listeners.size > 0) this.#subscription?.setPresence(this.#value);
+    try {
+      if (this.listeners.size > 0) this.#subscription?.setPresence(this.#value);
+    } catch (error: any) {
+      this.#publish({ everyone: this.snapshot?.everyone ?? nobody, error });
+    }
   }
 
   /** Subscribes again after a refusal, which may pass. It rejects after `stop`. */
@@ -76,7 +80,7 @@ export function usePresence<P = any>(
   // biome-ignore lint/correctness/useExhaustiveDependencies: the target changes with them
   useEffect(() => {
     const open = feeds.get(client) ?? new Map<string, Feed>();
-    const name = JSON.stringify([kind, key]);
+    const name = JSON.stringify([String(kind), String(key)]);
     const feed = open.get(name) ?? new Feed();
     const listener = (snapshot: Snapshot) => setState({ target, ...snapshot });
     feed.listeners.add(listener);

@@ -3,6 +3,7 @@ import type { Client, PageOf } from "../client/client.js";
 import { type Filter, findTarget } from "../client/find.js";
 import type { ConnectionStatus } from "../client/nodes.js";
 import { Target } from "../client/watch.js";
+import { CallError } from "../common/errors.js";
 import type { Entity } from "../types/entity.js";
 import type {
   Arguments,
@@ -30,7 +31,11 @@ export function useQuery<E extends Entity, N extends MethodName<E, "queries">>(
   key: string | null,
   ...args: Arguments<HandlerOf<E, N>, QueryOptions<ReplyOf<HandlerOf<E, N>>>>
 ): QueryState<ReplyOf<HandlerOf<E, N>>> {
-  return useWatch(client, key === null ? undefined : new Target(query, key, args[0]), args[1]);
+  return useWatch(
+    client,
+    () => (key === null ? undefined : new Target(query, key, args[0])),
+    args[1],
+  );
 }
 
 /** Watches a page of `client.find`. The filter null watches nothing. */
@@ -46,15 +51,23 @@ export function useFind<
   filter: Filter<IndexesOf<E, K>[N], Q> | null = {},
   options?: QueryOptions<NoInfer<PageOf<E, K, N, Q>>>,
 ): QueryState<PageOf<E, K, N, Q>> {
-  return useWatch(client, filter ? findTarget(kind, index, filter) : undefined, options);
+  return useWatch(client, () => (filter ? findTarget(kind, index, filter) : undefined), options);
 }
 
 function useWatch<T>(
   client: Client<any>,
-  target: Target | undefined,
+  makeTarget: () => Target | undefined,
   options?: QueryOptions<T>,
 ): QueryState<T> {
   const store = storeOf(client);
+  let target: Target | undefined;
+  let invalid: string | undefined;
+  try {
+    target = makeTarget();
+  } catch (error) {
+    invalid = String(error); // It may come from what the user has typed.
+  }
+  const failed = useMemo(() => invalid && failedState(invalid), [invalid]);
   const line = target?.line ?? "";
   // biome-ignore lint/correctness/useExhaustiveDependencies: the line stands for the target
   const view = useMemo(() => viewOf(store, target), [store, line]);
@@ -63,18 +76,24 @@ function useWatch<T>(
   const { user } = store.nodes;
   const [first] = useState({ view, user, data: options?.initialData, replaced: false });
   first.replaced ||= state.stale === false || state.stale === "failed";
+  if (failed) return failed;
   const showsInitial = first.view === view && first.user === user && !first.replaced;
   return showsInitial && state.data === undefined ? { ...state, data: first.data } : state;
 }
 
+function failedState(message: string): QueryState<never> {
+  const error = new CallError(message, "not-executed", { status: 400, code: "InvalidArgument" });
+  return { data: undefined, stale: "failed", error, loading: false };
+}
+
 /** A new hook may belong to a new user, so it reads nothing until the token has been checked. */
 function viewOf(store: Store, target: Target | undefined) {
-  let checked = !store.nodes.maySwitchUser;
+  let checked = !store.nodes.session;
   return {
     read: () => (checked && target && store.entries.get(target.line)?.state) || loadingState,
     subscribe(listener: () => void) {
       if (!target) return () => {};
-      void store.nodes.refreshToken().then(() => {
+      void store.checkUser().then(() => {
         checked = true;
         listener();
       });

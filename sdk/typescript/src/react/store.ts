@@ -1,6 +1,7 @@
 // What the hooks of one client share.
-import { type Client, nodesOf } from "../client/client.js";
+import { type Client, callersOfClient, nodesOf } from "../client/client.js";
 import type { Nodes } from "../client/nodes.js";
+import type { Callers } from "../client/token.js";
 import { isOutage, type Target, Watcher } from "../client/watch.js";
 import type { CallError } from "../common/errors.js";
 
@@ -26,6 +27,17 @@ export const loadingState: QueryState<never> = {
   loading: true,
 };
 
+// Times are in milliseconds.
+const maxHidden = 300; // for which guesses may hide newer results before a rebase begins
+const maxRebase = 1000; // for which that may hold calls back
+
+/** Waits until no call with a guess is in flight. The result then has all earlier ones, and no other. */
+interface Rebase {
+  earlier: Set<Guess>;
+  done: Promise<void>;
+  finish(): void;
+}
+
 /** An optimistic change of an entry's data. */
 export interface Guess {
   apply(data: any): any;
@@ -36,7 +48,8 @@ export interface Guess {
  * One watch, for all hooks with its target.
  *
  * Invariant: while there are guesses, they apply to the data from before the first. A newer result
- * may contain their writes already, which would then show twice.
+ * may contain their writes already, which would then show twice. In a stream of calls, such as a drag,
+ * a Rebase lets the edits of others through.
  */
 export class Entry {
   state: QueryState<any> = loadingState;
@@ -45,19 +58,46 @@ export class Entry {
   #actual: QueryState<any> = loadingState;
   #guesses: Guess[] = [];
   #beforeGuesses: unknown;
+  #basedAt = 0;
+  #rebase: Rebase | undefined;
 
   constructor(
-    nodes: Nodes,
+    { nodes, callers }: Store,
     readonly target: Target,
   ) {
-    this.watcher = new Watcher(nodes, target, () => this.#receive());
+    this.watcher = new Watcher(nodes, callers, target, () => this.#receive());
+  }
+
+  /** Returns what the call of the next guess must wait for, if anything. */
+  beforeGuess(): Promise<void> | undefined {
+    const hidesResult = this.#guesses.length > 0 && this.#actual.data !== this.#beforeGuesses;
+    if (!this.#rebase && hidesResult && performance.now() - this.#basedAt > maxHidden) {
+      let release!: () => void;
+      const done = new Promise<void>((resolve) => {
+        release = resolve;
+      });
+      const finish = () => {
+        clearTimeout(timer);
+        this.#rebase = undefined;
+        this.#basedAt = performance.now();
+        release();
+      };
+      const timer = setTimeout(finish, maxRebase);
+      this.#rebase = { earlier: new Set(this.#guesses), done, finish };
+    }
+    return this.#rebase?.done;
+  }
+
+  #adoptResult() {
+    this.#beforeGuesses = this.#actual.data;
+    this.#basedAt = performance.now();
   }
 
   /** It throws what the guess throws. */
   addGuess(guess: Guess) {
     if (this.state.data === undefined) return;
     const data = guess.apply(this.state.data);
-    if (this.#guesses.length === 0) this.#beforeGuesses = this.#actual.data;
+    if (this.#guesses.length === 0) this.#adoptResult();
     this.#guesses.push(guess);
     this.#publish(data);
   }
@@ -66,6 +106,12 @@ export class Entry {
   settle(guess: Guess) {
     this.#guesses = this.#guesses.filter((other) => other !== guess || guess.confirmed);
     if (this.#guesses.every(({ confirmed }) => confirmed)) this.#guesses = [];
+    const rebase = this.#rebase;
+    if (rebase && this.#guesses.every((other) => other.confirmed || !rebase.earlier.has(other))) {
+      this.#guesses = this.#guesses.filter(({ confirmed }) => !confirmed);
+      this.#adoptResult();
+      rebase.finish();
+    }
     this.#recompute();
   }
 
@@ -107,7 +153,12 @@ export class Entry {
 export class Store {
   readonly entries = new Map<string, Entry>();
 
-  constructor(readonly nodes: Nodes) {
+  #checking: Promise<void> | undefined;
+
+  constructor(
+    readonly nodes: Nodes,
+    readonly callers: Callers,
+  ) {
     let { user } = nodes;
     nodes.listeners.add(() => {
       if (nodes.user === user) return;
@@ -116,9 +167,18 @@ export class Store {
     });
   }
 
+  /** Asks for the token again, once for all hooks that mount together. */
+  async checkUser() {
+    this.#checking ??= this.nodes.session?.recheck();
+    queueMicrotask(() => {
+      this.#checking = undefined;
+    });
+    await this.#checking;
+  }
+
   /** Returns the function that undoes it. */
   listen(target: Target, listener: () => void): () => void {
-    const entry = this.entries.get(target.line) ?? new Entry(this.nodes, target);
+    const entry = this.entries.get(target.line) ?? new Entry(this, target);
     this.entries.set(target.line, entry);
     entry.listeners.add(listener);
     return () => {
@@ -136,6 +196,6 @@ export class Store {
 const stores = new WeakMap<object, Store>();
 
 export function storeOf(client: Client<any>): Store {
-  if (!stores.has(client)) stores.set(client, new Store(client[nodesOf]));
+  if (!stores.has(client)) stores.set(client, new Store(client[nodesOf], client[callersOfClient]));
   return stores.get(client)!;
 }

@@ -27,6 +27,7 @@ const bucket = "state"
 // boltFile is a file in the operating system's file system.
 type boltFile struct {
 	db    *bbolt.DB
+	plain *os.File // the same file, even after it was deleted
 	bytes atomic.Int64
 
 	mu     sync.Mutex
@@ -54,6 +55,9 @@ func openFile(fsys disk.FS, path string, mode openMode) (file, error) {
 		return nil, err
 	}
 	f := &boltFile{db: db}
+	if f.plain, err = os.Open(path); err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
 	if view, err := f.begin(); err == nil { // sets the size
 		view.close()
 	}
@@ -147,6 +151,7 @@ func (f *boltFile) close() error {
 	if f.wedged { // no begin runs concurrently
 		return disk.ErrCorrupt // it stays open, because closing would wait for ever
 	}
+	defer f.plain.Close() // only read
 	return f.db.Close()
 }
 

@@ -71,21 +71,55 @@ func checkPages(path string, mode openMode) error {
 		if info.Size() < tx.Size() && mode != readOnly {
 			return truncated
 		}
-		size := uint64(db.Info().PageSize)
-		c := pageChecker{file: f, size: size, used: make([]bool, uint64(tx.Size())/size)}
+		c := newPageChecker(f, tx)
 		if mode == readOnly {
 			c.refuseCycle(uint64(tx.Bucket([]byte(bucket)).Root()), nil)
-			return nil
+		} else {
+			c.checkAll(tx, c.freelistOf(tx))
 		}
-		c.use(0, metaPages)
-		c.walk(uint64(tx.Cursor().Bucket().Root()))
-		if root := tx.Bucket([]byte(bucket)).Root(); root != 0 { // otherwise it is an inline bucket
-			c.walk(uint64(root))
-		}
-		meta := c.read(uint64(tx.ID()%metaPages), metaSize)
-		c.useFreelist(binary.NativeEndian.Uint64(meta[metaFreelistOffset:]))
 		return nil
 	})
+}
+
+func (f *boltFile) beginPageCheck() (finish func() error, _ error) {
+	view, err := f.begin()
+	if err != nil {
+		return nil, err
+	}
+	tx := view.(boltView).bucket.Tx()
+	c := newPageChecker(f.plain, tx)
+	var freelist uint64
+	err = Guard(func() error { // Later writes reuse the meta page.
+		defer blameFile()
+		freelist = c.freelistOf(tx)
+		return nil
+	})
+	return func() error {
+		defer view.close()
+		defer blameFile()
+		if err == nil {
+			c.checkAll(tx, freelist)
+		}
+		return err
+	}, nil
+}
+
+func newPageChecker(f *os.File, tx *bbolt.Tx) *pageChecker {
+	size := uint64(tx.DB().Info().PageSize)
+	return &pageChecker{file: f, size: size, used: make([]bool, uint64(tx.Size())/size)}
+}
+
+func (c *pageChecker) freelistOf(tx *bbolt.Tx) uint64 {
+	return binary.NativeEndian.Uint64(c.read(uint64(tx.ID()%metaPages), metaSize)[metaFreelistOffset:])
+}
+
+func (c *pageChecker) checkAll(tx *bbolt.Tx, freelist uint64) {
+	c.use(0, metaPages)
+	c.walk(uint64(tx.Cursor().Bucket().Root()))
+	if root := tx.Bucket([]byte(bucket)).Root(); root != 0 { // otherwise it is an inline bucket
+		c.walk(uint64(root))
+	}
+	c.useFreelist(freelist)
 }
 
 // pageChecker marks the pages of a file. Its methods panic if they find damage.

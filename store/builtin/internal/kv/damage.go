@@ -67,8 +67,8 @@ func (g Gap) Clip(other Gap) (_ Gap, ok bool) {
 // IsOneItem reports whether g has only the key From.
 func (g Gap) IsOneItem() bool { return g.To == g.From+"\x00" }
 
-// Was reports whether an item from another file is the very one that g has lost.
-func (g Gap) Was(it Item) bool {
+// MatchesLostItem reports whether an item from another file is the very one that g has lost.
+func (g Gap) MatchesLostItem(it Item) bool {
 	stored := new(arena).seal(nil, it.Value, it.Expires)
 	return g.IsOneItem() && it.Key == g.From && slices.Contains(g.Checksums[:], checksum(stored[checksumsSize:]))
 }

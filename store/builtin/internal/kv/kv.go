@@ -34,6 +34,8 @@ type file interface {
 	write(changes []change) error
 	// reread drops a part of the file from the page cache, and reads it from the disk.
 	reread(offset, size int64) error
+	// beginPageCheck must not run beside a write, but its result may. That verifies the structure, and must be called.
+	beginPageCheck() (finish func() error, _ error)
 	size() int64
 	// reusable returns the part of size that holds no items, as of the latest write.
 	reusable() int64

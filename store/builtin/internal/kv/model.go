@@ -104,6 +104,8 @@ func (f *modelFile) size() int64              { return f.bytes.Load() }
 func (f *modelFile) reusable() int64          { return 0 }
 func (f *modelFile) close() error             { return nil }
 
+func (*modelFile) beginPageCheck() (func() error, error) { return func() error { return nil }, nil }
+
 type modelView []change
 
 func (v modelView) cursor() cursor { return &modelCursor{items: v} }

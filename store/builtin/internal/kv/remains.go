@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/storage/disk"
@@ -17,12 +16,15 @@ func OpenDamaged(fsys disk.FS, path string) (db *DB, meta []byte, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", path, err)
 	}
-	db.damage.Err = cmp.Or(Guard(db.verify), db.damage.Err)
+	if err := Guard(db.verify); err != nil {
+		db.damage.Err = err
+		db.damage.Unproven = true
+	}
 	return db, db.meta, nil
 }
 
 // WalkFile passes the intact items of a range in the file to item, even expired ones, and returns the gaps in between. It
-// omits those that the memtable covers. It may run on any goroutine while the database is not written.
+// omits the gap of one item that the memtable has rewritten. It may run on any goroutine while the database is not written.
 func (db *DB) WalkFile(keys Gap, item func(Item) error) (gaps []Gap, err error) {
 	var failed error
 	w := walker{next: keys.From}

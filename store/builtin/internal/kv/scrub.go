@@ -93,6 +93,8 @@ func (w *walker) visit(key, stored []byte, sums [2]uint32, followsGap bool) (mor
 type Damage struct {
 	Err  error // wraps disk.ErrCorrupt
 	Gaps []Gap // the first maxGaps, if the damage can be located
+	// Unproven means that the gaps have lost checksums too, so the digest cannot show that nothing else is missing.
+	Unproven bool
 }
 
 const maxGaps = 1000
@@ -148,28 +150,38 @@ var ErrScrubInterrupted = errors.New("the scrub was interrupted")
 const scrubStepBytes = 4 << 20
 
 // Scrub rereads the file from its disk, and verifies it. It may run on any goroutine, but not twice at once. It calls rest
-// between its steps, and ends if that returns false. It holds no snapshot meanwhile, so the file does not grow.
+// between its steps, and ends if that returns false. It holds no snapshot while it rests, so the file barely grows.
 func (db *DB) Scrub(rest func() bool) (found Damage, err error) {
 	w := &walker{gap: found.add}
 	db.whileLocked(func() { db.scrub = w })
 	defer db.whileLocked(func() { db.scrub = nil })
-	for offset, done := int64(0), false; !done && err == nil; offset += scrubStepBytes {
-		if !rest() {
-			return found, ErrScrubInterrupted
-		}
-		db.whileLocked(func() {
-			err = Guard(func() (err error) {
-				switch {
-				case db.scrub != w || db.closed:
-					return ErrScrubInterrupted
-				case w.next == "" && offset < db.file.size():
-					return db.file.reread(offset, scrubStepBytes)
+	repeat := func(step func() (done bool, err error)) {
+		for done := false; !done && err == nil; {
+			goesOn := rest()
+			db.whileLocked(func() {
+				if err = ErrScrubInterrupted; goesOn && db.scrub == w && !db.closed {
+					err = Guard(func() (err error) {
+						done, err = step()
+						return err
+					})
 				}
-				done, err = db.scrubStep(w)
-				return err
 			})
-		})
+		}
 	}
+	var offset int64
+	var checkPages func() error
+	repeat(func() (done bool, err error) {
+		if offset < db.file.size() {
+			offset += scrubStepBytes
+			return false, db.file.reread(offset-scrubStepBytes, scrubStepBytes)
+		}
+		checkPages, err = db.file.beginPageCheck()
+		return true, err
+	})
+	if err == nil {
+		err = Guard(checkPages)
+	}
+	repeat(func() (bool, error) { return db.scrubStep(w) })
 	if errors.Is(err, disk.ErrCorrupt) {
 		found.Err = cmp.Or(found.Err, err)
 		return found, nil

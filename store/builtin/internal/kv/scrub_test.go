@@ -103,3 +103,17 @@ func TestWalkAccountsForEveryItemOfADamagedFile(t *testing.T) {
 		_ = db.Close()
 	}
 }
+
+func TestScrubFindsOverlappingPages(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "db")
+	db, _ := open(t, disk.System(), path)
+	defer db.Close()
+	fillNumbered(t, db, 1000, 20)
+	page := os.Getpagesize()
+	f := must(os.OpenFile(path, os.O_WRONLY, 0))
+	defer f.Close()
+	must(f.WriteAt([]byte{1}, int64(bytes.Index(must(os.ReadFile(path)), []byte("value00500"))/page*page+overflowOffset)))
+	if found := must(db.Scrub(func() bool { return true })); found.Err == nil {
+		t.Error("the scrub has passed")
+	}
+}

@@ -29,6 +29,7 @@ type Position struct {
 	LogLost   bool   // the log is damaged, so there may have been later entries
 	Now       int64  // store time at Applied
 	Unlocated bool   // see kv.ErrDigest
+	Unproven  bool   // see kv.Damage
 }
 
 // IsCurrentFor reports whether p differs from newest only in the entries after that one's checkpoint.
@@ -55,6 +56,7 @@ func OpenRemains(cfg *Config) (*Remains, error) {
 	if err := c.applied.CheckFormat(cfg.Format); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
+	p.Unproven = db.Damage().Unproven
 	p.Store = cmp.Or(c.applied.Store, p.Store)
 	p.Saved = c.applied.Applied
 	p.Applied = p.Saved

@@ -26,6 +26,8 @@ type Salvage struct {
 	Newest Copy
 	// Unlocated means that Newest fails its digest, so that any of its keys may be missing or outdated.
 	Unlocated bool
+	// Unproven means that Newest may also lack items outside of its gaps.
+	Unproven bool
 	// Current are the other copies that differ from Newest only in the keys of its memtable. Stale are the rest.
 	Current, Stale []Copy
 	// Missing is called for each loss.
@@ -89,10 +91,8 @@ func (s *Salvage) Merge() (err error) {
 			return err
 		}
 	}
-	if s.Unlocated {
-		if err := s.fillUnverified(); err != nil {
-			return err
-		}
+	if err := s.fillUnverified(); err != nil {
+		return err
 	}
 	for _, c := range s.Stale {
 		if err := s.fillByChecksum(c); err != nil {
@@ -105,8 +105,20 @@ func (s *Salvage) Merge() (err error) {
 	return s.DB.Checkpoint(nil, 0)
 }
 
-// fillUnverified takes the items of Newest where no other copy has any. Those ranges remain gaps.
+// fillUnverified takes the items of Newest where no other copy has any. Those ranges remain gaps. It first
+// takes whatever an Unproven copy may have lost from the others.
 func (s *Salvage) fillUnverified() error {
+	if !s.Unproven {
+		return nil
+	}
+	if len(s.Current) == 0 {
+		s.Missing("perhaps further records or rows, because the newest copy fails its digest, and no other is recent enough to compare")
+	}
+	for _, c := range s.Current {
+		if _, err := read(c, kv.Everything(), s.put); err != nil {
+			return err
+		}
+	}
 	for _, g := range s.gaps {
 		if _, err := s.Newest.WalkFile(g, s.put); err != nil {
 			return err
@@ -122,7 +134,7 @@ func (s *Salvage) fillByChecksum(c Copy) (err error) {
 		if err == nil && g.IsOneItem() {
 			it, err = readOne(c, g.From)
 		}
-		if err != nil || it.Value == nil || !g.Was(it) {
+		if err != nil || it.Value == nil || !g.MatchesLostItem(it) {
 			return false
 		}
 		err = s.put(it)

@@ -114,7 +114,7 @@ func (b *Backend) Read(c *backend.Call, cached bool, use func(backend.Snapshot))
 		b.cfg.Stats.Overtaken.Add(1)
 		if heldRuns == maxHeldRuns {
 			return rpc.Errorf(rpc.Aborted,
-				"%s %.128q keeps changing while %s reads its rows; read them within %v, or use a method",
+				"%s %.128q keeps changing while %s reads its rows, or Authorize other entities; read them within %v, or use a method",
 				b.cfg.Kind, c.Key, c.Info.Method, maxHold)
 		}
 		err = b.readHeld(c, use)
@@ -122,13 +122,19 @@ func (b *Backend) Read(c *backend.Call, cached bool, use func(backend.Snapshot))
 	return err
 }
 
-// readOnce returns errOvertaken if use could not read its rows.
-func (b *Backend) readOnce(c *backend.Call, cached bool, use func(backend.Snapshot)) error {
+// readOnce returns errOvertaken if use could not read its rows, or has set Call.Overtaken.
+func (b *Backend) readOnce(c *backend.Call, cached bool, use func(backend.Snapshot)) (err error) {
 	record, err := b.read(c, cached)
 	if err != nil {
 		return err
 	}
 	s := SnapshotOf(record)
+	defer func() {
+		if c.Overtaken {
+			c.Overtaken = false
+			err = errOvertaken
+		}
+	}()
 	if s.Collections == nil {
 		use(s)
 		return nil

@@ -171,6 +171,17 @@ func (b *Backend) view(c *backend.Call, f func(*entity)) {
 }
 
 func (b *Backend) Read(c *backend.Call, _ bool, use func(backend.Snapshot)) error {
+	const maxRuns = 100
+	for range maxRuns {
+		c.Overtaken = false
+		if b.readOnce(c, use); !c.Overtaken {
+			return nil
+		}
+	}
+	return rpc.Errorf(rpc.Aborted, "%.128q keeps changing while Authorize reads other entities for %s; use a method", c.Key, c.Info.Method)
+}
+
+func (b *Backend) readOnce(c *backend.Call, use func(backend.Snapshot)) {
 	var s backend.Snapshot
 	b.view(c, func(e *entity) {
 		s.Version = e.version()
@@ -181,7 +192,6 @@ func (b *Backend) Read(c *backend.Call, _ bool, use func(backend.Snapshot)) erro
 	b.readers.Store(c, nil)
 	defer b.readers.Delete(c)
 	use(s)
-	return nil
 }
 
 func (b *Backend) SyncFeed(c *backend.Call, _ *feed.Subscriber) bool {

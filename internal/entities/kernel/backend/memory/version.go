@@ -21,6 +21,9 @@ func (b *Backend) Unchanged(_ context.Context, entities []backend.Known) ([]bool
 	unchanged := make([]bool, len(entities))
 	for i, known := range entities {
 		sh := b.ownShard(table.Partition(known.Key))
+		if known.Call != nil {
+			sh = b.shardOf(known.Call)
+		}
 		sh.mu.Lock()
 		e := sh.entities[known.Key]
 		if unchanged[i] = e.version() == known.Version; e != nil {

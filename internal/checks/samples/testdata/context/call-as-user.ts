@@ -1,0 +1,7 @@
+export declare function cookies(): Promise<{ get(name: string): { value: string } | undefined }>;
+
+type Handler = (
+  request: { cookies: { token?: string } },
+  response: { send(body: unknown): void },
+) => Promise<void>;
+export declare const app: { get(path: string, handler: Handler): void };

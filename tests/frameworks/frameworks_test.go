@@ -1,0 +1,25 @@
+//go:build process && linux
+
+// Package frameworks runs the clients inside real web frameworks, and over slow links.
+package frameworks
+
+import (
+	"testing"
+
+	"github.com/meshnode/meshnode/tests/fixture"
+)
+
+func TestMain(m *testing.M) { fixture.Main(m) }
+
+// FRAMEWORK_PYTHONS lists the bin folders of Pythons that have the frameworks.
+func TestFrameworks(t *testing.T) {
+	dir := fixture.NpmProject(t, "tests/frameworks")
+	fixture.MustExecute(t, "cp", "-aT", fixture.TypeScriptSDK(t), dir+"/node_modules/meshnode")
+	t.Setenv("MESHNODE_BINARY", fixture.Meshnode(t))
+	t.Setenv("PYTHONPATH", fixture.Path("sdk/python"))
+	t.Setenv("SLOW_LINK", fixture.Path("tests/tracker/link.js"))
+	t.Chdir(dir)
+	for _, file := range []string{"links.test.js", "servers.test.js"} {
+		t.Run(file, func(t *testing.T) { t.Log(fixture.MustExecute(t, "node", "--test-reporter", "spec", file)) })
+	}
+}

@@ -1,0 +1,3 @@
+rules:
+  - role: user
+    methods: [profile.Who]
