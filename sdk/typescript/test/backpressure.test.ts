@@ -31,7 +31,7 @@ test("100 slow steps run at once", async (t) => {
   const mesh = await start(t, [job], { faults: false });
   const runs = times(100, (i) => mesh.workflow(job, `r${i}`));
   await Promise.all(runs.map((run) => run.start()));
-  await Promise.all(runs.map((run) => run.result()));
+  for (const run of runs) await run.result();
 });
 
 test("a batch of 5,000 calls completes", async (t) => {

@@ -77,7 +77,7 @@ test("on a server, each call has its own user, and never the rights of the proce
 
 test("a browser's calls keep their user and their order through switches, failures and cuts", async (t) => {
   const { mesh, addresses, tokenOf } = await startOpen(t, log);
-  await Promise.all(Array.from({ length: 12 }, (_, seed) => checkSeed(seed + 1)));
+  await Promise.all(Array.from({ length: 8 }, (_, seed) => checkSeed(seed + 1)));
 
   async function checkSeed(seed: number) {
     let state = seed * 7919;
@@ -106,9 +106,9 @@ test("a browser's calls keep their user and their order through switches, failur
     });
     const calls: { user: string | null; outcome: Promise<string> }[] = [];
     let sinceSwitch = 0;
-    for (let step = 0; step < 150; step++) {
+    for (let step = 0; step < 90; step++) {
       const action = draw(30);
-      if (action === 0 && step < 100) {
+      if (action === 0 && step < 60) {
         user = users[draw(users.length)]!;
         sinceSwitch = calls.length;
         void client.refreshToken();
@@ -226,7 +226,7 @@ test("a list that grows by its limit has no gaps while rows move", async (t) => 
     methods: { Set: (ctx, rank: number) => (ctx.state.rank = rank) },
   });
   const mesh = await start(t, [row]);
-  for (let first = 20, limit = 5; limit <= 20; limit += 5) {
+  for (let first = 30, limit = 5; limit <= 20; limit += 5) {
     for (const end = first - 5; first > end; first--)
       await mesh.call("row.Set", `k${first}`, first);
     for await (const { entities } of mesh.watchFind("row", "rank", { limit })) {

@@ -17,7 +17,8 @@ import (
 
 // call is one call to an entity, and the driver of its machine. Only its own goroutine changes it.
 type call struct {
-	checksFirst bool // see Run.DeferCheck
+	checksFirst  bool   // see Run.DeferCheck
+	queryRequest []byte // takes the place of Request for a user's query of an in-memory entity
 
 	backend.Call
 	kind         *Kind

@@ -8,15 +8,13 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/relay"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // query runs the handler on the last committed state. It has no effects, so it needs no machine.
 func (c *call) query() (reply any, err error) {
-	if c.machine.explicit {
-		return nil, visibility.Errorf(rpc.InvalidArgument, "%s is a query, so it takes no idempotency key", c.Info.Method)
-	}
-	if !c.RelayAttempted {
-		c.kind.stats.queries.Add(1)
+	if err := c.beginQuery(); err != nil {
+		return nil, err
 	}
 	r := c.run
 	c.machine = machine{}
@@ -67,6 +65,21 @@ func (c *call) query() (reply any, err error) {
 		return nil, r.errQuery()
 	}
 	return r.reply, err
+}
+
+func (c *call) beginQuery() (err error) {
+	if c.machine.explicit {
+		return visibility.Errorf(rpc.InvalidArgument, "%s is a query, so it takes no idempotency key", c.Info.Method)
+	}
+	if !c.RelayAttempted {
+		c.kind.stats.queries.Add(1)
+	}
+	if c.Dedup == nil && c.Info.Caller.Role == rpc.RoleUser { // ConfirmCheck may make it run again.
+		if c.queryRequest, err = c.method.Spec.Request().Encode(nil, c.req, wire.MaxBody); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Query is the run of an observed query, before its handler.

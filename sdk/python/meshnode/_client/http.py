@@ -16,7 +16,6 @@ except ImportError as error:
 
 Response = aiohttp.ClientResponse
 WebSocket = aiohttp.ClientWebSocketResponse
-TEXT = aiohttp.WSMsgType.TEXT
 BROKEN = (aiohttp.ClientError, OSError, EOFError, ValueError)
 
 _MAX_IDLE_TIME = 10.0  # seconds; less than the node's, so that a call does not race with its close
@@ -29,19 +28,24 @@ class NotConnected(aiohttp.ClientError):
 class Connector(aiohttp.TCPConnector):
     """Tells a failure to connect from later ones, and needs no close at the end of the process."""
 
-    latest: asyncio.Transport | None = None
-
     async def connect(self, *args: Any, **options: Any) -> aiohttp.connector.Connection:
         try:
             connection = await super().connect(*args, **options)
         except (*BROKEN, asyncio.TimeoutError) as error:
             raise NotConnected(str(error) or "timed out") from error
         fork.connections.add(connection.protocol)
-        self.latest = connection.transport
         return connection
 
     def __del__(self, *_: Any) -> None:
         pass  # A forked child must not touch the loop of its parent.
+
+
+class _SocketConnector(Connector):
+    """Reveals the connection of one WebSocket."""
+
+    async def connect(self, *args: Any, **options: Any) -> aiohttp.connector.Connection:
+        self.connection = await super().connect(*args, **options)
+        return self.connection
 
 
 _shared: dict[asyncio.AbstractEventLoop, tuple[Connector, asyncio.Task[None]]] = {}
@@ -101,8 +105,10 @@ async def send(
         session.detach()
 
 
-async def upgrade(url: str, tls: ssl.SSLContext | None) -> tuple[WebSocket, asyncio.Transport]:
-    connector = Connector()
+async def upgrade(
+    url: str, tls: ssl.SSLContext | None
+) -> tuple[WebSocket, aiohttp.connector.Connection]:
+    connector = _SocketConnector()
     session = _session(connector, None)
     options: dict[str, Any] = {"ssl": tls} if tls else {}
     try:
@@ -112,5 +118,4 @@ async def upgrade(url: str, tls: ssl.SSLContext | None) -> tuple[WebSocket, asyn
         raise
     finally:
         session.detach()
-    assert connector.latest
-    return socket, connector.latest
+    return socket, connector.connection

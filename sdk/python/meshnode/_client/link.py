@@ -50,6 +50,7 @@ class Link:
         self.greeted: asyncio.Future[bool] = self._loop.create_future()  # False if it has failed
         self._endpoint = endpoint
         self._transport: asyncio.Transport | None = None
+        self._release: Callable[[], None] = lambda: None
         self._tasks = [start_detached(self._run())]
         self._unsent_lines = asyncio.Event()
         self._watches: dict[int, Callable[[Answer], None]] = {}  # each is in _calls too
@@ -130,9 +131,11 @@ class Link:
         from .http import BROKEN, start_detached, upgrade
 
         try:
-            socket, self._transport = await upgrade(
+            socket, connection = await upgrade(
                 self._endpoint.base + "/v1/connect", self._endpoint.tls
             )
+            self._transport = connection.transport
+            self._release = connection.close
             token, token_only, _ = self.bearer
             hello = {"token": token, "token_only": token_only, "unordered": True, "acks": True}
             self._send(json.dumps({"hello": hello}).encode())
@@ -242,6 +245,7 @@ class Link:
             self.greeted.set_result(False)
         if self._transport:
             self._transport.abort()
+            self._release()
         on_close(self)
         message = f"{self._endpoint.address}: the connection failed: {reason}"
         for id, answer in self._calls.items():

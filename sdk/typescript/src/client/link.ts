@@ -61,8 +61,8 @@ export class Link {
   /** Whether it takes no new operations, and closes after its last. */
   retired = false;
   greeted = false;
-  /** The ticks since the node's hello. */
-  age = 0;
+  /** Whether it has got a reply, or has lasted for a tick after the node's hello. */
+  hasWorked = false;
   /** Is called at the node's hello, and when it closes. */
   onChange: (() => void) | undefined;
   #closed = false;
@@ -231,7 +231,7 @@ export class Link {
       if (this.#operations.size === 0 && this.#idleTicks++ >= limit) this.close();
     }
     this.#lastTick = Date.now();
-    if (this.greeted) this.age++;
+    if (this.greeted) this.hasWorked = true;
     if (++this.#quietTicks === pingTicks) this.#send(`{"ping":1}`);
     if (this.#quietTicks === silentTicks) this.close(new Error("the node does not respond"));
   }
@@ -260,6 +260,7 @@ export class Link {
     if (line.id) {
       const operation = this.#operations.get(line.id);
       operation?.push(line, size);
+      this.hasWorked ||= "reply" in line;
       if (operation && ("reply" in line || line.error)) this.remove(operation);
       if (refusal === 503) {
         this.#noteUnavailable();

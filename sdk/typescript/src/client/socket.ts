@@ -40,7 +40,7 @@ export class Socket implements LinkOwner {
   /** Returns the current link, which may still be connecting. */
   link(bearer: Bearer): Link {
     if (!this.#link || this.#link.retired) {
-      this.#failures = this.#link?.age === 0 ? this.#failures + 1 : 0;
+      this.#failures = this.#link?.hasWorked === false ? this.#failures + 1 : 0;
       const round = Math.floor(this.#failures / this.addresses.length);
       const delay = this.#link ? Math.min(200 * 2 ** round, 5000) * Math.random() : 0;
       const link = new Link(
@@ -73,5 +73,6 @@ export class Socket implements LinkOwner {
 
   close() {
     for (const link of this.#open) link.close();
+    this.#link = undefined; // The next user connects at once.
   }
 }
