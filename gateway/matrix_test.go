@@ -106,7 +106,7 @@ func (v visitor) statusOf(text string) int {
 }
 
 func TestMatrixHasARowForEachRouteAndOperation(t *testing.T) {
-	reachNoEntity := []string{"getLiveness", "getReadiness", "connect", "socket hello", "socket token", "socket ping", "socket id", "socket cancel", "socket sync"}
+	reachNoEntity := []string{"getLiveness", "getReadiness", "connect", "socket hello", "socket token", "socket ping", "socket id", "socket cancel", "socket sync", "socket ack"}
 	var entrances []string
 	for _, rt := range newIdleGateway(t).private.router.Routes() {
 		if isForUsers(&rt) {

@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -54,7 +55,7 @@ func TestBackupAndRestore(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "backup")
 	expect("store backup "+file, 0, "wrote 0 entities, 0 rows, 0 call results and 3 messages")
-	expect("store backup -o json "+file, 0, `"messages": 3`)
+	origin := regexp.MustCompile(`\b[0-9a-f]{16}\b`).FindString(expect("store backup -o json "+file, 0, `"messages": 3`))
 	expect("store backup "+dir, cli.ExitUsage, "not a regular file")
 	expect("store restore --force --dry-run "+file, 0, "would delete 0 entities, 0 rows, 0 call results and 3 messages")
 	expect("store restore "+file, cli.ExitFailure, "not empty")
@@ -86,7 +87,8 @@ func TestBackupAndRestore(t *testing.T) {
 	expect("call mesh.Echo --key k --send --after 1h --id early", 0, "early")
 	expect("store backup "+file, cli.ExitFailure, "is a backup of the store")
 	expect("store restore "+file, cli.ExitFailure, "--force")
-	expect("store restore --force "+file, 0, "restored 0 entities, 0 rows, 0 call results and 3 messages")
+	expect("store restore --force "+file, cli.ExitFailure, "add --store-id "+origin)
+	expect("store restore --force --store-id "+origin+" "+file, 0, "restored 0 entities, 0 rows, 0 call results and 3 messages")
 	expect("queue show early", cli.ExitFailure, "no message")
 	wantFilled(expect)
 	expect("store backup --force "+file, 0, "3 messages")

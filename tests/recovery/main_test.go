@@ -133,7 +133,7 @@ func (s *site) want(got, pattern string) {
 func (s *site) await(script, pattern string) {
 	s.Helper()
 	var out []byte
-	testkit.EventuallyWithReason(s.T, 90*time.Second, func() bool {
+	testkit.EventuallyWithReason(s.T, testkit.Timeout, func() bool {
 		time.Sleep(200 * time.Millisecond) // Each attempt starts a process.
 		out, _ = s.command(script).CombinedOutput()
 		return regexp.MustCompile("(?s)" + pattern).Match(out)
@@ -151,7 +151,7 @@ func (s *site) interrupt(script, logged string) {
 	}
 	before := count()
 	p := fixture.Launch(s.T, "command", s.command(script+"\nsleep 600"))
-	testkit.Eventually(s.T, time.Minute, logged, func() bool { return count() > before })
+	testkit.Eventually(s.T, testkit.Timeout, logged, func() bool { return count() > before })
 	p.KillTree()
 }
 
@@ -190,7 +190,7 @@ func (s *site) request(method, path, body string) string {
 func (s *site) awaitWrite() int64 {
 	s.Helper()
 	before := s.acked.Load()
-	testkit.EventuallyWithReason(s.T, time.Minute, func() bool { return s.acked.Load() != before }, func() string { return s.call("counter/c/Add", "null") })
+	testkit.EventuallyWithReason(s.T, testkit.Timeout, func() bool { return s.acked.Load() != before }, func() string { return s.call("counter/c/Add", "null") })
 	return s.acked.Load()
 }
 

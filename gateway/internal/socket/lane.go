@@ -26,7 +26,8 @@ func (s *socket) enterLane(op *operation, line *callLine) error {
 	l := lane{wire.ServiceOf(line.Method), key}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if op.pipelined = line.Follows != nil; op.pipelined && *line.Follows && s.stopped[l.hash()] {
+	op.pipelined = line.Follows != nil
+	if op.pipelined && *line.Follows && s.stopped[l.hash()] {
 		return op.skip()
 	}
 	delete(s.stopped, l.hash())
@@ -57,7 +58,8 @@ func (s *socket) stopLaneLocked(failed *operation, err error) {
 	if s.stopped == nil {
 		s.stopped = map[uint64]bool{}
 	}
-	if s.stopped[failed.lane.hash()] = true; len(s.stopped) > maxStoppedLanes {
+	s.stopped[failed.lane.hash()] = true
+	if len(s.stopped) > maxStoppedLanes {
 		s.closeLocked(problem.New(http.StatusTooManyRequests, "calls to too many entities have failed on this socket; open another"))
 	}
 }

@@ -1,4 +1,5 @@
 import asyncio
+import contextvars
 import os
 import sys
 import time
@@ -153,6 +154,20 @@ class BackendTest(unittest.IsolatedAsyncioTestCase):
             with self.assertRaises(CallError) as refusal:
                 await self.client.with_token(token).call("scratch.Add", "k")
             self.assertEqual(refusal.exception.status, 401)
+
+    async def test_a_watch_keeps_the_token_of_its_creator(self) -> None:
+        token = contextvars.ContextVar[str]("token")
+        token.set("")
+        watch = self.client.with_token(token.get).watch("counter.Get", "k")
+        token.set("another")
+        with self.assertRaisesRegex(CallError, "empty or malformed"):
+            async for _ in watch:
+                break
+
+    async def test_the_timeout_includes_the_token_function(self) -> None:
+        client = self.client.with_token(lambda: asyncio.sleep(60, "late"))
+        with self.assertRaisesRegex(CallError, "token function has timed out"):
+            await client.call("counter.Add", "k", timeout=0.01)
 
     async def test_a_watch_shares_the_socket_and_survives_other_calls(self) -> None:
         async for count in self.client.watch("counter.Get", "watched"):

@@ -75,6 +75,31 @@ test("on a server, each call has its own user, and never the rights of the proce
   );
 });
 
+test("a server's ordered socket lends nobody the token of a concurrent request", async (t) => {
+  const { addresses, tokenOf } = await startOpen(t, log);
+  const request = new AsyncLocalStorage<any>();
+  const ann = await tokenOf("ann");
+  const forged = ann.replace(/[^.]*$/, "AAAA");
+  for (const tokens of [
+    [ann, undefined],
+    [undefined, ann],
+    [ann, forged],
+    [forged, ann],
+  ]) {
+    const client = new Client({
+      addresses,
+      socket: WebSocket,
+      retryFor: 300,
+      token: () => request.getStore(),
+    });
+    const outcomes = await Promise.allSettled(
+      tokens.map((token, i) => request.run(token, () => client.call("log.Who", `k${i}`))),
+    );
+    client.close();
+    assert.equal(outcomes[1 - tokens.indexOf(ann)]!.status, "rejected");
+  }
+});
+
 test("a browser's calls keep their user and their order through switches, failures and cuts", async (t) => {
   const { mesh, addresses, tokenOf } = await startOpen(t, log);
   await Promise.all(Array.from({ length: 8 }, (_, seed) => checkSeed(seed + 1)));

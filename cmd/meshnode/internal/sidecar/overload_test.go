@@ -32,7 +32,8 @@ func forBothApps(t *testing.T, test func(e *entityTest, n *node.Node)) {
 		"SDK": func(e *entityTest) *node.Node { return e.startSDKWith("a", 1, oneLine(overloadKinds)).Node },
 		"HTTP": func(e *entityTest) *node.Node {
 			// The node cannot see such an app's queue.
-			e.manifest.Store(`{"kinds": ` + strings.ReplaceAll(overloadKinds, `"Compute"`, `"Compute", "concurrency": 8`) + `}`)
+			e.manifest.Store(`{"kinds": [{"name": "counter", "storage": STORAGE, "methods": [{"name": "Compute", "concurrency": 8}]},
+				{"name": "job", "storage": STORAGE, "methods": [{"name": "Compute", "concurrency": 2}]}]}`)
 			return e.start("a")
 		},
 	} {

@@ -26,8 +26,8 @@ another store and you have not named that with --store-id.
 BACKUP is a file, an s3:// URL, or - for standard input. For the location of scheduled backups,
 it is the newest one there; if they come from several stores, choose one with --store-id.
 
-Until the restore is complete, the nodes are not ready, reject calls to durable entities and deliver no messages. If
-it is interrupted, run it again with the same file.`
+Until the restore is complete, the nodes are not ready, reject calls to durable entities and deliver
+no messages. If it is interrupted, run it again with the same file.`
 
 const restoreExample = `  meshnode store restore mesh.backup
   meshnode store restore s3://acme-backups/shop --identity backup.key --before 2h --dry-run`

@@ -169,7 +169,7 @@ type Snapshot struct {
 
 // Known is an entity with the Version of a Snapshot that Read has returned.
 type Known struct {
-	Call    *Call // that has read it, if that may have been on a fallback owner
+	Call    *Call // the reading call, which selects the shard on a fallback owner; may be nil
 	Key     string
 	Version store.Version
 }

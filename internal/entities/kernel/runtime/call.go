@@ -17,9 +17,6 @@ import (
 
 // call is one call to an entity, and the driver of its machine. Only its own goroutine changes it.
 type call struct {
-	checksFirst  bool   // see Run.DeferCheck
-	queryRequest []byte // takes the place of Request for a user's query of an in-memory entity
-
 	backend.Call
 	kind         *Kind
 	method       *Method
@@ -30,8 +27,10 @@ type call struct {
 	finishStream func()         // see Streams.BeginStream; may be nil
 	serial       atomic.Uint64  // identifies a call without an id; 0 until Run.CallID needs it
 	charged      int32          // the bytes that chargeOutcome has counted
+	checksFirst  bool           // see Run.DeferCheck
 	batch        batchPlace
-	first        Run // saves an allocation
+	queryRequest *[]byte // takes the place of Request for a user's query of an in-memory entity
+	first        Run     // saves an allocation
 }
 
 // Serve serves a call of a method or a query. ctx has its rpc.Info.

@@ -40,15 +40,18 @@ func (r *Run) ConfirmCheck() error {
 		return nil
 	}
 	unchanged, err := c.kind.backend.Unchanged(c, []backend.Known{{Call: &c.Call, Key: c.Key, Version: r.input.Version}})
-	if err == nil && unchanged[0] {
+	if err != nil {
+		return rpc.Errorf(rpc.Unavailable, "cannot confirm the authorization for %s: %v", c, err)
+	}
+	if unchanged[0] {
 		return nil
 	}
-	c.Overtaken = err == nil
+	c.Overtaken = true
 	c.checksFirst = true
 	return rpc.Errorf(rpc.Unavailable, "%s may have changed while its caller was checked", c)
 }
 
-// DeferCheck reports whether the handler may make the check by itself. ConfirmCheck then follows the handler. A commit may
+// DeferCheck tries to leave the check to the handler, and reports whether it did. ConfirmCheck then follows the handler. A commit may
 // overtake a slow handler every time, so a query that runs again is checked first.
 func (r *Run) DeferCheck() bool {
 	r.checkDeferred = !r.call.method.Query || !r.call.checksFirst

@@ -75,11 +75,10 @@ func (c *call) beginQuery() (err error) {
 		c.kind.stats.queries.Add(1)
 	}
 	if c.Dedup == nil && c.Info.Caller.Role == rpc.RoleUser { // ConfirmCheck may make it run again.
-		if c.queryRequest, err = c.method.Spec.Request().Encode(nil, c.req, wire.MaxBody); err != nil {
-			return err
-		}
+		c.queryRequest = new([]byte)
+		*c.queryRequest, err = c.method.Spec.Request().Encode(nil, c.req, wire.MaxBody)
 	}
-	return nil
+	return err
 }
 
 // Query is the run of an observed query, before its handler.

@@ -241,9 +241,11 @@ func (r *Run) commit() (*backend.Pending, error) {
 // request returns the request for the next run.
 func (c *call) request() (_ any, err error) {
 	if c.req == nil {
-		encoded := c.queryRequest
+		var encoded []byte
 		if c.Dedup != nil {
 			encoded = c.Request
+		} else if c.queryRequest != nil {
+			encoded = *c.queryRequest
 		}
 		if c.req, err = c.method.Spec.Request().Decode(encoded); err != nil {
 			return nil, rpc.Errorf(rpc.Internal, "the request of %s does not survive encoding: %v", c.Info.Method, err)

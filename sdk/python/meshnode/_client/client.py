@@ -82,7 +82,7 @@ class AsyncClient:
     ) -> None:
         if token is ABSENT and addresses is None:  # The app's token is valid only at its own node.
             token = os.environ.get("MESHNODE_APP_TOKEN") or ABSENT
-        self._caller = Caller(token, token_only=False).another
+        self._caller = Caller(token, token_only=False).for_request
         self._nodes = Nodes(addresses, tls, socket)
         self._requests = Requests(self._nodes, timeout, retry_for, retry_budget)
 
@@ -94,7 +94,7 @@ class AsyncClient:
         view = object.__new__(AsyncClient)
         view._nodes = self._nodes
         view._requests = self._requests
-        view._caller = Caller(token, token_only=True).another
+        view._caller = Caller(token, token_only=True).for_request
         return view
 
     @property

@@ -75,7 +75,7 @@ class Requests:
         await self._prepare(request)
         timeout = self._timeout if timeout is None else timeout
         start = time.monotonic()
-        bearer = await caller.bearer()  # before any wait
+        bearer = await caller.bearer(timeout)  # before any wait
         pool = self._nodes.pool()
         with self._budget.backlog:
             # A handler's call must not queue behind the call that runs the handler.
@@ -98,7 +98,9 @@ class Requests:
             attempts.extend_to(self._budget.backlog.shrank_at + self._retry_for)
             endpoint = attempts.next_endpoint()
             try:
-                bearer = bearer or await attempts.caller.bearer()
+                bearer = bearer or await attempts.caller.bearer(
+                    attempts.deadline - time.monotonic()
+                )
                 answer = await self._over_socket(attempts, slots.get(endpoint), bearer)
                 if answer is None:
                     answer = [line async for line in _over_http(attempts, endpoint, bearer)][-1]
@@ -152,7 +154,7 @@ class Requests:
                 streamed = False
                 try:
                     async with aclosing(
-                        _over_http(attempts, attempts.next_endpoint(), await caller.bearer())
+                        _over_http(attempts, attempts.next_endpoint(), await caller.bearer(timeout))
                     ) as lines:
                         async for line in lines:
                             streamed = True

@@ -5,15 +5,17 @@ import base64
 import inspect
 import json
 from collections.abc import Awaitable, Callable
-from contextvars import ContextVar
+from contextvars import Context, ContextVar, copy_context
 from typing import Any, NamedTuple
 
 from .._common.errors import CallError
 from .._common.json import ABSENT
+from .._entity.context import running_loop
 
 Token = str | Callable[[], str | Awaitable[str | None] | None] | None
 
 _ANONYMOUS = "(anonymous)"
+_MAX_WAIT = 10.0  # seconds, for the token function
 # These describe a token or a sign-in, in the standards and at the large providers.
 _VOLATILE_CLAIMS = {
     *("exp", "iat", "nbf", "jti", "nonce", "at_hash", "c_hash", "auth_time", "sid"),
@@ -48,18 +50,26 @@ class Caller:
         self.renewable = callable(source)
         self._source = source
         self._token_only = token_only or self.renewable
-        self._first = Bearer() if source is ABSENT else None
+                self._first = Bearer() if source is ABSENT else None
+        self._context = copy_context() if self.renewable else None
+        self._early: list[Any] = []  # what the function has returned before the first attempt
 
-    def another(self) -> "Caller":
-        return Caller(self._source, True) if self.renewable else self
+    def for_request(self) -> "Caller":
+        """Return the caller of a request that is made now, whoever may await or iterate it."""
+        if not callable(self._source):
+            return self
+        caller = Caller(self._source, True)
+        if not running_loop() and not inspect.iscoroutinefunction(self._source):
+            caller._early.append(self._source())  # It may read a thread-local.
+        return caller
 
-    async def bearer(self) -> Bearer:
+    async def bearer(self, timeout: float | None = None) -> Bearer:
         """Return the token for the next attempt. Only the first raises the function's own error."""
         if not self._first:
-            self._first = await self._ask()
+            self._first = await self._ask(timeout)
         elif self.renewable:
             try:
-                renewed = await self._ask()
+                renewed = await self._ask(timeout)
             except Exception as error:
                 raise CallError(f"the token function failed: {error}", "not-executed") from error
             if renewed.user != self._first.user:
@@ -68,14 +78,29 @@ class Caller:
             return renewed
         return self._first
 
-    async def _ask(self) -> Bearer:
-        token: Any = self._source
-        if callable(token):
-            is_async = inspect.iscoroutinefunction(token)
-            token = token() if is_async else await run_blocking.get()(token)
+    async def _call_function(self, function: Any, context: Context) -> Any:
+        if self._early:
+            token = self._early.pop()
+        elif inspect.iscoroutinefunction(function):
+            token = function()
+        else:
+            token = await run_blocking.get()(lambda: context.run(function))
         if inspect.isawaitable(token):
-            token = await token
-        if token is None:
+            token = await context.run(asyncio.ensure_future, token)
+        return token
+
+    async def _ask(self, timeout: float | None) -> Bearer:
+        token: Any = self._source
+        if self._context is not None:
+            asking = asyncio.ensure_future(self._call_function(token, self._context.copy()))
+            try:
+                await asyncio.wait([asking], timeout=min(timeout or _MAX_WAIT, _MAX_WAIT))
+                if not asking.done():
+                    raise CallError("the token function has timed out", "not-executed")
+            finally:
+                asking.cancel()
+            token = asking.result()
+if token is None:
             return Bearer(_ANONYMOUS, True, _ANONYMOUS)
         text = token.strip() if isinstance(token, str) else ""
         if not (text and text.isascii() and text.isprintable()):

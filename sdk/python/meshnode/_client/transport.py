@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import importlib
 import json
 import math
 import os
@@ -100,10 +101,10 @@ class Endpoint:
         if url.scheme not in ("http", "https") or not url.hostname:
             raise ValueError(f"address {address}: want a URL such as http://127.0.0.1:7180")
         self.base = f"{url.scheme}://{url.netloc}{url.path.rstrip('/')}"
-        self.tls = None
-        if url.scheme == "https":
-            self.tls = tls or _default_tls(os.environ.get("SSL_CERT_FILE"))
-        self.monitored = monitored
+                self._tls = tls
+        if tls:  # Once gevent has patched ssl, a newly imported aiohttp would reject it.
+            importlib.import_module(".http", __package__)
+self.monitored = monitored
         self._probe: asyncio.Task[bool] | None = None
         self.clock_offset = 0.0
         """How many seconds the store's clock is ahead, if the node has had to say so."""
@@ -134,11 +135,18 @@ class Endpoint:
         finally:
             asking.cancel()
 
+    @property
+    def tls(self) -> ssl.SSLContext | None:
+        """The default is created late, because gevent may patch ssl after a fork."""
+        if self.base.startswith("https:"):
+            return self._tls or _default_tls(os.environ.get("SSL_CERT_FILE"))
+        return None
+
     async def _limited(self, read: Awaitable[T], timeout: float | None, watched: bool) -> T:
         """Is not asyncio.wait_for, which can swallow a cancellation before Python 3.12."""
         if timeout is None and not watched:
             return await read
-        deadline = time.monotonic() + (timeout or math.inf)
+        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
         task: asyncio.Future[Any] = asyncio.ensure_future(read)
         silence: asyncio.Future[Any] | None = None
         try:

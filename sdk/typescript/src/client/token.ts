@@ -41,7 +41,7 @@ export type Callers = () => Caller;
 /**
  * Who makes one call, watch or subscription.
  *
- * Invariant: all tokens that it returns have the identity under which that was made.
+ * Invariant: all tokens that it returns have the identity that started the operation.
  */
 export interface Caller {
   /** Returns the token for the next attempt. */
@@ -75,7 +75,7 @@ export function ownRights(): Callers {
   return () => caller;
 }
 
-/** Returns the callers of a server, which shares nothing between them. */
+/** Returns a server's callers: one per request for a token function, otherwise a shared one. */
 export function callersOf(source: TokenSource | undefined, tokenOnly: boolean): Callers {
   if (typeof source === "function") return () => requestCaller(source);
   let bearer: Bearer | undefined;
@@ -153,12 +153,17 @@ export class Session {
     const period = this.#period;
     const asked = period.identity === undefined ? (this.#latest ?? this.#ask()) : undefined;
     const isOther = () => period.identity !== this.#known?.identity;
+    const inContext = transports.backend?.bind(this.source) ?? this.source;
     let attempts = 0;
     const bearer = async () => {
-      const own = attempts++ === 0 ? await asked : undefined;
+      let own = attempts++ === 0 ? await asked : undefined;
+      // On a server, the current token may be that of another request, and claims can be forged.
+      if (!this.inBrowser) own ??= await askForRetry(inContext, true);
       const current = await this.current();
-      if (isOther()) throw switchedError("not-executed"); // also if its user was never known
-      return this.inBrowser ? current : (own ?? current);
+      const sent = this.inBrowser ? current : own!;
+      // A period whose user was never known counts as another's.
+      if (isOther() || sent.identity !== period.identity) throw switchedError("not-executed");
+      return sent;
     };
     const checkCurrent = () => {
       if (period.identity !== undefined && isOther()) throw switchedError("not-executed");

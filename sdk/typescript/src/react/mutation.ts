@@ -79,9 +79,9 @@ async function withGuesses(
 ) {
   const guesses = new Map<Guess, Entry>();
   try {
-    const reply = await call((query, key, change) => {
+    const reply = await call((query, queryKey, change) => {
       for (const entry of store.entries.values()) {
-        const apply = changeOf(entry, query, key, change);
+        const apply = changeOf(entry, query, queryKey, change);
         if (!apply) continue;
         holdForRebase(store, method, key, entry);
         const guess = { apply, confirmed: false };

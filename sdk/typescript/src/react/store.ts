@@ -31,7 +31,7 @@ export const loadingState: QueryState<never> = {
 const maxHidden = 300; // for which guesses may hide newer results before a rebase begins
 const maxRebase = 1000; // for which that may hold calls back
 
-/** Waits until no call with a guess is in flight. The result then has all earlier ones, and no other. */
+/** Waits, up to `maxRebase`, until no call with a guess is in flight. The result then has all earlier ones, and no other. */
 interface Rebase {
   earlier: Set<Guess>;
   done: Promise<void>;

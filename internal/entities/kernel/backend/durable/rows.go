@@ -114,7 +114,7 @@ func (b *Backend) Read(c *backend.Call, cached bool, use func(backend.Snapshot))
 		b.cfg.Stats.Overtaken.Add(1)
 		if heldRuns == maxHeldRuns {
 			return rpc.Errorf(rpc.Aborted,
-				"%s %.128q keeps changing while %s reads its rows, or Authorize other entities; read them within %v, or use a method",
+				"%s %.128q keeps changing while %s reads its rows, or while Authorize reads other entities; read them within %v, or use a method",
 				b.cfg.Kind, c.Key, c.Info.Method, maxHold)
 		}
 		err = b.readHeld(c, use)
