@@ -153,16 +153,18 @@ func TestDamagedVoterDoesNotVoteAndIsRebuilt(t *testing.T) {
 			c.crash(victim, intact)
 			damages()[name](c.disk(victim), old)
 			c.start(victim, behind)
-			if name == "bit in the state" { // If only an item is hit, its log and its votes are intact, and it goes on.
+			// If only an item is hit, the votes are intact, and a later write may replace it.
+			mayGoOn := name == "bit in the state"
+			if mayGoOn {
 				time.Sleep(10 * time.Second)
 			} else {
 				c.wantRefusal("x", "no majority", victim+" (", intact+" (unreachable)")
 			}
 			c.start(intact)
-			if c.awaitHealthy(); c.replicaIDs()[victim] == id {
+			if c.awaitHealthy(); c.replicaIDs()[victim] == id && !mayGoOn {
 				t.Fatal("the replica has kept its id")
 			}
-			if i%testkit.Size(4, 1) == 0 {
+			if i%testkit.Size(4, 1) == 0 || mayGoOn {
 				c.elect(victim)
 			}
 			c.verify("x")

@@ -100,9 +100,6 @@ func (e InvalidEffects) Error() string { return e.Err.Error() }
 
 // Call is what a backend knows about a call.
 type Call struct {
-	// Overtaken makes Backend.Read call its function again, because a commit has followed the state that it got.
-	Overtaken bool
-
 	context.Context
 	Info   *rpc.Info
 	Key    string
@@ -116,8 +113,10 @@ type Call struct {
 	Deduplicated bool
 	// RelayAttempted means that the call has met a state of a newer schema, and has left its turn for a member that can read it.
 	RelayAttempted bool
-	loadMillis     atomic.Int32
-	*Dedup         // nil for an in-memory kind
+	// Overtaken makes Backend.Read call its function again, because a commit has followed the state that it got.
+	Overtaken  bool
+	loadMillis atomic.Int32
+	*Dedup     // nil for an in-memory kind
 }
 
 // AddLoadWait records a wait for a read of the store. It is safe for concurrent use.

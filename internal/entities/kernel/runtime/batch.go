@@ -9,17 +9,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// batchPlace orders a call among the others that deliver a batch of messages (see message.Receipt). A message
-// enters the mailbox once its predecessor has run. So they share commits, and yet a direct call waits for
-// at most one of them.
-//
-// Invariant: a message runs only on a state that has consumed its predecessor. That state may be uncommitted;
-// if it is rolled back, so is the message.
-type batchPlace struct {
-	predecessor *backend.Pending // the commit that consumes it; nil for the first message
-	notified    bool             // the successor
-}
-
 // batchLinks connects the calls of consecutive messages, which arrive in any order. The zero value is empty.
 //
 // Invariant: a link is in open from the arrival of one call to that of the other, for at most message.BatchWait.
@@ -74,18 +63,18 @@ func (c *call) awaitPredecessor() error {
 	timeout := time.NewTimer(message.BatchWait)
 	defer timeout.Stop()
 	select {
-	case c.batch.predecessor = <-c.kind.batches.join(linkID{c.Key, c.Receipt.Batch, int(c.Receipt.Index)}):
+	case c.predecessor = <-c.kind.batches.join(linkID{c.Key, c.Receipt.Batch, int(c.Receipt.Index)}):
 	case <-timeout.C:
 	case <-c.Done():
 	}
-	if c.batch.predecessor == nil {
+	if c.predecessor == nil {
 		return c.errPostponed()
 	}
 	if int(c.Receipt.Index)%window != 0 && !c.borrows() { // a transaction is in no pipeline, so it would miss a rollback
 		return nil
 	}
 	select {
-	case <-c.batch.predecessor.Done:
+	case <-c.predecessor.Done:
 		return nil
 	case <-timeout.C:
 	case <-c.Done():
@@ -96,7 +85,7 @@ func (c *call) awaitPredecessor() error {
 // checkPredecessor fails if the predecessor was rolled back. Call it after Begin: a later rollback makes the
 // run stale.
 func (c *call) checkPredecessor() error {
-	if commit := c.batch.predecessor; commit != nil {
+	if commit := c.predecessor; commit != nil {
 		select {
 		case <-commit.Done:
 			if commit.Err != nil {
@@ -110,10 +99,10 @@ func (c *call) checkPredecessor() error {
 
 // notifySuccessor passes on the commit that consumes the call's message. Only the first one counts.
 func (c *call) notifySuccessor(commit *backend.Pending) {
-	if !c.machine.message || !c.Receipt.More || c.batch.notified {
+	if !c.machine.message || !c.Receipt.More || c.notifiedSuccessor {
 		return
 	}
-	c.batch.notified = true
+	c.notifiedSuccessor = true
 	select {
 	case c.kind.batches.join(linkID{c.Key, c.Receipt.Batch, int(c.Receipt.Index) + 1}) <- commit:
 	default: // a duplicate of this call has opened the link
@@ -133,7 +122,7 @@ func (c *call) notifyIfCommitted(commit *backend.Pending) {
 
 func (c *call) leaveBatch() {
 	c.notifySuccessor(nil)
-	c.batch.predecessor = nil // or the last call would retain the states of all
+	c.predecessor = nil // or the last call would retain the states of all
 }
 
 func (c *call) errPostponed() error {

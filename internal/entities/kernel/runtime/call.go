@@ -21,16 +21,18 @@ type call struct {
 	kind         *Kind
 	method       *Method
 	machine      machine
-	req          any            // nil once a run has consumed it
+	req          any            // nil once a run has consumed it, unless it is an encodedRequest
 	entity       backend.Entity // nil before the first turn, in a query, and with participants
 	run          *Run           // the latest one
 	finishStream func()         // see Streams.BeginStream; may be nil
 	serial       atomic.Uint64  // identifies a call without an id; 0 until Run.CallID needs it
 	charged      int32          // the bytes that chargeOutcome has counted
-	checksFirst  bool           // see Run.DeferCheck
-	batch        batchPlace
-	queryRequest *[]byte // takes the place of Request for a user's query of an in-memory entity
-	first        Run     // saves an allocation
+	// See Run.DeferCheck.
+	checksFirst, checkDeferred bool
+	// These place a message in its batch. predecessor is the commit that consumes the previous one; nil for the first.
+	notifiedSuccessor bool
+	predecessor       *backend.Pending
+	first             Run // saves an allocation
 }
 
 // Serve serves a call of a method or a query. ctx has its rpc.Info.

@@ -54,8 +54,8 @@ func (r *Run) ConfirmCheck() error {
 // DeferCheck tries to leave the check to the handler, and reports whether it did. ConfirmCheck then follows the handler. A commit may
 // overtake a slow handler every time, so a query that runs again is checked first.
 func (r *Run) DeferCheck() bool {
-	r.checkDeferred = !r.call.method.Query || !r.call.checksFirst
-	return r.checkDeferred
+	r.call.checkDeferred = !r.call.method.Query || !r.call.checksFirst
+	return r.call.checkDeferred
 }
 
 // Reject keeps the outcome of the run's call from being stored, and returns err, which the caller must return. In a

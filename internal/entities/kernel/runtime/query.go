@@ -44,7 +44,8 @@ func (c *call) query() (reply any, err error) {
 		default:
 			err = r.invoke()
 		}
-		if r.checkDeferred {
+		if c.checkDeferred {
+			c.checkDeferred = false
 			err = cmp.Or(r.ConfirmCheck(), err) // An error can reveal the state too.
 		}
 	}
@@ -75,11 +76,15 @@ func (c *call) beginQuery() (err error) {
 		c.kind.stats.queries.Add(1)
 	}
 	if c.Dedup == nil && c.Info.Caller.Role == rpc.RoleUser { // ConfirmCheck may make it run again.
-		c.queryRequest = new([]byte)
-		*c.queryRequest, err = c.method.Spec.Request().Encode(nil, c.req, wire.MaxBody)
+		var encoded []byte
+		encoded, err = c.method.Spec.Request().Encode(nil, c.req, wire.MaxBody)
+		c.req = encodedRequest(encoded)
 	}
 	return err
 }
+
+// encodedRequest takes the place of Call.Request for a user's query of an in-memory entity. Each run decodes it.
+type encodedRequest []byte
 
 // Query is the run of an observed query, before its handler.
 type Query struct{ *Run }

@@ -42,9 +42,9 @@ type Run struct {
 	wroteRows     bool
 	effectInQuery bool // fails the query, even if its handler ignores the error
 
-	prechecked    bool // see Query.Precheck
-	checkDeferred bool // see DeferCheck
-	replaced      bool // see SystemRun.Replace
+	prechecked bool // see Query.Precheck
+
+	replaced bool // see SystemRun.Replace
 }
 
 func (r *Run) Deadline() (time.Time, bool) { return r.call.Deadline() }
@@ -240,14 +240,11 @@ func (r *Run) commit() (*backend.Pending, error) {
 
 // request returns the request for the next run.
 func (c *call) request() (_ any, err error) {
+	if encoded, ok := c.req.(encodedRequest); ok {
+		return c.method.Spec.Request().Decode(encoded)
+	}
 	if c.req == nil {
-		var encoded []byte
-		if c.Dedup != nil {
-			encoded = c.Request
-		} else if c.queryRequest != nil {
-			encoded = *c.queryRequest
-		}
-		if c.req, err = c.method.Spec.Request().Decode(encoded); err != nil {
+		if c.req, err = c.method.Spec.Request().Decode(c.Request); err != nil {
 			return nil, rpc.Errorf(rpc.Internal, "the request of %s does not survive encoding: %v", c.Info.Method, err)
 		}
 	}
@@ -259,7 +256,9 @@ func (r *Run) invoke() (err error) {
 	if err != nil {
 		return err
 	}
-	r.call.req = nil // the handler may modify it
+	if _, isEncoded := r.call.req.(encodedRequest); !isEncoded {
+		r.call.req = nil // the handler may modify it
+	}
 	if r.call.kind.host.faults {
 		r.input.Cache = nil
 	}

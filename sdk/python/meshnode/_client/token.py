@@ -50,7 +50,7 @@ class Caller:
         self.renewable = callable(source)
         self._source = source
         self._token_only = token_only or self.renewable
-                self._first = Bearer() if source is ABSENT else None
+        self._first = Bearer() if source is ABSENT else None
         self._context = copy_context() if self.renewable else None
         self._early: list[Any] = []  # what the function has returned before the first attempt
 
@@ -100,7 +100,7 @@ class Caller:
             finally:
                 asking.cancel()
             token = asking.result()
-if token is None:
+        if token is None:
             return Bearer(_ANONYMOUS, True, _ANONYMOUS)
         text = token.strip() if isinstance(token, str) else ""
         if not (text and text.isascii() and text.isprintable()):

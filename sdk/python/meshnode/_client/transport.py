@@ -101,10 +101,10 @@ class Endpoint:
         if url.scheme not in ("http", "https") or not url.hostname:
             raise ValueError(f"address {address}: want a URL such as http://127.0.0.1:7180")
         self.base = f"{url.scheme}://{url.netloc}{url.path.rstrip('/')}"
-                self._tls = tls
+        self._tls = tls
         if tls:  # Once gevent has patched ssl, a newly imported aiohttp would reject it.
             importlib.import_module(".http", __package__)
-self.monitored = monitored
+        self.monitored = monitored
         self._probe: asyncio.Task[bool] | None = None
         self.clock_offset = 0.0
         """How many seconds the store's clock is ahead, if the node has had to say so."""
