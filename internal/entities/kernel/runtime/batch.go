@@ -9,6 +9,13 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
+// This file orders a call among the others that deliver a batch of messages (see message.Receipt). A message
+// enters the mailbox once its predecessor has run. So they share commits, and yet a direct call waits for
+// at most one of them.
+//
+// Invariant: a message runs only on a state that has consumed its predecessor. That state may be uncommitted;
+// if it is rolled back, so is the message.
+
 // batchLinks connects the calls of consecutive messages, which arrive in any order. The zero value is empty.
 //
 // Invariant: a link is in open from the arrival of one call to that of the other, for at most message.BatchWait.
