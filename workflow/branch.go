@@ -1,16 +1,13 @@
 package workflow
 
 import (
-	"cmp"
 	"errors"
-	"maps"
 	"reflect"
 	"slices"
 	"strconv"
 
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // branch is a concurrent part of a run, and has one coroutine. The root is the workflow's function.
@@ -32,6 +29,12 @@ type branch struct {
 	// err is final once it has ended. observed means that the function has asked for it.
 	err      error
 	observed bool
+	// interrupted means that an operation was canceled in it, or in a branch whose result it has used.
+	interrupted bool
+	// shieldFailed is the same for the failure of a shielded operation.
+	shieldFailed bool
+	// nested has the outcomes of each Race and All that has failed in it.
+	nested []BranchOutcome
 	// failed has its children whose errors nobody had asked for when they ended.
 	failed []*branch
 
@@ -74,7 +77,11 @@ func (b *branch) nextName(kind string) string {
 }
 
 // noteResult follows each operation of b.
-func (b *branch) noteResult(e *machine.Event) {
+func (b *branch) noteResult(e *machine.Event, shielded bool) {
+	if e.Error != nil {
+		b.interrupted = b.interrupted || e.Error.Canceled
+		b.shieldFailed = b.shieldFailed || shielded && !e.Error.Canceled
+	}
 	b.pending = ""
 	b.operations++
 	b.last = e
@@ -112,17 +119,19 @@ func (in *instance) open(b *branch, fn func() error, returned, ended func()) {
 			in.cancel(b)
 			in.await(c, func() bool { return len(b.children) == 0 })
 		}
-		b.end()
+		b.end(in)
 		ended()
 	})
 }
 
 // end passes on the error of a child that nobody has asked for, which would otherwise vanish.
-func (b *branch) end() {
+func (b *branch) end(in *instance) {
 	b.ended = true
 	for _, child := range b.failed {
-		if _, continues := errors.AsType[continueError](b.err); !child.observed && (b.err == nil || continues) {
+		_, continues := errors.AsType[continueError](b.err)
+		if !child.observed && (b.err == nil || continues || !isFailure(b.err) && in.patched(outcomesPatch)) {
 			b.err = child.err
+			b.use(child)
 		}
 	}
 	if p := b.parent; p != nil {
@@ -196,6 +205,7 @@ func (f *Future[T]) Result() (value T, _ error) {
 		return value, ErrCanceled
 	}
 	b.observed = true
+	c.branch.use(b)
 	delete(f.in.unread, b)
 	return f.value, b.err
 }
@@ -209,126 +219,14 @@ func (f *Future[T]) Cancel() error {
 	f.in.cancel(b)
 	f.in.await(c, func() bool { return b.ended })
 	if isFailure(b.err) {
+		c.branch.use(b)
 		return b.err
 	}
 	return nil
 }
 
-// Branches names the functions of a Race.
-type Branches[T any] map[string]func(run *Run) (T, error)
-
-// Winner is the result of Race.
-type Winner[T any] struct {
-	Name   string
-	Value  T
-	Losers map[string]Loser[T]
-}
-
-// Loser is the outcome of a branch that has lost a Race. Its Err is usually ErrCanceled. It is nil if a step or a call that
-// was under way has still let it finish.
-type Loser[T any] struct {
-	Value T
-	Err   error
-	// Signals are those that it had taken already.
-	Signals []TakenSignal
-}
-
-// TakenSignal is a signal that a Loser has taken.
-type TakenSignal struct {
-	Name  string
-	value wf.Value
-}
-
-// Decode stores the signal's value in the variable that v points to.
-func (s TakenSignal) Decode(v any) error { return rpc.Decode(s.value, v) }
-
-// Race runs each function in a branch. Once one has returned, it cancels the others, and waits until they have ended. Its
-// error is that of the winner. The branches start in the order of their names.
-func Race[T any](run *Run, branches Branches[T]) (Winner[T], error) {
-	in := run.in
-	c := in.enter()
-	if len(branches) == 0 {
-		in.exitInvalid("workflow.Race needs at least one branch")
-	}
-	prefix := c.branch.nextName("race") + "/"
-	names := slices.Sorted(maps.Keys(branches))
-	futures := make([]*Future[T], len(names))
-	var first *branch
-	for i, name := range names {
-		futures[i] = newFuture(run, c.branch, prefix+name, branches[name], func(b *branch) {
-			first = cmp.Or(first, b)
-			cancelOthers(futures, first)
-		})
-		futures[i].branch.observed = true
-		futures[i].branch.keepsSignals = true
-	}
-	in.await(c, func() bool { return !slices.ContainsFunc(futures, (*Future[T]).isOpen) })
-
-	winner := Winner[T]{Losers: map[string]Loser[T]{}}
-	for i, f := range futures {
-		if f.branch == first {
-			winner.Name = names[i]
-			winner.Value = f.value
-			continue
-		}
-		winner.Losers[names[i]] = Loser[T]{Value: f.value, Err: f.branch.err, Signals: f.branch.signals}
-		if first.err == nil { // The function gets those signals here, so they must not return to the inbox too.
-			maps.DeleteFunc(in.unread, func(b *branch, _ bool) bool { return f.branch.contains(b) })
-		}
-	}
-	return winner, first.err
-}
-
-func (f *Future[T]) isOpen() bool { return !f.branch.ended }
-
-func cancelOthers[T any](futures []*Future[T], except *branch) {
-	for _, f := range futures {
-		if f.branch != except {
-			f.in.cancel(f.branch)
-		}
-	}
-}
-
-// All calls fn for each item in a branch, at most concurrency at once, or all at once if that is 0. It returns their
-// values in the order of the items.
-//
-// After a failure it starts no more, cancels the rest, and waits until they have ended. It then returns the first error,
-// together with the values so far. So a compensation follows all that it undoes.
-func All[Item, T any](run *Run, items []Item, concurrency int, fn func(run *Run, item Item) (T, error)) ([]T, error) {
-	in := run.in
-	c := in.enter()
-	defer in.leave(c)
-	if concurrency < 0 {
-		in.exitInvalid("workflow.All has a concurrency of %d; want 0 or more", concurrency)
-	}
-	prefix := c.branch.nextName("all") + "/"
-	values := make([]T, len(items))
-	var open []*Future[T]
-	var failure error
-	check := func(b *branch) {
-		if b.err != nil && (failure == nil || isFailure(b.err) && !isFailure(failure)) {
-			failure = b.err
-			cancelOthers(open, b)
-		}
-	}
-	hasEnded := func(f *Future[T]) bool { return f.branch.ended }
-
-	for next := 0; len(open) > 0 || next < len(items) && failure == nil; {
-		for ; next < len(items) && failure == nil && len(open) < cmp.Or(concurrency, len(items)); next++ {
-			i := next
-			f := newFuture(run, c.branch, prefix+strconv.Itoa(i), func(run *Run) (_ T, err error) {
-				values[i], err = fn(run, items[i])
-				return values[i], err
-			}, check)
-			f.branch.observed = true
-			open = append(open, f)
-		}
-		in.await(c, func() bool { return slices.ContainsFunc(open, hasEnded) })
-		in.enter()
-		for _, f := range open {
-			check(f.branch) // One of its own branches may have failed it.
-		}
-		open = slices.DeleteFunc(open, hasEnded)
-	}
-	return values, failure
+// use notes that b depends on the result of another branch.
+func (b *branch) use(other *branch) {
+	b.interrupted = b.interrupted || other.interrupted
+	b.shieldFailed = b.shieldFailed || other.shieldFailed
 }

@@ -30,7 +30,7 @@ type Runs struct {
 	Only []string
 }
 
-// Mismatch is an open run that the new code cannot continue.
+// Mismatch is an open run that differs from the new code.
 type Mismatch struct {
 	Workflow string
 	ID       string
@@ -40,8 +40,9 @@ type Mismatch struct {
 
 // CheckReport is the result of Check. Its mismatches are sorted by workflow and id.
 type CheckReport struct {
-	Checked    int // open runs
-	Mismatches []Mismatch
+	Checked    int        // open runs
+	Mismatches []Mismatch // the new code cannot continue them
+	Warnings   []Mismatch // they go on, but a pending sleep or timeout keeps its old duration
 }
 
 // Check replays open runs against new code, before you deploy it. It executes no step, sends no call, and changes no run.
@@ -66,6 +67,9 @@ func Check(ctx context.Context, runs Runs, code ...Code) (report CheckReport, er
 	}
 
 	report.Checked = found.Checked
+	for _, m := range found.Warnings {
+		report.Warnings = append(report.Warnings, Mismatch(m))
+	}
 	for _, m := range found.Mismatches {
 		report.Mismatches = append(report.Mismatches, Mismatch(m))
 	}

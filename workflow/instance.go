@@ -31,12 +31,13 @@ type instance struct {
 	log  zerolog.Logger
 	main func(*Run, wf.Value) (any, error)
 
-	current atomic.Pointer[coroutine]
-	event   atomic.Pointer[machine.Event] // the latest
-	end     atomic.Pointer[machine.Outcome]
-	steps   sync.Map // wf.Op → func(*Attempt) (any, error), while it is pending
-	yielded chan struct{}
-	blocked bool // a coroutine has not yielded in time; only Advance and Close use it
+	current    atomic.Pointer[coroutine]
+	event      atomic.Pointer[machine.Event] // the latest
+	end        atomic.Pointer[machine.Outcome]
+	steps      sync.Map     // wf.Op → func(*Attempt) (any, error), while it is pending
+	clockReads atomic.Int64 // in this reaction
+	yielded    chan struct{}
+	blocked    bool // a coroutine has not yielded in time; only Advance and Close use it
 
 	seed       string
 	caller     *wf.Caller
@@ -44,6 +45,7 @@ type instance struct {
 	counts     map[string]int           // occurrences, by type and name
 	results    map[wf.Op]*machine.Event // nil while the operation is pending
 	coroutines []*coroutine
+	causes     map[*rpc.Error]wf.Op // the operation of each error
 	// unread has the branches whose result the function has not got, although it has waited for it, or it is a signal.
 	unread   map[*branch]bool
 	reaction machine.Reaction // to the latest event
@@ -78,6 +80,7 @@ func newInstance(id string, log zerolog.Logger, main func(*Run, wf.Value) (any, 
 		counts:  map[string]int{},
 		results: map[wf.Op]*machine.Event{"": nil},
 		unread:  map[*branch]bool{},
+		causes:  map[*rpc.Error]wf.Op{},
 	}
 }
 
@@ -118,6 +121,14 @@ func (in *instance) start(input wf.Value) {
 		return err
 	}, func() {}, func() {
 		out := outcomeOf(value, root.err)
+		out.Uninterrupted = !root.interrupted
+		if out.Error != nil {
+			panics.Walk(root.err, func(err error) {
+				if e, ok := err.(*rpc.Error); ok {
+					out.Error.Cause = cmp.Or(out.Error.Cause, in.causes[e])
+				}
+			})
+		}
 		for b := range in.unread {
 			if b.onlyTookSignal() {
 				out.Unread = append(out.Unread, machine.Unread{Op: b.last.Op, Value: b.last.Value})
@@ -130,6 +141,7 @@ func (in *instance) start(input wf.Value) {
 // react passes one event to the function.
 func (in *instance) react(ctx context.Context, e *machine.Event) (machine.Reaction, error) {
 	in.reaction = machine.Reaction{}
+	in.clockReads.Store(0)
 	in.results[e.Op] = e
 	in.event.Store(e)
 	for _, name := range e.Patches {
@@ -147,6 +159,7 @@ func (in *instance) react(ctx context.Context, e *machine.Event) (machine.Reacti
 		return machine.Reaction{}, ctx.Err()
 	}
 	in.reaction.End = end
+	in.reaction.ClockReads = int(in.clockReads.Load())
 	return in.reaction, nil
 }
 
@@ -348,7 +361,7 @@ func (in *instance) perform(kind, name string, o options, step func(*Attempt) (a
 	in.steps.Delete(op)
 	e := in.results[op]
 	delete(in.results, op)
-	b.noteResult(e)
+	b.noteResult(e, cmd.Shield)
 	return e
 }
 

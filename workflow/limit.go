@@ -32,13 +32,18 @@ func Limit[In any](key func(input In) string, limits Limits) Option {
 		if takes := reflect.TypeFor[In](); c.Input != nil && takes != c.Input {
 			return fmt.Errorf("the key of Limit takes %v, but the input is %v", takes, c.Input)
 		}
-		c.LimitKey = func(_ context.Context, _ string, input wf.Value) (string, error) {
-			in, err := decode[In](input)
-			if err != nil {
-				return "", rpc.Errorf(rpc.InvalidArgument, "the input does not fit: %v", err)
-			}
-			return key(in), nil
-		}
+		c.LimitKey = limitKey(key)
 		return nil
+	}
+}
+
+// limitKey returns an engine.Config.LimitKey.
+func limitKey[In any](key func(In) string) func(context.Context, string, wf.Value) (string, error) {
+	return func(_ context.Context, _ string, input wf.Value) (string, error) {
+		in, err := decode[In](input)
+		if err != nil {
+			return "", rpc.Errorf(rpc.InvalidArgument, "the input does not fit: %v", err)
+		}
+		return key(in), nil
 	}
 }

@@ -180,15 +180,14 @@ func TestLimitBoundsTheBacklogOfEachKey(t *testing.T) {
 		h.awaitStatus("next", "canceled", "")
 		<-time.After(time.Second)
 
-		h.pauseKind(admin.PauseRequest{Kind: "job", For: 10 * time.Second}) // Both starts pass the early check.
-		h.deploy(obey, "fits", "overflows")
-		h.awaitStatus("overflows", "failed", "backlog of 1")
+		h.pauseKind(admin.PauseRequest{Kind: "job", For: 3 * time.Minute}) // It holds the requests for a slot.
+		h.deploy(obey, "fits")
+		<-time.After(2 * time.Minute)
+		if err := h.job.Start(h.t.Context(), h.n, "overflows", 0); !errors.Is(err, rpc.ResourceExhausted) {
+			h.t.Fatalf("got %v", err)
+		}
 		h.force("holder")
 		h.awaitStatus("fits", "waiting", "")
-		h.retry("overflows")
-		h.force("fits")
-		h.order("overflows", "done")
-		h.wantResult("overflows", "done")
 	}, perInput(workflow.Limits{Concurrency: 1, Backlog: 1}))
 }
 
@@ -255,7 +254,7 @@ func TestRetryAfterUsesNoAttempt(t *testing.T) {
 				if time.Since(began) < 50*time.Second {
 					return "", fmt.Errorf("model: %w", rpc.Errorf(rpc.ResourceExhausted, "slow down").After(30*time.Second))
 				}
-				return fmt.Sprint(a.Number, time.Since(began).Truncate(10*time.Second)), nil
+				return fmt.Sprint(a.Number, time.Since(began).Truncate(time.Minute)), nil // Two waits of 30 to 45 s.
 			}, workflow.Retries(1, 0))
 		}, "x")
 		h.wantResult("x", "1 1m0s")

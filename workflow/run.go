@@ -51,7 +51,10 @@ func (r *Run) ID() string { return r.in.id }
 func (r *Run) Caller() rpc.Identity { return r.in.caller.Identity() }
 
 // Now returns when the latest operation ended, or the run started, to the millisecond.
-func (r *Run) Now() time.Time { return time.UnixMilli(r.in.event.Load().Time).UTC() }
+func (r *Run) Now() time.Time {
+	r.in.clockReads.Add(1)
+	return time.UnixMilli(r.in.event.Load().Time).UTC()
+}
 
 // Random returns a number from 0 up to, but not including, 1 that is the same in each execution.
 func (r *Run) Random() float64 {
@@ -70,14 +73,18 @@ func (r *Run) UUID() string {
 // for all others. It stays the same for a name until the run continues as new.
 func (r *Run) Patched(name string) bool {
 	defer r.in.leave(r.in.enter())
-	if _, known := r.in.patches[name]; !known {
-		r.in.patches[name] = !r.in.event.Load().Replay
-		if r.in.reaction.Patches == nil {
-			r.in.reaction.Patches = map[string]bool{}
+	return r.in.patched(name)
+}
+
+func (in *instance) patched(name string) bool {
+	if _, known := in.patches[name]; !known {
+		in.patches[name] = !in.event.Load().Replay
+		if in.reaction.Patches == nil {
+			in.reaction.Patches = map[string]bool{}
 		}
-		r.in.reaction.Patches[name] = r.in.patches[name]
+		in.reaction.Patches[name] = in.patches[name]
 	}
-	return r.in.patches[name]
+	return in.patches[name]
 }
 
 // SetProgress sets the value that Workflow.Progress returns, of at most 16 KiB. It is stored with the next operation.
@@ -206,7 +213,7 @@ func call[T any](run *Run, name string, target *wf.Target, req any, opts []OpOpt
 func (r *Run) Sleep(name string, d time.Duration, opts ...OpOption) error {
 	o := optionsOf(opts)
 	o.Timeout = new(d.Milliseconds())
-	return errorOf(r.in.perform(wf.OpSleep, name, o, nil))
+	return r.in.errorOf(r.in.perform(wf.OpSleep, name, o, nil))
 }
 
 // Signal waits for the next signal with this name, which may have arrived earlier. ok is false after a Timeout, or if the
@@ -222,16 +229,18 @@ func Signal[T any](run *Run, name string, opts ...OpOption) (value T, ok bool, e
 		run.in.reaction.Seen, _ = rpc.Encode(nil, "it does not fit") // A replay must find the same.
 		return value, false, rpc.Errorf(rpc.InvalidArgument, "the value of the signal %q does not fit: %v", name, err)
 	}
-	return value, len(e.Value) > 0, errorOf(e)
+	return value, len(e.Value) > 0, run.in.errorOf(e)
 }
 
-func errorOf(e *machine.Event) error {
+func (in *instance) errorOf(e *machine.Event) error {
 	if e.Error == nil {
 		return nil
 	}
 	err := ErrCanceled
 	if !e.Error.Canceled {
-		err = e.Error.Err()
+		failure := e.Error.Err()
+		in.causes[failure] = e.Op
+		err = failure
 	}
 	if e.Op.Type() == wf.OpStep {
 		return &StepError{Err: err, StepID: e.Error.StepID, Unknown: e.Error.Unknown}
@@ -244,5 +253,5 @@ func resultOf[T any](run *Run, e *machine.Event) (T, error) {
 	if err != nil {
 		run.in.exitInvalid("the recorded result of %s does not fit its type: %v", e.Op, err)
 	}
-	return value, errorOf(e)
+	return value, run.in.errorOf(e)
 }

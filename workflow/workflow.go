@@ -101,7 +101,7 @@ func Replay() Option { return func(c *engine.Config) error { c.Replay = true; re
 // Handle panics if h has no store or already serves the name, or if an option is invalid.
 func (w Workflow[In, Out]) Handle(h *entity.Host, fn func(run *Run, input In) (Out, error), opts ...Option) {
 	open := opener(ratelog.Limit(entities.HostOf(h).Node.Logger(), 5), fn)
-	serve(h, w.name, engine.Config{Open: open, Input: reflect.TypeFor[In]()}, w.types, opts)
+	serve(h, w.name, engine.Config{Open: open, Input: reflect.TypeFor[In](), LimitKey: limitKey(func(In) string { return "" })}, w.types, opts)
 }
 
 func serve(h *entity.Host, name string, cfg engine.Config, types *rpc.Spec, opts []Option) {

@@ -44,7 +44,7 @@ func withSite(t *testing.T, volumeMiB int, test func(*site)) {
 		s := &site{T: t, project: t.TempDir()}
 		t.Setenv("PATH", filepath.Dir(fixture.Meshnode(t))+":"+os.Getenv("PATH"))
 		t.Setenv("PYTHONPATH", s.abs("../../sdk/python"))
-		key, err := age.GenerateX25519Identity()
+		key, err := age.GenerateHybridIdentity()
 		fixture.Must(t, err)
 		s.sh(fmt.Sprintf(`mkdir backups; echo %s >backup.key; cat >meshnode.yaml <<END
 command: [python3, -B, %s]

@@ -76,8 +76,8 @@ const issue = entity("issue", {
     },
   },
   methods: {
-    Create({ state, key, caller }, fields) {
-      Object.assign(state, fields, { team: teamOf(key), author: caller.name, created: Date.now() });
+    Create({ state, key, caller, now }, fields) {
+      Object.assign(state, fields, { team: teamOf(key), author: caller.name, created: now() });
     },
     async Edit(ctx, change) {
       if ("private" in change && ctx.caller.name !== ctx.state.author) {

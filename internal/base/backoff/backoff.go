@@ -23,3 +23,9 @@ func Next(previous, first, limit time.Duration) time.Duration {
 func Jitter[D ~int64](delay D, random uint64) D {
 	return delay - D(random%uint64(delay/2+1))
 }
+
+// Spread lengthens a delay that a server has asked for by up to half, and by at most 5 minutes, so that its clients do not
+// all return at once.
+func Spread(d time.Duration, random uint64) time.Duration {
+	return d + time.Duration(random%uint64(min(max(d/2, 1), 5*time.Minute)))
+}

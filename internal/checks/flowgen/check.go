@@ -250,7 +250,7 @@ func (c *checker) checkEnd(run *place) {
 		case last.Error != nil && last.Error.Canceled && canceled < 0:
 			c.errorf("%s has ended as canceled, but nobody has canceled it", generation.prefix)
 		case last.Error != nil:
-		case i < run.Count-1, canceled >= 0 && slices.ContainsFunc(journal[canceled:], func(e wf.Entry) bool { return e.Refused }):
+		case i < run.Count-1, canceled >= 0 && slices.ContainsFunc(journal[canceled:], refusesNeededWork):
 			c.errorf("%s has completed without doing all its work", generation.prefix)
 		}
 		return
@@ -302,4 +302,9 @@ func (c *checker) checkDrains() {
 			c.errorf("%s has closed and drained the inbox, but has missed a signal", p.id())
 		}
 	}
+}
+
+// refusesNeededWork ignores the branches that may lose a race, or whose result the function may not want.
+func refusesNeededWork(e wf.Entry) bool {
+	return e.Refused && !strings.Contains(e.Branch, "race ") && !strings.Contains(e.Branch, "branch ")
 }

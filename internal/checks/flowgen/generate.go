@@ -17,6 +17,7 @@ const (
 type Wave struct {
 	Seed   uint64
 	Cases  []Case
+	Sagas  []Saga
 	Faults []Fault
 }
 
@@ -66,6 +67,11 @@ func Generate(seed uint64, programs int) (waves []Wave) {
 			wave.Cases = append(wave.Cases, g.newCase(fmt.Sprintf("p%d-%d", i, j), j == 0))
 		}
 		waves = append(waves, wave)
+	}
+	for i := range waves {
+		for j := range sagasPerWave {
+			waves[i].Sagas = append(waves[i].Sagas, g.sagas(fmt.Sprintf("s%d-%d", i, j))...)
+		}
 	}
 	return waves
 }

@@ -38,7 +38,7 @@ type history struct {
 func (w *World) Run(t *testing.T, waves []Wave, inject func(Fault)) {
 	var all []*history
 	for _, wave := range waves {
-		histories, complete := w.runWave(t.Context(), wave, inject)
+		histories, complete := w.runWave(t, wave, inject)
 		all = append(all, histories...)
 		if !complete {
 			break
@@ -55,21 +55,29 @@ func (w *World) Run(t *testing.T, waves []Wave, inject func(Fault)) {
 		}
 	}
 	t.Logf("%d programs: %v", len(all), w.coverage)
-	for _, situation := range []string{coverSteps, coverCalls, coverRefused, coverTaken, coverUnread} {
+	for _, situation := range []string{coverSteps, coverCalls, coverRefused, coverTaken, coverUnread, coverReleases} {
 		if w.coverage[situation] == 0 {
 			t.Errorf("the programs have had no %s, so the checks prove little", situation)
 		}
 	}
 }
 
-func (w *World) runWave(ctx context.Context, wave Wave, inject func(Fault)) (all []*history, complete bool) {
-	ctx, cancel := context.WithTimeout(ctx, waveTimeout)
+func (w *World) runWave(t *testing.T, wave Wave, inject func(Fault)) (all []*history, complete bool) {
+	ctx, cancel := context.WithTimeout(t.Context(), waveTimeout)
 	defer cancel()
 	var clients sync.WaitGroup
 	for _, c := range wave.Cases {
 		h := &history{Case: &c, seed: wave.Seed, sent: map[string]error{}, calls: map[string]int{}}
 		all = append(all, h)
 		clients.Go(func() { h.err = w.runCase(ctx, h) })
+	}
+	for _, s := range wave.Sagas {
+		clients.Go(func() {
+			if err := w.runSaga(ctx, s); err != nil {
+				text, _ := json.Marshal(s) // It has only plain values.
+				t.Errorf("seed %d: %v\n%s", wave.Seed, err, text)
+			}
+		})
 	}
 	for _, fault := range wave.Faults {
 		pause.For(ctx, fault.Delay)
@@ -109,16 +117,16 @@ func (w *World) runCase(ctx context.Context, h *history) error {
 		cancel()
 	}
 	clients.Wait()
-	if err := errors.Join(cancelErr, floodErr, w.awaitEnd(ctx, h.Run)); err != nil {
+	if err := errors.Join(cancelErr, floodErr, w.awaitEnd(ctx, &methods, h.Run)); err != nil {
 		return err
 	}
 	return errors.Join(w.readInbox(ctx, h), w.readRuns(ctx, h))
 }
 
 // awaitEnd also waits for a paused run, which may have met the previous version during a deploy.
-func (w *World) awaitEnd(ctx context.Context, run string) error {
+func (w *World) awaitEnd(ctx context.Context, of *wf.Methods, run string) error {
 	for latest := new(wf.Status); ; pause.For(ctx, time.Second) {
-		status, err := call(ctx, w, methods.Status, run, nil)
+		status, err := call(ctx, w, of.Status, run, nil)
 		if err != nil {
 			return fmt.Errorf("the run does not end: %+v: %w", *latest, err)
 		}

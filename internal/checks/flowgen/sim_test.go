@@ -52,6 +52,9 @@ func (s *simulation) setup(_ int, n *node.Node) {
 	host := entity.NewHost(n, entity.WithStore(s.store))
 	version := int(s.version.Load())
 	ServeLedger(host)
+	Sagas.Handle(host, func(run *workflow.Run, program string) (bool, error) {
+		return true, interpretSaga(s.world, run, program)
+	})
 	Interpreter.Handle(host, func(run *workflow.Run, in Input) (bool, error) { return true, interpret(s.world, version, run, in) })
 }
 

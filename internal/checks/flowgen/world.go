@@ -29,6 +29,8 @@ type World struct {
 	reports map[string]Report
 	// journals has the longest copy of each, by Input.Prefix.
 	journals map[string][]wf.Entry
+	// accounts are those of the sagas, by run.
+	accounts map[string]*account
 	// coverage counts the situations that the checks have met.
 	coverage map[string]int
 }
@@ -48,6 +50,7 @@ func NewWorld(caller func() rpc.Caller) *World {
 		reports:  map[string]Report{},
 		journals: map[string][]wf.Entry{},
 		coverage: map[string]int{},
+		accounts: map[string]*account{},
 	}
 }
 
@@ -100,8 +103,12 @@ func (w *World) copyJournal(ctx context.Context, run string) error {
 }
 
 // ServeHTTP serves /start, /end and /report to other processes. Each takes a Report, the first two only its Attempt.
+// /booking takes a Booking, as the member "booking".
 func (w *World) ServeHTTP(response http.ResponseWriter, request *http.Request) {
-	var r Report
+	var r struct {
+		Report
+		Booking Booking `json:"booking"`
+	}
 	err := json.NewDecoder(request.Body).Decode(&r)
 	switch {
 	case err != nil:
@@ -109,8 +116,10 @@ func (w *World) ServeHTTP(response http.ResponseWriter, request *http.Request) {
 		w.Start(r.Attempt)
 	case request.URL.Path == "/end":
 		w.End(r.Attempt)
+	case request.URL.Path == "/booking":
+		err = w.Serve(request.Context(), r.Booking)
 	default:
-		err = w.Report(request.Context(), r)
+		err = w.Report(request.Context(), r.Report)
 	}
 	if err != nil {
 		http.Error(response, err.Error(), http.StatusServiceUnavailable)

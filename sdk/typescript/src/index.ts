@@ -52,6 +52,7 @@ export type {
   BranchOutcome,
   ChildOptions,
   Limit,
+  NamedOutcome,
   OperationOptions,
   RunStatus,
   SignalWithCaller,

@@ -2,7 +2,7 @@
 // is the URL that records their effects, and VERSION_FILE holds the version of this code.
 import { readFileSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
-import { workflow } from "meshnode";
+import { EntityError, workflow } from "meshnode";
 import { serve } from "meshnode/node";
 
 const version = Number(readFileSync(process.env.VERSION_FILE, "utf8"));
@@ -165,4 +165,46 @@ const program = workflow("program", async (run, input) => {
   return generation < count ? run.continueAsNew({ ...input, generation }) : true;
 });
 
-await serve([program]);
+const saga = workflow("saga", async (run, text) => {
+  const booked = [];
+  const ask = (action, id) =>
+    tell("booking", "", {}, { booking: { run: run.id, action, step_id: id } });
+  const book =
+    (node) =>
+    async ({ id, signal }) => {
+      if (node.failures) throw new EntityError(400, "planned failure");
+      await ask("book", id);
+      await setTimeout(node.ms, true, node.stubborn ? {} : { signal });
+      await ask("confirm", id);
+      return id;
+    };
+  const of = (node) => (r) => types[node.type](r, node, node.body?.map(of));
+  const types = {
+    async step(r, node) {
+      try {
+        booked.push(await r.step(node.name, book(node)));
+      } catch (error) {
+        if (error.outcome === "unknown") booked.push(error.stepId);
+        throw error;
+      }
+    },
+    sleep: (r, node) => r.sleep(node.name, node.ms),
+    sequence: (r, _, [a, b]) => a(r).then(() => b(r)),
+    all: (r, _, parts) => r.all(parts),
+    gather: (r, _, parts) => Promise.all(parts.map((part) => part(r))),
+    race: (r, _, [a, b]) => r.race({ a, b }),
+    branch: (r, _, [a, b]) => r.branch(a) && b(r),
+    join: (r, { name, body }) =>
+      r.call(name, "saga", `${run.id}/${name}`, JSON.stringify(body[0]), { join: true }),
+  };
+  try {
+    await run.branch(of(JSON.parse(text))).result();
+  } catch (error) {
+    const release = (id) => (r) =>
+      r.step("release", () => ask("release", id), { key: id, shield: true, attempts: 2 });
+    await run.all(booked.map(release));
+    throw error;
+  }
+});
+
+await serve([program, saga]);

@@ -181,4 +181,81 @@ async def program(run, request):
     return True
 
 
-serve(program)
+class Saga:
+    """Interprets a saga. It has a method for each type of node."""
+
+    def __init__(self, run_id):
+        self.run_id = run_id
+        self.booked = []
+
+    def ask(self, action, step_id):
+        body = json.dumps({"booking": {"run": self.run_id, "action": action, "step_id": step_id}})
+        try:
+            urlopen(f"{os.environ['WORLD']}/booking", body.encode()).close()
+        except OSError as error:
+            raise RuntimeError("planned failure") from error
+
+    def of(self, node):
+        return lambda r: getattr(self, node["type"])(r, node, *map(self.of, node.get("body", [])))
+
+    async def step(self, run, node):
+        def book(attempt):
+            if node.get("failures"):
+                raise EntityError(400, "planned failure")
+            self.ask("book", attempt.id)
+            time.sleep(node["ms"] / 1000)
+            self.ask("confirm", attempt.id)
+            return attempt.id
+
+        async def interruptible(attempt):
+            return await asyncio.to_thread(book, attempt)
+
+        try:
+            work = book if node.get("stubborn") else interruptible
+            self.booked.append(await run.step(node["name"], work))
+        except (Canceled, EntityError) as error:
+            if error.outcome == "unknown":
+                self.booked.append(error.step_id)
+            raise
+
+    def release(self, step_id, run):
+        return run.step(
+            "release", lambda: self.ask("release", step_id), key=step_id, shield=True, attempts=2
+        )
+
+    def sleep(self, run, node):
+        return run.sleep(node["name"], node["ms"] / 1000)
+
+    async def sequence(self, run, _, a, b):
+        await a(run)
+        await b(run)
+
+    def all(self, run, _, a, b):
+        return run.all([a, b])
+
+    def gather(self, run, _, a, b):
+        return asyncio.gather(a(run), b(run))
+
+    def race(self, run, _, a, b):
+        return run.race({"a": a, "b": b})
+
+    def branch(self, run, _, a, b):
+        run.branch(a)
+        return b(run)
+
+    def join(self, run, node, _):
+        name = node["name"]
+        return run.call(name, "saga", f"{run.id}/{name}", json.dumps(node["body"][0]), join=True)
+
+
+@workflow("saga")
+async def saga(run, text):
+    interpreter = Saga(run.id)
+    try:
+        await run.branch(interpreter.of(json.loads(text))).result()
+    except Exception:
+        await run.all([partial(interpreter.release, each) for each in interpreter.booked])
+        raise
+
+
+serve(program, saga)

@@ -63,15 +63,7 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.config.path, "config", "", "read these flags from a YAML `file`, which is reloaded on change; see 'meshnode config'")
 	cli.GroupFlags(cmd, "Node")
 
-	flags.StringVarP(&c.Cluster, "cluster", "c", node.DefaultCluster, "cluster `name`; nodes of other clusters are rejected")
-	flags.VarP(&cli.List{Items: &c.Seeds, Check: checkSeed, Commas: true}, "join", "j",
-		"seed `host:port` to join through; a hostname stands for all its addresses; repeatable or comma-separated")
-	flags.BoolVar(&c.Join.Bootstrap, "bootstrap", false, "start a new cluster immediately if no seed responds; use it only for the first start of the first node")
-	cli.Flag(cmd, &c.Join.MinMembers, "bootstrap-expect", "e", "1", "in a new cluster, become ready only after seeing `n` members, including this node", cli.ParseCount(1, 1<<16))
-	flags.SetNormalizeFunc(expectAlias)
-	profileFlag(cmd, &c.Profile)
-	cli.Flag(cmd, &f.damping, "damping", "", "5m",
-		"withhold keys from a flapping node for up to this `duration` after it rejoins; 0 disables damping", cli.ParseDuration)
+	f.addCluster(cmd)
 	cli.GroupFlags(cmd, "Cluster")
 
 	f.store.add(cmd)
@@ -111,6 +103,19 @@ func (f *runFlags) add(cmd *cobra.Command) {
 		"gossip-key", "tls-cert", "tls-key", "tls-ca", "http", "http-token")
 	hideDevFlags(flags)
 	cmd.SetFlagErrorFunc(ExplainRemoved)
+}
+
+func (f *runFlags) addCluster(cmd *cobra.Command) {
+	c, flags := &f.node, cmd.Flags()
+	flags.StringVarP(&c.Cluster, "cluster", "c", node.DefaultCluster, "cluster `name`; nodes of other clusters are rejected")
+	flags.VarP(&cli.List{Items: &c.Seeds, Check: checkSeed, Commas: true}, "join", "j",
+		"seed `host:port` to join through; a hostname stands for all its addresses; repeatable or comma-separated")
+	flags.BoolVar(&c.Join.Bootstrap, "bootstrap", false, "start a new cluster immediately if no seed responds; use it only for the first start of the first node")
+	cli.Flag(cmd, &c.Join.MinMembers, "bootstrap-expect", "e", "1", "in a new cluster, become ready only after seeing `n` members, including this node", cli.ParseCount(1, 1<<16))
+	flags.SetNormalizeFunc(expectAlias)
+	profileFlag(cmd, &c.Profile)
+	cli.Flag(cmd, &f.damping, "damping", "", "5m",
+		"withhold keys from a flapping node for up to this `duration` after it rejoins; 0 disables damping", cli.ParseDuration)
 }
 
 func expectAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {

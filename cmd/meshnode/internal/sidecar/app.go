@@ -336,6 +336,8 @@ func statusError(resp *http.Response, body []byte) error {
 	_ = json.Unmarshal(body, &fields) // fields stays nil unless body is an object
 	permanent := string(fields["permanent"]) == "true" || resp.StatusCode == http.StatusRequestEntityTooLarge
 	delete(fields, "permanent")
+	delay := requestedDelay(fields["retry_after_ms"], resp.Header.Get("Retry-After"))
+	delete(fields, "retry_after_ms")
 	for _, text := range []json.RawMessage{fields["detail"], fields["message"], fields["error"], fields["title"]} {
 		if message := ""; json.Unmarshal(text, &message) == nil && message != "" {
 			e.Message = message
@@ -351,10 +353,24 @@ func statusError(resp *http.Response, body []byte) error {
 	if len(body) > 0 {
 		e.Detail, _ = jsonpack.FromJSON(body)
 	}
-	if seconds, err := strconv.Atoi(resp.Header.Get("Retry-After")); err == nil && seconds > 0 {
-		e = e.After(time.Duration(min(seconds, 3600)) * time.Second)
+	if delay > 0 {
+		e = e.After(delay)
 	} else if permanent {
 		e = e.After(rpc.NeverRetry)
 	}
 	return e
+}
+
+// requestedDelay returns up to a day, given an error's retry_after_ms, or else its header Retry-After (RFC 9110).
+func requestedDelay(milliseconds json.RawMessage, header string) time.Duration {
+	seconds, _ := strconv.ParseFloat(header, 64)
+	if n, err := strconv.ParseFloat(string(milliseconds), 64); err == nil {
+		seconds = n / 1000
+	} else if date, err := http.ParseTime(header); err == nil {
+		seconds = time.Until(date).Seconds()
+	}
+	if seconds > 0 {
+		return time.Duration(min(seconds, 24*3600) * float64(time.Second))
+	}
+	return 0
 }

@@ -120,7 +120,6 @@ func addStoreCommands(a *cli.App, add addFunc) {
 		Args:    cli.NoArgs,
 		Example: "  meshnode store compact",
 	}, func(ctx context.Context, c *client.Client, _ []string) error { return compact(ctx, a, c) })
-
 }
 
 func explainUnimplemented(ctx context.Context, c rpc.Caller) error {

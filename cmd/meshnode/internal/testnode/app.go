@@ -25,11 +25,14 @@ type testApp struct {
 	records  *records
 	// workflows maps a name to its wf.Methods.
 	workflows sync.Map
+	// rated has the names of those whose limit has a rate.
+	rated sync.Map
 	// states maps the request of a call of setStateName, a JSON text, to the *appproto.Response with its state.
 	states sync.Map
 }
 
 func newTestApp(host *entities.Host, timeline *timeline, records *records) *testApp {
+	runtime.SkipTime(host.Kernel)
 	return &testApp{entities: host, host: app.NewHost(host), timeline: timeline, records: records}
 }
 
@@ -41,6 +44,9 @@ func (a *testApp) Serve(kind appproto.Kind, handlers appproto.App) error {
 	a.entities.Kernel.ObserveEvents(kind.Name, a.records.observerOf(kind.Name))
 	if kind.Workflow != nil {
 		a.workflows.Store(kind.Name, wf.Of(kind.Name))
+		if kind.Workflow.Limit.Starts > 0 {
+			a.rated.Store(kind.Name, true)
+		}
 	} else if kind.Memory {
 		a.timeline.addBackend(runtime.MemoryBackend(a.entities.Kernel, kind.Name))
 	}

@@ -1,10 +1,12 @@
 package testnode
 
 import (
+	"cmp"
 	"context"
 	"reflect"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -176,6 +178,11 @@ func (w *resultWait) collectWaits(ctx context.Context, run wf.Target, o *runWait
 		return
 	}
 
+	if status.Status == wf.Queued {
+		w.collectHolders(ctx, run.Workflow, o, seen, nextMessage)
+		return
+	}
+
 	waits := w.waitsOf(ctx, run)
 	if len(waits) == 0 {
 		o.dueBy(w.timeline.now())
@@ -192,6 +199,24 @@ func (w *resultWait) collectWaits(ctx context.Context, run wf.Target, o *runWait
 			o.dueBy(w.timeline.now())
 		}
 	}
+}
+
+// collectHolders adds what a queued run waits for: the runs that may hold its slot, or a timer of the limit.
+func (w *resultWait) collectHolders(ctx context.Context, workflow string, o *runWaits, seen map[wf.Target]bool, nextMessage time.Time) {
+	var holders runWaits
+	for _, status := range []string{wf.Running, wf.Waiting, wf.Paused} {
+		page, err := entityrpc.Find(workflow).Call(ctx, w.node, &entityrpc.FindRequest{Index: wf.StatusIndex, Equals: &status, Limit: entityrpc.PageSize}, rpc.Key(""))
+		for i := 0; err == nil && i < len(page.Entities) && holders.due.IsZero(); i++ {
+			w.collectWaits(ctx, wf.Target{Workflow: workflow, Key: page.Entities[i].Key}, &holders, seen)
+		}
+	}
+	switch _, hasRate := w.app.rated.Load(workflow); {
+	case hasRate || !holders.due.IsZero() || holders.signal == "" && holders.paused == nil:
+		o.dueBy(nextMessage)
+	case holders.signal == "":
+		o.paused = holders.paused
+	}
+	o.signal = cmp.Or(o.signal, holders.signal)
 }
 
 // journalCursor has what a journal's entries before next say: the latest entry of each operation that has not ended.

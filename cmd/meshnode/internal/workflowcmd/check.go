@@ -19,7 +19,8 @@ backup, against it. It executes no step, and changes no run. The app inherits no
 MESHNODE_ variable, and the calls of its default client are refused.
 
 The exit status is 1 if a run would pause, or if the app lacks a workflow that has
-open runs. If other apps serve workflows too, name those to check.
+open runs. If other apps serve workflows too, name those to check. A run that keeps
+an old duration causes only a warning.
 
 For Go, use the function workflow.Check.
 
@@ -104,10 +105,11 @@ func (c *checkCommand) run(ctx context.Context, check func(context.Context, repl
 		return err
 	}
 	checked := render.Plural(report.Checked, "open run", "open runs")
+	lines := append(mismatchLines("warning: ", report.Warnings), mismatchLines("", report.Mismatches)...)
 	if len(report.Mismatches) == 0 {
-		return c.app.Print(report, "checked "+checked+", and found no mismatch")
+		return c.app.Print(report, append(lines, "checked "+checked+", and found no mismatch")...)
 	}
-	if err := c.app.Print(report, mismatchLines(report.Mismatches)...); err != nil {
+	if err := c.app.Print(report, lines...); err != nil {
 		return err
 	}
 	return cli.Failf(rpc.FailedPrecondition, "the new code cannot continue %s of %s", render.Thousands(len(report.Mismatches)), checked)
@@ -125,11 +127,11 @@ func showProgress(a *cli.App) func(done, total int) {
 }
 
 // mismatchLines prints each reason once, with its runs.
-func mismatchLines(all []replaycheck.Mismatch) (lines []string) {
+func mismatchLines(prefix string, all []replaycheck.Mismatch) (lines []string) {
 	var headings []string
 	runs := map[string][]string{}
 	for _, m := range all {
-		heading := render.Printable(m.Workflow) + ": " + render.OneLine(m.Reason)
+		heading := prefix + render.Printable(m.Workflow) + ": " + render.OneLine(m.Reason)
 		if runs[heading] == nil {
 			headings = append(headings, heading)
 		}

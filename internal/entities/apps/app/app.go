@@ -208,7 +208,7 @@ func (k *kind) newRequest(r *runtime.Run, body []byte) (_ *appproto.Request, err
 	req := &appproto.Request{
 		Method: info.Method, Key: r.Key(), CallID: r.CallID(), Caller: info.Caller, Metadata: info.Metadata,
 		Schema: r.State().Schema, Cache: r.Cache(), Run: run{r, k},
-		Lane: inbound.Of(info).Lane(info.Priority),
+		Lane: inbound.Of(info).Lane(info.Priority), Now: r.Now().UnixMilli(),
 	}
 	if !utf8.ValidString(req.Key) {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "the key %.128q is not UTF-8, so the app that serves %s cannot receive it", req.Key, k.name)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
@@ -95,6 +96,9 @@ func (i *instance) limitKey(ctx context.Context, input wf.Value) (key string, _ 
 	var out machine.Outcome
 	if err := i.call(ctx, limitKeyMethod, &appproto.Request{Run: indexRun(0)}, &machine.Event{Value: input}, &out); err != nil {
 		return "", err
+	}
+	if out.Error != nil && out.Error.Permanent() { // Its schema has rejected it.
+		return "", visibility.Show(machine.Bounded(out.Error).Err())
 	}
 	if out.Error != nil {
 		return "", rpc.Errorf(rpc.InvalidArgument, "the limit of %s has no key for this input: %.512s", i.workflow, out.Error.Detail)

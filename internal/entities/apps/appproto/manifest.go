@@ -172,10 +172,11 @@ func parseWorkflow(o *object) *Workflow {
 		InputSchema:  o.schema("input_schema"),
 		ResultSchema: o.schema("result_schema"),
 		Overlap:      o.flag("overlap"),
+		HasLimitKey:  o.flag("validates"),
 	}
 	if raw := o.optional("limit"); raw != nil {
 		l := o.object(o.pathOf("limit"), raw)
-		w.HasLimitKey = l.flag("key")
+		w.HasLimitKey = l.flag("key") || w.HasLimitKey
 		var err error
 		if w.Limit, err = limit.New(l.count("concurrency"), l.text("rate", false), l.count("backlog")); err != nil {
 			o.fail("limit", "%v", err)

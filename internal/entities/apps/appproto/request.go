@@ -20,6 +20,7 @@ type Request struct {
 	Method    string // such as "cart.Add"
 	Key       string // valid UTF-8
 	CallID    string
+	Now       int64 // in Unix milliseconds; 0: absent
 	Caller    rpc.Identity
 	Metadata  map[string]string
 	Schema    uint32
@@ -120,6 +121,9 @@ func (r *Request) appendMembers(b []byte) []byte {
 	b = appendString(b, `,"key":`, r.Key)
 	b = appendString(b, `,"call_id":`, r.CallID)
 	b = appendCaller(append(b, `,"caller":`...), &r.Caller)
+	if r.Now > 0 {
+		b = appendNumber(b, `,"now":`, uint64(r.Now))
+	}
 	b = r.Authorize.appendTo(b)
 	if r.Watched {
 		b = append(b, `,"watched":true`...)

@@ -12,6 +12,12 @@ import (
 // InjectsFaults returns HostConfig.Faults.
 func (k *Kind) InjectsFaults() bool { return k.host.faults }
 
+// SkipTime tells a host that a harness skips its clock, so that periodic checks cost time instead of passing it.
+func SkipTime(h *Host) { h.skipsTime.Store(true) }
+
+// SkipsTime reports whether SkipTime was called.
+func (k *Kind) SkipsTime() bool { return k.host.skipsTime.Load() }
+
 // CountFault counts a handler or a step whose outcome is discarded because of HostConfig.Faults.
 func (k *Kind) CountFault() { k.stats.faults.Add(1) }
 

@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
@@ -26,6 +27,7 @@ type Host struct {
 	loans     *loan.Service       // nil without a store
 	relays    *relay.Service      // nil without a store
 	retention time.Duration
+	skipsTime atomic.Bool
 	faults    bool
 	starting  sync.Mutex // held by Kind.Start
 	byName    sync.Map   // kind name → *Kind

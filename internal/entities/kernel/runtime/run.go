@@ -64,6 +64,9 @@ func (r *Run) Kind() string    { return r.call.kind.cfg.Name }
 func (r *Run) Key() string     { return r.call.Key }
 func (r *Run) Info() *rpc.Info { return r.call.Info }
 
+// Now returns the wall time by which its timers fire.
+func (r *Run) Now() time.Time { return r.call.kind.backend.Wall() }
+
 // State returns the state that the run begins with.
 func (r *Run) State() backend.State { return r.input.State }
 

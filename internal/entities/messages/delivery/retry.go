@@ -47,6 +47,7 @@ type history struct {
 	Since    time.Time `msgpack:"s"`           // the first failure
 	Unserved time.Time `msgpack:"u,omitempty"` // the first of the latest run of Unimplemented
 	Failures int       `msgpack:"f"`           // those that were the handler's fault
+	Refusals int       `msgpack:"r,omitempty"` // those that provably executed nothing
 	// Paused is failedAttempt.paused at the latest failure. Since and Unserved move by its growth.
 	Paused time.Duration `msgpack:"p,omitempty"`
 }
@@ -70,6 +71,9 @@ func (f *failedAttempt) update() store.Update {
 		delay = retryDelay(m, cmp.Or(f.policy.Backoff, minBackoff), h.Failures)
 	}
 	requested := min(f.err.RetryAfter, maxBackoff)
+	if f.ran && f.err.RetryAfter > 0 { // The handler may pass on a provider's delay.
+		requested = backoff.Spread(min(f.err.RetryAfter, left), hashOf(m))
+	}
 	u := f.changeTo(store.Pending, f.err.Message)
 	u.Delay = min(max(delay, requested), left)
 	u.Reply, _ = rpc.Encode(nil, &h) // it can be encoded
@@ -87,6 +91,9 @@ func (f *failedAttempt) history() history {
 		}
 	}
 	h.Paused = f.paused
+	if rpc.NotExecuted(f.err) {
+		h.Refusals++
+	}
 	if f.isHandlersFault() {
 		h.Failures++
 	}
@@ -167,7 +174,11 @@ func isPermanent(err *rpc.Error) bool {
 func retryDelay(m *store.Message, first time.Duration, attempts int) time.Duration {
 	first = min(max(first, time.Millisecond), defaultTimeout)
 	limit := backoff.Delay(attempts-1, first, max(maxBackoff, 64*first))
+	return backoff.Jitter(limit, hashOf(m))
+}
+
+func hashOf(m *store.Message) uint64 {
 	h := fnv.New64a()
 	_, _ = fmt.Fprint(h, m.Seq, m.Attempts, m.Target) // never fails
-	return backoff.Jitter(limit, h.Sum64())
+	return h.Sum64()
 }

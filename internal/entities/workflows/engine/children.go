@@ -5,12 +5,17 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
+	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // This file has the messages of calls: to entities, and between a run and its children. Outcomes and cancellations are
@@ -35,7 +40,7 @@ type parent struct {
 type childRequest struct {
 	Parent parent   `json:"parent"`
 	Input  wf.Value `json:"input,omitempty"`
-	// Origin and Join are those of machine.Change. Version 0.2 has sent neither, and has always joined.
+	// Origin is that of machine.Change, and Join that of its entry. Version 0.2 has sent neither, and has always joined.
 	Origin string `json:"origin,omitempty"`
 	Join   bool   `json:"join,omitempty"`
 	// Slots are those of the parent and its ancestors.
@@ -78,7 +83,7 @@ func (t *txn) call(c *machine.Change) error {
 	if e.Target.Workflow != "" {
 		self := parent{Workflow: t.w.name, Key: t.run.Key(), ID: e.ID}
 		m.Method = e.Target.Workflow + startChildName
-		m.Body = t.encode(&childRequest{Parent: self, Input: e.Value, Origin: c.Origin, Join: c.Join, Slots: t.heldSlots()})
+		m.Body = t.encode(&childRequest{Parent: self, Input: e.Value, Origin: c.Origin, Join: e.Join, Slots: t.heldSlots()})
 		sender = nil
 	}
 
@@ -168,4 +173,26 @@ func (t *txn) answerParents(e *wf.Entry) {
 		t.check(t.send(messages.Message{Method: p.Workflow + resolveName, Key: p.Key, Body: body, Unordered: true}, nil, nil))
 	}
 	t.Parents = nil
+}
+
+// withdrawal is a run's reminder to itself to serve machine.WithdrawCall. Most calls have ended before it is due.
+type withdrawal struct {
+	Target  wf.Target `json:"target"`
+	ID      string    `json:"id"`
+	Retries int       `json:"retries,omitempty"`
+}
+
+func (t *txn) sendWithdrawal(call *withdrawal) error {
+	delay := backoff.Delay(call.Retries, time.Second, time.Minute)
+	return t.send(messages.Message{Method: t.w.internal.withdraw.Name(), Key: t.run.Key(), Body: t.encode(call), Delay: delay, Unordered: true}, nil, nil)
+}
+
+func (t *txn) withdraw(call *withdrawal) (*struct{}, error) {
+	target := store.EntityID{Kind: cmp.Or(call.Target.Workflow, wire.ServiceOf(call.Target.Method)), Key: call.Target.Key}
+	final, err := delivery.Withdraw(t.run, t.w.kind.Store(), store.MessageID{Target: target, ID: call.ID}, machine.Withdrawn)
+	if final && err == nil {
+		return nil, nil
+	}
+	call.Retries++
+	return nil, t.sendWithdrawal(call)
 }

@@ -52,7 +52,7 @@ type Config struct {
 	App         bool              // an app runs the function
 	Overlap     bool              // a tick of Cron starts a run even while the previous one is open
 	Limit       limit.Limit
-	// LimitKey returns the key of a run. If it is nil, all runs have the empty key.
+	// LimitKey validates the input of a new run, and returns its key. If it is nil, all runs have the empty key.
 	LimitKey func(ctx context.Context, id string, input wf.Value) (string, error)
 	Input    reflect.Type // nil for an app
 	// InputSchema and ResultSchema are JSON Schemas, or empty.

@@ -38,6 +38,7 @@ type internalMethods struct {
 	tick        rpc.Method[string, struct{}] // takes the id of the run to start
 	startChild  rpc.Method[childRequest, struct{}]
 	resolve     rpc.Method[callOutcome, struct{}]
+	withdraw    rpc.Method[withdrawal, struct{}]
 	emit        rpc.Method[[]byte, struct{}]
 	probe       rpc.Method[probeRequest, []wf.Step] // takes no key; NotFound if the execution does not exist
 }
@@ -54,6 +55,7 @@ func (w *Workflow) register() error {
 		startChild:  internal[childRequest, struct{}](w.name + startChildName),
 		cancelChild: internal[string, struct{}](w.name + cancelChildName),
 		resolve:     internal[callOutcome, struct{}](w.name + resolveName),
+		withdraw:    internal[withdrawal, struct{}](w.name + ".Withdraw"),
 		emit:        internal[[]byte, struct{}](w.name + ".Emit"),
 		probe:       internal[probeRequest, []wf.Step](w.name + ".Probe"),
 	}
@@ -84,6 +86,7 @@ func (w *Workflow) register() error {
 		handle(w, own.startChild, (*txn).startChild),
 		handle(w, own.cancelChild, (*txn).cancelChild),
 		handle(w, own.resolve, (*txn).resolve),
+		handle(w, own.withdraw, (*txn).withdraw),
 	)
 }
 
@@ -186,6 +189,9 @@ func (t *txn) start(input wf.Value) error {
 	t.append(&first)
 	if t.w.cfg.Load().Limit.IsSet() {
 		return t.enqueue(input)
+	}
+	if _, err := t.limitKeyOf(input); err != nil { // It validates the input.
+		return err
 	}
 	t.execute()
 	t.next.journal = []wf.Entry{first}

@@ -41,7 +41,7 @@ func (t *txn) enqueue(input wf.Value) error {
 	if err := t.checkAncestors(t.AncestorSlots); err != nil {
 		return err
 	}
-	if t.w.limiter.IsFull(t.w.ctx, dispatch.IsolatedCaller{Caller: t.w.node}, key) {
+	if !t.w.limiter.Reserve(t.w.ctx, dispatch.IsolatedCaller{Caller: t.w.node}, t.Ticket) {
 		return t.w.overflow()
 	}
 	t.release(wf.Queued, fmt.Sprintf("a slot of the limit for the key %q", key))
@@ -57,7 +57,7 @@ func (t *txn) limitKeyOf(input wf.Value) (string, error) {
 	key, err := keyOf(t.run, t.run.Key(), input)
 	switch {
 	case err == ErrLost || err == ErrBusy:
-		return "", t.run.Refuse(rpc.Errorf(rpc.Unavailable, "%s cannot compute its limit's key: %v", t.w.name, err).After(100 * time.Millisecond))
+		return "", t.run.Refuse(rpc.Errorf(rpc.Unavailable, "%s cannot check the input: %v", t.w.name, err).After(100 * time.Millisecond))
 	case err == nil && (len(key) > limit.MaxKey || !utf8.ValidString(key)):
 		return "", rpc.Errorf(rpc.InvalidArgument, "the limit's key is %.64q; want at most %d bytes of UTF-8", key, limit.MaxKey)
 	}
@@ -92,7 +92,7 @@ func (t *txn) granted(ticket *limiter.Ticket) (*struct{}, error) {
 
 func (t *txn) rejected(ticket *limiter.Ticket) (*struct{}, error) {
 	if t.has(ticket) && t.isQueued() {
-		t.append(&wf.Entry{Type: wf.EntryEnd, Time: t.w.now().Wall, Error: wf.FailureOf(t.w.overflow())})
+		t.acquire()
 	}
 	return nil, nil
 }

@@ -174,6 +174,8 @@ func (t *txn) apply(c *machine.Change) {
 		t.restoreSignal(*c.Item)
 	case machine.CancelChild:
 		t.sendCancelChild(&c.Entry)
+	case machine.WithdrawCall:
+		t.check(t.sendWithdrawal(&withdrawal{Target: *c.Entry.Target, ID: c.Entry.ID}))
 	case machine.SetProgress:
 		t.Progress = c.Entry.Value
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entities/messages/pauses"
 	"github.com/meshnode/meshnode/internal/entities/workflows/limiter/limit"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -42,13 +43,14 @@ type Ticket struct {
 
 // Limiter serves the semaphores of one workflow on one node.
 //
-// Invariant: it is immutable; all state is in the entities.
+// Invariant: all state is in the entities, except for the reservations, which may be lost.
 type Limiter struct {
-	// The workflow's runs must serve Grant, and Reject, which means that the backlog is full.
+	// The workflow's runs must serve Grant, and answer Reject, which only version 0.3 has sent, with Acquire.
 	Grant, Reject rpc.Method[Ticket, struct{}]
 
 	acquire, release, wake rpc.Method[Ticket, struct{}]
-	isFull                 rpc.Method[struct{}, bool]
+	reserve                rpc.Method[Ticket, bool]
+	reserved               reservations
 	kind                   *runtime.Kind
 	current                func() limit.Limit
 }
@@ -60,20 +62,21 @@ func Serve(kind *runtime.Kind, workflow string, current func() limit.Limit) (*Li
 		return rpc.NewMethod[Ticket, struct{}](workflow+".Limit"+name, admin, rpc.Unlimited())
 	}
 	l := &Limiter{
-		Grant:   method("Grant"),
-		Reject:  method("Reject"),
-		acquire: method("Acquire"),
-		release: method("Release"),
-		wake:    method("Wake"),
-		isFull:  rpc.NewMethod[struct{}, bool](workflow+".LimitIsFull", admin, rpc.Unlimited(), rpc.Idempotent()),
-		kind:    kind,
-		current: current,
+		Grant:    method("Grant"),
+		Reject:   method("Reject"),
+		acquire:  method("Acquire"),
+		release:  method("Release"),
+		wake:     method("Wake"),
+		reserved: reservations{byKey: map[string]map[string]*time.Timer{}, paused: pauses.Of(kind).Active},
+		reserve:  rpc.NewMethod[Ticket, bool](workflow+".LimitReserve", admin, rpc.Unlimited(), rpc.Idempotent()),
+		kind:     kind,
+		current:  current,
 	}
 	return l, errors.Join(
 		handle(l, l.acquire, (*semaphore).acquire),
 		handle(l, l.release, (*semaphore).release),
 		handle(l, l.wake, (*semaphore).wake),
-		handle(l, l.isFull, func(s *semaphore, _ *struct{}) bool { return s.isFull() }),
+		handle(l, l.reserve, (*semaphore).reserve),
 	)
 }
 
@@ -111,11 +114,10 @@ func (l *Limiter) Release(r *runtime.Run, t *Ticket, granted bool) error {
 	return send(r, messages.Message{Method: l.release.Name(), Key: KeyPrefix + t.Key, Unordered: granted}, t)
 }
 
-// IsFull reports whether a key's backlog is known to be full. It misses the requests that are not delivered yet, so the
-// semaphore checks again.
-func (l *Limiter) IsFull(ctx context.Context, c rpc.Caller, key string) bool {
-	full, err := l.isFull.Call(ctx, c, nil, rpc.Key(KeyPrefix+key), rpc.Timeout(time.Second))
-	return err == nil && *full
+// Reserve asks for a place in the backlog, before Acquire. It returns false only if that is known to be full.
+func (l *Limiter) Reserve(ctx context.Context, c rpc.Caller, t *Ticket) bool {
+	fits, err := l.reserve.Call(ctx, c, t, rpc.Key(KeyPrefix+t.Key), rpc.Timeout(time.Second))
+	return err != nil || *fits
 }
 
 func send(r *runtime.Run, m messages.Message, t *Ticket) (err error) {

@@ -2,6 +2,7 @@ package limiter
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -65,15 +66,18 @@ func (l *Limiter) open(r *runtime.Run) (*semaphore, error) {
 
 func (s *semaphore) check(err error) { s.err = cmp.Or(s.err, err) }
 
-func (s *semaphore) isFull() bool { return s.limit.IsSet() && s.Waiting >= s.limit.Backlog }
+func (s *semaphore) reserve(t *Ticket) bool {
+	return !s.limit.IsSet() || s.limiter.reserved.add(*t, s.limit.Backlog-s.Waiting+s.freeSlots(math.MaxInt32))
+}
 
+// acquire ignores the backlog, because the run's start is acknowledged.
 func (s *semaphore) acquire(t *Ticket) (_ struct{}) {
+	s.limiter.reserved.remove(*t)
 	switch {
 	case slices.Contains(s.Holders, t.ID):
 		s.tell(s.limiter.Grant, t)
 	case s.isWaiting(t):
-	case s.isFull():
-		s.tell(s.limiter.Reject, t)
+
 	default:
 		run, err := rpc.Encode(nil, &t.Run)
 		s.check(err)
@@ -112,15 +116,18 @@ func (s *semaphore) wake(*Ticket) (_ struct{}) {
 }
 
 func (s *semaphore) nextCheck() int64 {
-	if s.Waiting > 0 {
+	if s.Waiting > 0 && !s.limiter.kind.SkipsTime() { // A harness has no deploys, and would compute each check.
 		return s.Checked + busyCheck.Milliseconds()
 	}
 	return s.Checked + idleCheck.Milliseconds()
 }
 
 // room returns how many waiters may start now.
-func (s *semaphore) room() int {
-	room := min(s.Waiting, batchSize)
+func (s *semaphore) room() int { return s.freeSlots(min(s.Waiting, batchSize)) }
+
+// freeSlots returns how many of the wanted runs the limit allows now.
+func (s *semaphore) freeSlots(wanted int) int {
+	room := wanted
 	if s.limit.Concurrency > 0 {
 		room = min(room, s.limit.Concurrency-len(s.Holders))
 	}

@@ -69,6 +69,7 @@ func (m *Machine) isCanceled(o *operation) bool {
 func (m *Machine) cancelBranch(now Instant, event *Event, c *Command) {
 	e := wf.Entry{Type: wf.EntryCancelBranch, Cause: event.cause(), Branch: c.Branch}
 	for _, op := range c.Ops {
+		m.history.noteCancel(op)
 		if o := m.find(op); o != nil && !o.branchCanceled {
 			o.branchCanceled = true
 			e.Ops = append(e.Ops, op)
@@ -103,22 +104,30 @@ func (m *Machine) Withdraw(now Instant, withdrawAttempt func(step wf.Op) bool) {
 	for _, o := range slices.Clone(m.pending) {
 		switch {
 		case !m.isCanceled(o):
-		case o.isChild() && !o.Join:
-			m.notifyChild(o)
-		case o.message != "" && !o.isChild(): // A sent call waits for its outcome.
-		case o.isStep() && !withdrawAttempt(o.Op): // So does a running step.
+		case o.Target != nil && !o.Join: // A sent call waits for its outcome.
+			m.notify(o)
+		case o.message != "" && !o.isChild(): // So does the closing of the inbox,
+		case o.isStep() && !withdrawAttempt(o.Op): // and a running step.
 		default:
 			m.record(now, o, m.canceledResult(o))
 		}
 	}
 }
 
-// notifyChild does so once in each execution, so it needs no entry. The child ignores repetitions.
-func (m *Machine) notifyChild(o *operation) {
-	if !o.childNotified {
-		o.childNotified = true
-		m.changes = append(m.changes, Change{Action: CancelChild, Entry: wf.Entry{Target: o.Target, ID: o.message}})
+// Withdrawn is the text of the outcome of WithdrawCall.
+const Withdrawn = "the call was withdrawn before it ran"
+
+// notify asks for the end of a canceled call, once in each execution, so it needs no entry. Repetitions are harmless.
+func (m *Machine) notify(o *operation) {
+	if o.notified {
+		return
 	}
+	o.notified = true
+	call := wf.Entry{Target: o.Target, ID: o.message}
+	if o.isChild() {
+		m.changes = append(m.changes, Change{Action: CancelChild, Entry: call})
+	}
+	m.changes = append(m.changes, Change{Action: WithdrawCall, Entry: call})
 }
 
 func (m *Machine) canceledResult(o *operation) wf.Entry {

@@ -26,6 +26,8 @@ type Reaction struct {
 	Patches map[string]bool `json:"patches"`
 	// Draws counts the random values.
 	Draws int `json:"draws"`
+	// ClockReads counts how often it has asked for the time.
+	ClockReads int `json:"clock_reads"`
 	// Seen is the event's value after the function's types or its schema have converted it. It may be omitted if
 	// that changes nothing.
 	Seen     wf.Value `json:"seen"`
@@ -74,6 +76,9 @@ type Outcome struct {
 	RetryAfter int64 `json:"retry_after_ms"`
 	// Continue means that the function asks for an empty journal, with Value as the input.
 	Continue bool `json:"continue"`
+	// Uninterrupted means that the function has used the result of no branch with a canceled operation. They have all
+	// lost a race, or run in the background.
+	Uninterrupted bool `json:"uninterrupted"`
 	// Unread has the signals that have reached a future which the function has never read.
 	Unread []Unread `json:"unread"`
 	// Invalid is a mistake in the code, such as a value that cannot be encoded. It pauses the run.

@@ -156,7 +156,7 @@ func (m *Machine) takeOutcome(now Instant, it *Item) {
 	}
 	o := m.pending[i]
 	e := wf.Entry{Type: wf.EntryResult, Value: it.Value, Error: it.Error}
-	if o.isChild() && m.isCanceled(o) && it.Error != nil && it.Error.Status == wf.StatusCanceled {
+	if f := it.Error; f != nil && m.isCanceled(o) && (o.isChild() && f.Status == wf.StatusCanceled || f.Detail == Withdrawn) {
 		e = m.canceledResult(o)
 	}
 	m.record(now, o, e).Item = it

@@ -81,6 +81,7 @@ func Bounded(f *wf.Failure) *wf.Failure {
 	short.Detail = strings.ToValidUTF8(panics.Truncate(f.Detail), "?")
 	short.Stack = cut(f.Stack, maxStack)
 	short.StepID = cut(f.StepID, MaxName)
+	short.Cause = wf.Op(cut(string(f.Cause), maxOp))
 	if CheckValue(f.Data) != nil {
 		short.Data = nil
 	}

@@ -50,6 +50,8 @@ type Machine struct {
 	changes []Change
 	// history is nil once the function has reacted to all events of the stored journal.
 	history *history
+	// keptDurations describes the pending waits whose time the replayed code would set differently.
+	keptDurations []string
 	// unknownBeforeRetry has the steps whose outcome was unknown when a retry of the run undid them.
 	unknownBeforeRetry map[wf.Op]bool
 
@@ -68,7 +70,7 @@ type Machine struct {
 	over bool
 }
 
-// operation is a Command with its progress. All but Command and childNotified follows from its entries.
+// operation is a Command with its progress. All but Command and notified follows from its entries.
 type operation struct {
 	Command
 	// due is the data time of its timeout or of its next attempt, or 0.
@@ -77,7 +79,7 @@ type operation struct {
 	message string
 	// branchCanceled means that the function has canceled it. See Machine.isCanceled.
 	branchCanceled bool
-	childNotified  bool
+	notified       bool
 	ended          bool
 
 	// These describe the attempts of a step.
@@ -111,6 +113,15 @@ func (o *operation) apply(e *wf.Entry) {
 	}
 }
 
+// delay returns the milliseconds of a wait's timeout, or noTimeout.
+func (o *operation) delay() int64 {
+	if o.Timeout == nil {
+		return noTimeout
+	}
+	return min(max(*o.Timeout, 0), maxDelay.Milliseconds())
+}
+
+func (o *operation) isWait() bool  { return o.Op.Type() == wf.OpSleep || o.Op.Type() == wf.OpSignal }
 func (o *operation) isStep() bool  { return o.Op.Type() == wf.OpStep }
 func (o *operation) isChild() bool { return o.Target != nil && o.Target.Workflow != "" }
 
@@ -120,7 +131,7 @@ type Action uint8
 // The actions, with the fields of Change that they use.
 const (
 	// Append appends Entry, and removes Item from the inbox unless it is nil. The EntryWait of a call also sends its
-	// message, for which a child needs Origin and Join.
+	// message, for which a child needs Origin.
 	Append Action = iota
 	// Discard removes Item from the inbox.
 	Discard
@@ -128,6 +139,8 @@ const (
 	Restore
 	// CancelChild cancels the run Entry.Target, if the call Entry.ID waits for it.
 	CancelChild
+	// WithdrawCall ends the call Entry.ID to Entry.Target with the error Withdrawn, if nobody serves it, and it has never run.
+	WithdrawCall
 	// SetProgress stores Entry.Value.
 	SetProgress
 )
@@ -139,7 +152,6 @@ type Change struct {
 	Item   *Item
 	// Origin identifies the operation that calls a child. Like the id of a step, it stays the same in a plain retry.
 	Origin string
-	Join   bool
 }
 
 // Size estimates the bytes that c writes.

@@ -187,6 +187,8 @@ func reactionOf(words []string) *Reaction {
 			r.End = &Outcome{Continue: name == "continues"}
 		case "throws":
 			r.End = outcomeOf(value)
+		case "cause":
+			r.End.Error.Cause = wf.Op(value)
 		case "unread":
 			r.End.Unread = []Unread{{Op: wf.Op(value), Value: valueOf("true")}}
 		case "patched", "unpatched":
@@ -238,7 +240,7 @@ func setOption(c *Command, name, value string) {
 func (s *script) commit(changes []Change) (out []string) {
 	for _, c := range changes {
 		if c.Action != Append {
-			out = append(out, map[Action]string{Discard: "discard", Restore: "restore a signal", CancelChild: "tell the child"}[c.Action])
+			out = append(out, map[Action]string{Discard: "discard", Restore: "restore a signal", CancelChild: "tell the child", WithdrawCall: "withdraw"}[c.Action])
 			continue
 		}
 		e := c.Entry

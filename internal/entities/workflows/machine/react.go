@@ -36,7 +36,7 @@ func (m *Machine) react(now Instant, event *Event, r *Reaction) error {
 	if r.End != nil && r.End.Invalid != "" {
 		return errors.New(r.End.Invalid)
 	}
-	if err := cmp.Or(m.noteValues(now, event, r), m.noteProgress(event, r.Progress)); err != nil {
+	if err := cmp.Or(m.history.checkResult(event), m.noteValues(now, event, r), m.noteProgress(event, r.Progress)); err != nil {
 		return err
 	}
 	for _, c := range r.Commands {
@@ -68,6 +68,9 @@ func (m *Machine) react(now Instant, event *Event, r *Reaction) error {
 // noteValues records the values that the function has seen besides the event. In a replay, it compares them.
 func (m *Machine) noteValues(now Instant, event *Event, r *Reaction) error {
 	if event.Replay {
+		if added := m.history.addedDraws(event, r); added != nil {
+			m.record(now, nil, *added)
+		}
 		return m.history.checkValues(event, r)
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Patches)) {
@@ -77,14 +80,14 @@ func (m *Machine) noteValues(now Instant, event *Event, r *Reaction) error {
 		m.record(now, nil, wf.Entry{Type: wf.EntryPatch, Cause: event.cause(), ID: name})
 	}
 
-	seen := wf.Entry{Type: wf.EntrySeen, Cause: event.cause(), Draws: r.Draws}
+	seen := wf.Entry{Type: wf.EntrySeen, Cause: event.cause(), Draws: r.Draws, ClockReads: r.ClockReads}
 	if len(r.Seen) > 0 && !sameValue(event.Value, r.Seen) {
 		if err := CheckValue(r.Seen); err != nil {
 			return fmt.Errorf("the converted value of %s %w", event.cause(), err)
 		}
 		seen.Value = r.Seen
 	}
-	if seen.Draws > 0 || len(seen.Value) > 0 {
+	if seen.Draws > 0 || seen.ClockReads > 0 || len(seen.Value) > 0 {
 		m.record(now, nil, seen)
 	}
 	return nil
@@ -137,12 +140,12 @@ func (m *Machine) begin(now Instant, event *Event, c Command) error {
 }
 
 func (m *Machine) recordWait(now Instant, event *Event, o *operation) {
-	e := wf.Entry{Type: wf.EntryWait, Cause: event.cause(), Branch: o.Branch, Shield: o.Shield, Target: o.Target, Value: o.Request}
+	e := wf.Entry{Type: wf.EntryWait, Cause: event.cause(), Branch: o.Branch, Shield: o.Shield, Target: o.Target, Value: o.Request, Join: o.Join}
 	switch kind := o.Op.Type(); {
 	case kind == wf.OpCall, kind == wf.OpClose:
 		e.ID = callid.Digest(m.ids.seed, string(o.Op), strconv.Itoa(m.entries)) // A retry of the run sends a new message.
 	case kind != wf.OpStep && o.Timeout != nil:
-		e.Delay = min(max(*o.Timeout, 0), maxDelay.Milliseconds())
+		e.Delay = o.delay()
 		e.Due = now.Data + e.Delay + 1 // now is rounded down
 	}
 
@@ -152,7 +155,6 @@ func (m *Machine) recordWait(now Instant, event *Event, o *operation) {
 	change := m.record(now, o, e)
 	if o.isChild() {
 		change.Origin = m.ids.of(o.Op)
-		change.Join = o.Join
 	}
 }
 
@@ -173,7 +175,7 @@ func (m *Machine) end(now Instant, out *Outcome) error {
 		const detail = "the function has ended with a cancellation, but the run is not canceled; catch those of its branches"
 		e.Error = &wf.Failure{Status: http.StatusInternalServerError, Detail: detail}
 	case out.Error != nil:
-	case m.cancellation.interrupted, m.cancellation.requested && out.Continue:
+	case m.cancellation.interrupted && !out.Uninterrupted, m.cancellation.requested && out.Continue:
 		e = wf.Entry{Type: wf.EntryEnd, Error: Canceled()}
 	case out.Continue && m.latest == startCause:
 		return errors.New("the function continues as new before it has awaited any operation, so it would spin")

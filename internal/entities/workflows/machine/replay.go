@@ -14,6 +14,8 @@ import (
 type history struct {
 	// ops has the operations that the function has not begun again yet.
 	ops map[wf.Op]*recordedOp
+	// begun has those that it has, until their event.
+	begun map[wf.Op]*recordedOp
 	// seen has the entries of the type EntrySeen, by their cause.
 	seen    map[wf.Op]*wf.Entry
 	patches map[string]bool
@@ -25,22 +27,38 @@ type history struct {
 	complete bool
 	// newest is the latest operation that the function has begun.
 	newest wf.Op
+	// These are causes of reactions that now read the clock less often, and more often.
+	fewerReads, moreReads wf.Op
 }
 
-// recordedOp is an operation as its entries describe it. Of its Command it has Op, and for a call Target and Request.
+// recordedOp is an operation as its entries describe it. Of its Command it has Op, Shield, Branch, a wait's Timeout,
+// and for a call Target, Request and Join.
 type recordedOp struct {
 	operation
 	// position is that of its first entry.
 	position int
 	// reopened means that a retry of the run has undone its outcome, so that it begins anew.
 	reopened bool
+	// cause is the event after which it has begun.
+	cause   wf.Op
+	refused bool
+	// These say whether the run was canceled at its first entry, and at its latest.
+	beganCanceled, endedCanceled bool
+	// again is the operation as the replayed code has begun it.
+	again *operation
 }
 
 // Replay returns the machine of the run with this id, whose Events are those of its journal. previous is the machine
 // that it replaces in the same execution.
 func Replay(run string, journal []wf.Entry, previous *Machine) *Machine {
 	effective := effectiveJournalOf(journal)
-	h := &history{ops: map[wf.Op]*recordedOp{}, seen: map[wf.Op]*wf.Entry{}, patches: map[string]bool{}, complete: journal[0].Format > 0}
+	h := &history{
+		ops:      map[wf.Op]*recordedOp{},
+		begun:    map[wf.Op]*recordedOp{},
+		seen:     map[wf.Op]*wf.Entry{},
+		patches:  map[string]bool{},
+		complete: journal[0].Format > 0,
+	}
 	m := &Machine{
 		run:      run,
 		ids:      effective.ids,
@@ -63,7 +81,7 @@ func Replay(run string, journal []wf.Entry, previous *Machine) *Machine {
 			h.addReaction(e.Entry, &m.events[eventAt[e.causedAt]])
 		}
 		if e.Op != "" {
-			h.addOperationEntry(e)
+			h.addOperationEntry(e, m.events[eventAt[e.causedAt]].cause(), m.cancellation.requested)
 		}
 		if e.Type == wf.EntryResult {
 			eventAt[e.position] = len(m.events)
@@ -95,17 +113,24 @@ func (h *history) addReaction(e *wf.Entry, cause *Event) {
 	}
 }
 
-func (h *history) addOperationEntry(e placed) {
+func (h *history) addOperationEntry(e placed, cause wf.Op, runCanceled bool) {
 	o := h.ops[e.Op]
 	if o == nil || o.reopened {
-		o = &recordedOp{position: e.position, reopened: e.reopened}
+		o = &recordedOp{position: e.position, reopened: e.reopened, cause: cause, refused: e.Refused, beganCanceled: runCanceled}
+		o.Shield = e.Shield
+		o.Branch = e.Branch
 		o.Op = e.Op
 		h.ops[e.Op] = o
 	}
 	if e.Type == wf.EntryWait {
 		o.Target = e.Target
 		o.Request = e.Value
+		o.Join = e.Join
+		if e.Due != 0 {
+			o.Timeout = &e.Delay
+		}
 	}
+	o.endedCanceled = runCanceled
 	o.apply(e.Entry)
 }
 
@@ -148,13 +173,18 @@ func (m *Machine) resume(event *Event, o *operation) (recorded bool, _ error) {
 	case old == nil, old.reopened:
 		return false, nil
 	}
-	if err := h.checkCall(old, o); err != nil || old.ended {
+	err := cmp.Or(h.checkCall(old, o), h.checkStart(old, o))
+	o.Request = nil // It may be large.
+	old.again = o
+	h.begun[o.Op] = old
+	if err != nil || old.ended {
 		return true, err
 	}
+	m.noteDuration(event, old)
 
 	resumed := old.operation
 	resumed.Command = o.Command
-	resumed.Request = nil
+
 	resumed.unknown = resumed.unknown || o.unknown
 	m.pending = append(m.pending, &resumed)
 	return true, nil
@@ -167,6 +197,9 @@ func (h *history) checkCall(old *recordedOp, o *operation) error {
 	}
 	if *old.Target != *o.Target {
 		return mismatch("%s went to %v, and now goes to %v", o.Op, old.Target, o.Target)
+	}
+	if old.Join && !o.Join {
+		return mismatch("%s may have joined another's child, and no longer allows that", o.Op)
 	}
 	if path, changed := firstChange(old.Request, o.Request); changed && h.complete {
 		return mismatch("%s was sent with another request%s", o.Op, path)
@@ -182,14 +215,14 @@ func (h *history) checkValues(event *Event, r *Reaction) error {
 		}
 	}
 	old := cmp.Or(h.seen[event.cause()], new(wf.Entry))
-	// Code may draw values where there were none, but another number may shift those that the run has seen.
-	if old.Draws != 0 && r.Draws != 0 && r.Draws != old.Draws {
+	// Code may draw values where there were none, but any other number shifts or replaces those that the run has seen.
+	if old.Draws != 0 && r.Draws != old.Draws {
 		return mismatch("the function drew %d random values after %s, and now draws %d", old.Draws, event.cause(), r.Draws)
 	}
 	if path, changed := firstChange(orElse(old.Value, event.Value), orElse(r.Seen, event.Value)); changed && h.complete {
 		return mismatch("a type or a schema now changes or drops the value%s of %s", path, event.cause())
 	}
-	return nil
+	return h.checkClock(event, r.ClockReads-old.ClockReads)
 }
 
 // replayed counts a reaction. After the last stored event, it checks that the function has begun every recorded operation.
@@ -204,7 +237,7 @@ func (m *Machine) replayed(r *Reaction) error {
 		return nil
 	case len(h.ops) == 0:
 		m.history = nil
-		return nil
+		return h.checkPending(m.pending)
 	case r.End == nil:
 		return h.unexpected()
 	case r.End.Error != nil:

@@ -250,7 +250,8 @@ func (c *effectiveJournal) lookUp(from string) (wf.Op, error) {
 // checkRetry refuses a retry that would go on after a compensation, or that would only fail in the same way.
 func (c *effectiveJournal) checkRetry(cut cutPoint, end *wf.Entry) error {
 	const advice = "choose where to start again with 'meshnode workflow retry --from STEP'"
-	var cause wf.Op // of the run's failure, as far as its text tells
+	last := c.lastWork()
+	var cause wf.Op // of the run's failure
 	repeatsFailure := false
 	for _, e := range c.entries {
 		s := c.ops[e.Op]
@@ -261,12 +262,14 @@ func (c *effectiveJournal) checkRetry(cut cutPoint, end *wf.Entry) error {
 		case !s.hasFailed():
 		case cut.undoes(s):
 			repeatsFailure = true
-		case strings.Contains(end.Error.Detail, s.result.Error.Detail):
+		case e.Op == end.Error.Cause:
+			cause = e.Op
+		case end.Error.Cause == "" && last.Entry != nil && last.Shield: // The function has compensated, and thrown its own error.
 			cause = e.Op
 		}
 	}
 
-	switch last := c.lastWork(); {
+	switch {
 	case cut.from != "":
 	case last.causedAt >= cut.position:
 		return fmt.Errorf("%s has run while it was ending, and may have undone earlier work; %s", last.Op, advice)

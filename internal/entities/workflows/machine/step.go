@@ -119,6 +119,7 @@ func (m *Machine) Attempted(now Instant, op wf.Op, began int64, out *Outcome) (e
 func (m *Machine) entryOfFailure(now Instant, o *operation, f wf.Failure, retryAfter int64) wf.Entry {
 	f.Canceled = false
 	f.Applied = false
+	f.Cause = ""
 	f.StepID = m.ids.of(o.Op)
 	exhausted := o.failures+1 >= cmp.Or(o.Attempts, defaultAttempts)
 	deferralLeft := cmp.Or(o.deferredAt, now.Data) + maxDeferral.Milliseconds() - now.Data
@@ -127,8 +128,10 @@ func (m *Machine) entryOfFailure(now Instant, o *operation, f wf.Failure, retryA
 		f.Unknown = true // It was told to stop, perhaps after it had sent its request.
 		return wf.Entry{Type: wf.EntryAttempt, Error: &f}
 	case retryAfter > 0 && deferralLeft > 0 && !f.Permanent():
-		// The backoff spreads the steps that got the same delay, and keeps a short delay from filling the journal.
-		delay := min(retryAfter, deferralLeft) + Backoff(defaultBackoff, time.Minute, o.deferrals/2, f.StepID)
+		// The backoff keeps a short delay from filling the journal.
+		asked := time.Duration(min(retryAfter, deferralLeft)) * time.Millisecond
+		delay := backoff.Spread(asked, xxhash.Sum64String(f.StepID+strconv.Itoa(o.deferrals))).Milliseconds()
+		delay = min(delay, deferralLeft) + Backoff(defaultBackoff, time.Minute, o.deferrals/2, f.StepID)
 		return wf.Entry{Type: wf.EntryAttempt, Deferred: true, Error: &f, Delay: delay, Due: now.Data + delay}
 	case f.Permanent() || exhausted:
 		f.Unknown = f.Unknown || o.unknown

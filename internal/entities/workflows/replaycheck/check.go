@@ -34,7 +34,7 @@ type Config struct {
 	Progress func(checked, total int)
 }
 
-// Mismatch is an open run that the new code cannot continue.
+// Mismatch is an open run that differs from the new code.
 type Mismatch struct {
 	Workflow string `json:"workflow"`
 	ID       string `json:"id"`
@@ -42,10 +42,12 @@ type Mismatch struct {
 	Reason   string `json:"reason"`
 }
 
-// Report is the result of a complete check. Invariant: Mismatches is sorted by workflow and id, and is not nil.
+// Report is the result of a complete check. Invariant: its lists are sorted by workflow and id, and are not nil.
 type Report struct {
 	Checked    int        `json:"checked"`
 	Mismatches []Mismatch `json:"mismatches"`
+	// Warnings has the runs that go on, but keep an old duration.
+	Warnings []Mismatch `json:"warnings"`
 }
 
 // Cluster checks the open runs of a cluster, as of one instant. It first copies them to a temporary file, so that slow
@@ -75,7 +77,7 @@ func Backup(ctx context.Context, from io.Reader, cfg Config) (*Report, error) {
 			return nil, rpc.Errorf(rpc.NotFound, "the new code has no workflow %q", name)
 		}
 	}
-	report := &Report{Mismatches: []Mismatch{}}
+	report := &Report{Mismatches: []Mismatch{}, Warnings: []Mismatch{}}
 	var mu sync.Mutex
 	replays, ctx := errgroup.WithContext(ctx)
 	replays.SetLimit(concurrency)
@@ -96,6 +98,9 @@ func Backup(ctx context.Context, from io.Reader, cfg Config) (*Report, error) {
 			if reason != "" {
 				report.Mismatches = append(report.Mismatches, Mismatch{Workflow: r.id.Kind, ID: r.id.Key, Status: r.Status, Reason: reason})
 			}
+			for _, text := range r.keptDurations {
+				report.Warnings = append(report.Warnings, Mismatch{Workflow: r.id.Kind, ID: r.id.Key, Status: r.Status, Reason: text})
+			}
 			if cfg.Progress != nil {
 				cfg.Progress(report.Checked, total)
 			}
@@ -106,8 +111,10 @@ func Backup(ctx context.Context, from io.Reader, cfg Config) (*Report, error) {
 	if err = cmp.Or(replays.Wait(), err); err != nil {
 		return nil, err
 	}
-	slices.SortFunc(report.Mismatches, func(a, b Mismatch) int {
-		return cmp.Or(cmp.Compare(a.Workflow, b.Workflow), cmp.Compare(a.ID, b.ID))
-	})
+	for _, list := range [][]Mismatch{report.Mismatches, report.Warnings} {
+		slices.SortStableFunc(list, func(a, b Mismatch) int {
+			return cmp.Or(cmp.Compare(a.Workflow, b.Workflow), cmp.Compare(a.ID, b.ID))
+		})
+	}
 	return report, nil
 }

@@ -28,6 +28,8 @@ type run struct {
 	id      store.EntityID
 	entries map[int64][]byte // encoded, by position
 	bytes   int64
+	// keptDurations is set by a replay that matches.
+	keptDurations []string
 }
 
 // readRuns calls yield once for each open run of the named workflows, or of all. It keeps only one journal at a time.

@@ -67,5 +67,6 @@ func (r *run) replay(ctx context.Context, instance engine.Instance) (reason stri
 			}
 		}
 	}
+	r.keptDurations = m.KeptDurations()
 	return "", nil
 }

@@ -59,7 +59,7 @@ const (
 	EntryCancelBranch = "cancel_branch"
 	// EntryPatch says that the run takes the new path of the patch ID.
 	EntryPatch = "patch"
-	// EntrySeen has what a replay must find unchanged: the number of Draws of random values after an event, and as
+	// EntrySeen has what a replay must find unchanged: the number of Draws of random values and of ClockReads after an event, and as
 	// Value what the function's types have made of the event's value, if that differs.
 	EntrySeen = "seen"
 	// EntryEnd says that the function has returned Value, or has failed with Error.
@@ -84,22 +84,24 @@ type Entry struct {
 	// latest result.
 	Cause Op `json:"cause,omitempty"`
 	// Branch is the names of the enclosing branches, separated by slashes. It is empty for the function itself.
-	Branch  string   `json:"branch,omitempty"`
-	Shield  bool     `json:"shield,omitempty"`
-	Refused bool     `json:"refused,omitempty"` // it has never started, because its branch was canceled
-	Lost    bool     `json:"lost,omitempty"`    // with its process, so the attempt does not count
-	Value   Value    `json:"value,omitempty"`
-	Error   *Failure `json:"error,omitempty"`
-	Began   int64    `json:"began,omitempty"`    // of a step's attempt
-	Delay   int64    `json:"delay_ms,omitempty"` // until the wait ends, or the next attempt begins
-	Due     int64    `json:"due,omitempty"`      // the end of Delay, in data time; 0: never
-	ID      string   `json:"id,omitempty"`
-	Target  *Target  `json:"target,omitempty"`
-	Ops     []Op     `json:"ops,omitempty"`
-	Seq     int64    `json:"seq,omitempty"`
-	Draws   int      `json:"draws,omitempty"`
-	Format  int      `json:"format,omitempty"`
-	Caller  *Caller  `json:"caller,omitempty"` // of the start, or of a signal
+	Branch     string   `json:"branch,omitempty"`
+	Shield     bool     `json:"shield,omitempty"`
+	Refused    bool     `json:"refused,omitempty"` // it has never started, because its branch was canceled
+	Lost       bool     `json:"lost,omitempty"`    // with its process, so the attempt does not count
+	Value      Value    `json:"value,omitempty"`
+	Error      *Failure `json:"error,omitempty"`
+	Began      int64    `json:"began,omitempty"`    // of a step's attempt
+	Delay      int64    `json:"delay_ms,omitempty"` // until the wait ends, or the next attempt begins
+	Due        int64    `json:"due,omitempty"`      // the end of Delay, in data time; 0: never
+	ID         string   `json:"id,omitempty"`
+	Target     *Target  `json:"target,omitempty"`
+	Ops        []Op     `json:"ops,omitempty"`
+	Seq        int64    `json:"seq,omitempty"`
+	Draws      int      `json:"draws,omitempty"`
+	Format     int      `json:"format,omitempty"`
+	Caller     *Caller  `json:"caller,omitempty"` // of the start, or of a signal
+	ClockReads int      `json:"clock_reads,omitempty"`
+	Join       bool     `json:"join,omitempty"` // the call accepts a child that exists already
 	// Deferred means that the attempt's error has asked for a delay, so the attempt does not count.
 	Deferred bool `json:"deferred,omitempty"`
 }
@@ -127,6 +129,8 @@ type Failure struct {
 	// Unknown means that an attempt of the step was lost, has timed out or was interrupted, so it may still take effect.
 	Unknown bool   `json:"unknown,omitempty"`
 	StepID  string `json:"step_id,omitempty"`
+	// Cause is the operation whose error has ended the function, possibly wrapped in another.
+	Cause Op `json:"cause,omitempty"`
 	// Stack is only in the journal, which only operators can read.
 	Stack string `json:"stack,omitempty"`
 }

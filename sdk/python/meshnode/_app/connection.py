@@ -344,6 +344,8 @@ def problem(error: BaseException, call: dict[str, Any], method: str) -> bytes:
         cause = cast(EntityError | CallError, causes[0])
         try:
             data = b"" if cause.data is None else b',"data":' + export(cause.data, "data")
+            if isinstance(cause, EntityError) and cause.retry_after is not None:
+                data += b',"retry_after_ms":%d' % max(1000 * cause.retry_after, 1)
             status = cause.status if cause.status >= 400 else 503
             return b'{"status":%d,"detail":%b%b}' % (status, json.dumps(str(cause)).encode(), data)
         except Exception as invalid:

@@ -1,5 +1,6 @@
 import re
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
+from email.utils import parsedate_to_datetime
 
 _MILLISECONDS = {
     "ns": 1e-6,
@@ -42,3 +43,17 @@ def milliseconds(value: Duration | None) -> int | None:
         return round(sum(float(number) * _MILLISECONDS[unit] for number, unit in parts))
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
     return max(round(1000 * seconds), 0)
+
+
+def requested_seconds(value: Duration | None) -> float | None:
+    """Convert a duration or a header Retry-After (RFC 9110). Return None if it is invalid."""
+    try:
+        if isinstance(value, str) and re.fullmatch(r"\s*[\d.]+\s*", value):
+            value = float(value)
+        elif isinstance(value, str) and ":" in value:
+            date = parsedate_to_datetime(value)
+            value = date.replace(tzinfo=date.tzinfo or timezone.utc) - datetime.now(timezone.utc)
+        delay = milliseconds(value)
+    except (ValueError, TypeError, OverflowError):
+        return None
+    return None if delay is None else delay / 1000

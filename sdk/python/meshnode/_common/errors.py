@@ -1,9 +1,9 @@
 import logging
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from typing import Any, Literal
 
-from .duration import Duration, milliseconds
+from .duration import Duration, requested_seconds
 
 log = logging.getLogger("meshnode")
 
@@ -16,13 +16,16 @@ class EntityError(Exception):
 
     The call then changes nothing. A participant's failed call raises it too.
 
-    A step that raises it with retry_after runs again after that delay, and uses no attempt.
+    With retry_after, a step or a message runs again after that delay, and uses no attempt. It is a
+    duration, or a header Retry-After as it is. Anything else is ignored.
     """
 
     step_id: str | None = None
     """In a workflow, the id of the step that has raised it."""
     outcome: Literal["unknown"] | None = None
     """Set if an attempt was lost, timed out or interrupted, so that it may still take effect."""
+    outcomes: Sequence[Any] = ()
+    """The BranchOutcome of each branch, if run.race or run.all has raised it."""
 
     def __init__(
         self, status: int, message: str, data: Any = None, *, retry_after: Duration | None = None
@@ -32,10 +35,7 @@ class EntityError(Exception):
         super().__init__(message)
         self.status = int(status)
         self.data = data
-        if isinstance(retry_after, str) and retry_after.isdecimal():  # the header Retry-After
-            retry_after = int(retry_after)
-        delay = milliseconds(retry_after)
-        self.retry_after = None if delay is None else delay / 1000  # seconds
+        self.retry_after = requested_seconds(retry_after)
 
 
 class Canceled(Exception):
@@ -49,6 +49,8 @@ class Canceled(Exception):
     """In a workflow, the id of the step that has raised it."""
     outcome: Literal["unknown"] | None = None
     """Set if an attempt was lost, timed out or interrupted, so that it may still take effect."""
+    outcomes: Sequence[Any] = ()
+    """The BranchOutcome of each branch, if run.race or run.all has raised it."""
 
 
 class JsonError(TypeError):

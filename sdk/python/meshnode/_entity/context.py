@@ -1,7 +1,7 @@
 import asyncio
 import json
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from .._common.caller import Caller, caller_of
@@ -44,6 +44,13 @@ class Context(Generic[S]):
         """
         self._run = run
         self._caller = caller
+
+    def now(self) -> datetime:
+        """Return when the handler was called, in UTC, by the clock that fires timers.
+
+        Unlike datetime.now, it follows a harness that skips time.
+        """
+        return datetime.fromtimestamp(self._run.call["now"] / 1000, timezone.utc)
 
     @property
     def state(self) -> S:

@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import contextvars
+import functools
 import weakref
 from collections import defaultdict
 from collections.abc import Callable, Generator
@@ -39,9 +40,8 @@ class Pool:
             raise EntityError(503, detail)
         variables = contextvars.copy_context()
         # The executor's callbacks would otherwise keep the scope alive.
-        work = contextvars.Context().run(
-            lambda: self.threads.submit(lambda: variables.run(self._work, run, function))
-        )
+        job = functools.partial(variables.run, self._work, run, function)
+        work = contextvars.Context().run(lambda: self.threads.submit(job))
         run.thread_work = weakref.ref(work)
         return contextvars.Context().run(lambda: asyncio.wrap_future(work, loop=run.loop))
 

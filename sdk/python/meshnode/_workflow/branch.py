@@ -17,6 +17,9 @@ if TYPE_CHECKING:
     from .guards import EarlyWait
     from .instance import Instance
 
+# Guards each point where version 0.3 let a cancellation hide another outcome.
+OUTCOMES_PATCH = "mesh-outcomes"
+
 
 @dataclass(frozen=True)
 class BranchOutcome:
@@ -26,6 +29,8 @@ class BranchOutcome:
     value: Any = None
     error: BaseException | None = None
     signals: list[TakenSignal] = field(default_factory=list)
+    name: str = ""
+    """In an error's outcomes: its name or index, after those around it, as in "2/charge"."""
 
     def unwrap(self) -> Any:
         """Return the value, or raise the error."""
@@ -49,6 +54,14 @@ class Branch(Work[Any], asyncio.Task[Any]):
     latest_operation: Operation[Any] | None = None
     stands_for: Operation[Any] | None = None
     """The operation that was passed to create_task."""
+    interrupted = False
+    """Whether an operation was canceled in it, or in a branch whose result it has used."""
+    shield_failed = False
+    """The same for the failure of a shielded operation."""
+    is_optional = False
+    """Whether its parent may go on without its result. A plain task always counts as used."""
+    nested: tuple[BranchOutcome, ...] = ()
+    """The outcomes of each race and all that has raised in it."""
     must_continue = False
     """Whether its function has called run.continue_as_new."""
     from_set = False
@@ -136,6 +149,11 @@ class Branch(Work[Any], asyncio.Task[Any]):
             del operation.branch.operations[operation]
             operation.branch = self
 
+    def use(self, other: "Branch") -> None:
+        """Note that it depends on the result of another branch."""
+        self.interrupted |= other.interrupted
+        self.shield_failed |= other.shield_failed
+
     def note_signal(self, wait: Operation[Any]) -> None:
         for branch in self.lineage():
             if branch.signals is not None:
@@ -185,8 +203,11 @@ class Branch(Work[Any], asyncio.Task[Any]):
     def _end(self) -> None:
         # The error of a child that nobody has asked for would otherwise vanish.
         for child in self._failed_children:
-            if not child.observed and self.outcome.status == "completed":
+            if child.observed or self.outcome.status == "failed":
+                continue
+            if self.outcome.status == "completed" or self.instance.patched(OUTCOMES_PATCH):
                 self.outcome = child.outcome
+                self.use(child)
         # If it only passes on a signal, that is unread for as long as its own result is.
         only = self.latest_operation if self._operation_count == 1 else None
         if self.parent and only is not None:
@@ -196,6 +217,8 @@ class Branch(Work[Any], asyncio.Task[Any]):
         self.instance.loop.remove(self)
         if self.parent:
             del self.parent.children[self]
+            if not self.is_optional:
+                self.parent.use(self)
             if self.outcome.status == "failed" and not self.observed:
                 self.parent._failed_children.append(self)
 
@@ -217,7 +240,12 @@ class Branch(Work[Any], asyncio.Task[Any]):
             return
         self._canceled = True
         exposed = list(self._exposed())
-        ops = [each.op for branch in exposed for each in branch.operations if not each.shield]
+        ops = [
+            each.op
+            for branch in exposed
+            for each in branch.operations
+            if not (each.shield or each.is_one_way)
+        ]
         self.instance.cancel(self, ops)
         for branch in exposed:
             self.instance.loop.to_interrupt[branch] = None

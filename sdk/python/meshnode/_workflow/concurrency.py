@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Generic, TypeVar, cast
 
-from .branch import Branch, BranchOutcome, current_branch
+from .branch import OUTCOMES_PATCH, Branch, BranchOutcome, current_branch
 from .futures import Future, join, waiter_for
 from .operation import TakenSignal
 from .outcome import BranchCanceled
@@ -20,6 +20,7 @@ class BranchHandle(Generic[T]):
 
     def __init__(self, branch: Branch) -> None:
         self._branch = branch
+        branch.is_optional = True
 
     async def result(self) -> T:
         """Wait for its end, and return its value or raise its error."""
@@ -37,6 +38,7 @@ class BranchHandle(Generic[T]):
                 raise BranchCanceled("the branch was canceled") from None
             raise
         branch.mark_read()
+        waiter.use(branch)
         return cast(T, branch.outcome.unwrap())
 
     def cancel(self) -> Coroutine[Any, Any, None]:
@@ -52,6 +54,7 @@ class BranchHandle(Generic[T]):
         await join([self._branch])
         self._branch.observed = True
         if self._branch.outcome.status == "failed":
+            (current_branch() or self._branch.instance.root).use(self._branch)
             self._branch.outcome.unwrap()
 
 
@@ -82,15 +85,45 @@ async def race(parent: Branch, functions: Mapping[str, Function]) -> Winner:
     for branch in names:
         branch.observed = True
         branch.signals = []
+        branch.is_optional = True
         branch.on_settled = on_settled
         parent.instance.loop.start_now(branch)
     await join(names)
 
-    first = settled[0]
-    value = first.outcome.unwrap()
+    first = _winner_of(settled)
+    parent.use(first)
+    if first.outcome.error is not None:
+        raise _with_outcomes(parent, first.outcome.error, names)
     first.mark_read()
     losers = {name: _report(branch) for branch, name in names.items() if branch is not first}
-    return Winner(names[first], value, losers)
+    return Winner(names[first], first.outcome.value, losers)
+
+
+def _winner_of(settled: list[Branch]) -> Branch:
+    """Return the branch that decides a race, given all in the order in which they have settled."""
+    first = settled[0]
+    failed = [branch for branch in settled if branch.outcome.status == "failed"]
+    winner, *_ = (
+        *(branch for branch in failed if branch.interrupted and branch.shield_failed),
+        *(branch for branch in failed if branch is first),
+        *(branch for branch in settled if branch.outcome.status == "completed"),
+        *failed,
+        first,
+    )
+    return winner if winner is not first and first.instance.patched(OUTCOMES_PATCH) else first
+
+
+def _with_outcomes(
+    parent: Branch, error: BaseException, names: Mapping[Branch, str]
+) -> BaseException:
+    outcomes = []
+    for branch, name in names.items():
+        outcomes.append(replace(branch.outcome, name=name))
+        outcomes += [replace(inner, name=f"{name}/{inner.name}") for inner in branch.nested]
+    if parent.parent:
+        parent.nested += tuple(outcomes)
+    vars(error)["outcomes"] = outcomes  # even if it is frozen
+    return error
 
 
 def _report(loser: Branch) -> BranchOutcome:
@@ -124,8 +157,9 @@ class All:
             self._failure = self._failure or BranchOutcome("canceled", error=error)
             _cancel_others(self._open, None)
             await join(self._branches)
-        if self._failure:
-            self._failure.unwrap()
+        if self._failure and self._failure.error is not None:
+            names = {branch: str(index) for index, branch in enumerate(self._branches)}
+            raise _with_outcomes(self._parent, self._failure.error, names)
         return [branch.result() for branch in self._branches]
 
     def _open_next(self) -> None:

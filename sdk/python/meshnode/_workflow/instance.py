@@ -48,6 +48,7 @@ class Instance:
         self.loop = Loop(seed)
         self.event: Json = {}  # the latest
         self.is_canceled = False  # whether an event has shown the run's cancellation
+        self.saw_cancellation = False  # of the run, or of a branch
         # The waits that have taken a signal, each with the future that has its value.
         self.signals: dict[Operation[Any], Future[Any]] = {}
         self._workflow = workflow
@@ -120,6 +121,8 @@ class Instance:
             outcome["continue"] = True
         else:
             outcome = success(value, method.encode_reply)
+            if self.saw_cancellation and not self.root.interrupted:
+                outcome["uninterrupted"] = True
         if unread := [wait.signal for wait, holder in self.signals.items() if not holder.was_read]:
             outcome["unread"] = unread
         return outcome
@@ -237,6 +240,10 @@ class Instance:
             self._patches[name] = not self.event.get("replay")
             self._reaction.setdefault("patches", {})[name] = self._patches[name]
         return self._patches[name]
+
+    def read_clock(self) -> int:
+        self._reaction["clock_reads"] = self._reaction.get("clock_reads", 0) + 1
+        return int(self.event["time"])
 
     def draw(self) -> bytes:
         """Return 32 random bytes."""

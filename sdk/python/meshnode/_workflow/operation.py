@@ -72,6 +72,11 @@ class Operation(Work[T]):
         """Whether it is a mistake to leave it unclaimed. A signal returns to the inbox."""
         return self.failed or self.type == "sleep" or (self.needs_await and not self.done())
 
+    @property
+    def is_one_way(self) -> bool:
+        """Whether it is a call that nothing awaits. Its withdrawal would go unnoticed."""
+        return self.type == "call" and not self.needs_await and self.unclaimed_in is not None
+
     def __bool__(self) -> bool:
         """Refuse `if run.signal(…)`, but allow `kept or run.signal(…)` after a wait for kept."""
         if self.unclaimed_in:
@@ -104,10 +109,14 @@ class Operation(Work[T]):
         else:  # a cancelled future could not carry a step's id and outcome
             by_function = self.withdrawn or self.branch.is_canceled
             self.failed = not event["error"].get("canceled")
+            if not self.failed:
+                self.branch.interrupted = self.branch.instance.saw_cancellation = True
+            elif self.shield or self.branch.is_shielded:
+                self.branch.shield_failed = True
             if not self.failed and not by_function:
                 self.branch.instance.is_canceled = True
             self.set_exception(
-                error_of(event["error"], BranchCanceled if by_function else Canceled)
+                error_of(self.op, event["error"], BranchCanceled if by_function else Canceled)
             )
 
     def _succeed(self, event: Json) -> None:

@@ -2,8 +2,10 @@
 
 import asyncio
 import base64
+import errno
 import traceback
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, cast
 
@@ -14,6 +16,7 @@ from .._common.json import loads
 Json = dict[str, Any]
 
 _MAX_STACK = 4096  # bytes
+_MAX_CAUSES = 5
 
 
 class Dropped(BaseException):
@@ -43,12 +46,13 @@ def without_bytes(hint: Any) -> Any:
     return Any if hint in (bytes, bytes | None) else hint
 
 
-def error_of(failure: Json, canceled: type[Canceled]) -> Exception:
+def error_of(op: str, failure: Json, canceled: type[Canceled]) -> Exception:
     error: Canceled | EntityError
     if failure.get("canceled"):
         error = canceled(failure["detail"])
     else:
         error = EntityError(failure["status"], failure["detail"], failure.get("data"))
+        vars(error)["_op"] = op
     error.step_id = failure.get("step_id")
     error.outcome = "unknown" if failure.get("unknown") else None
     return error
@@ -84,16 +88,48 @@ def failure(error: BaseException) -> Json:
     # A traceback ends with the frame that has raised.
     trace = "".join(traceback.format_exception(error)).encode(errors="replace")
     stack = trace[-_MAX_STACK:].decode(errors="ignore")
+    chain = _chain_of(error)
+    members: Json = {"status": 500, "detail": detail, "stack": stack}
+    if ops := [vars(link)["_op"] for link in chain if "_op" in vars(link)]:
+        members["cause"] = ops[0]
     if not isinstance(error, EntityError):
-        detail = f"{type(error).__name__}: {detail}"
-        return {"error": {"status": 500, "detail": detail, "stack": stack}}
-    members = {"status": error.status, "detail": detail, "stack": stack}
+        members["detail"] = f"{type(error).__name__}: {detail}"
+        if not ops and not isinstance(error, CallError) and (facts := _facts_of(chain)):
+            members["detail"] += f" ({', '.join(f'{k} {v}' for k, v in facts.items())})"
+            members["data"] = facts
+        return {"error": members}
+    members["status"] = error.status
     try:
         if error.data is not None:
             members["data"] = loads(export(error.data, "data"))
         return {"error": members}
     except Exception as invalid:
         return {"invalid": f"the error cannot be encoded: {invalid}"}
+
+
+def _chain_of(error: BaseException) -> list[BaseException]:
+    """Return an error, and its first few causes."""
+    chain = [error]
+    while len(chain) < _MAX_CAUSES and (link := chain[-1].__cause__ or chain[-1].__context__):
+        chain.append(cause_of(link))
+    return chain
+
+
+def _facts_of(chain: list[BaseException]) -> Json:
+    """Return the outermost status and code of a library's error."""
+    facts: Json = {}
+    for link in chain:
+        with suppress(Exception):  # A property may raise.
+            for holder in (link, getattr(link, "response", None)):
+                for name in ("status_code", "status", "http_status"):
+                    if isinstance(status := getattr(holder, name, None), int):
+                        facts.setdefault("status", int(status))
+            code = vars(link).get("code") or errno.errorcode.get(getattr(link, "errno", 0))
+            if isinstance(code, str):
+                facts.setdefault("code", code[:256].encode(errors="replace").decode())
+            elif isinstance(code, int):
+                facts.setdefault("code", int(code))
+    return facts
 
 
 def requested_delay(error: BaseException) -> Json:

@@ -240,7 +240,8 @@ class Run:
     ) -> Coroutine[Any, Any, Winner]:
         """Run each function in a branch. Once one has ended, cancel the others, and await them.
 
-        It raises if the winner has.
+        It raises if the winner has, and adds outcomes to the error. A branch that was only canceled
+        wins only if all were. One whose compensation has failed always does.
         """
         return self._expect_await("run.race", self._race(functions))
 
@@ -260,7 +261,8 @@ class Run:
     ) -> Coroutine[Any, Any, list[T]]:
         """Run each function in a branch, by default all at once, and return their values.
 
-        After a failure it starts no more, cancels the rest, awaits them, and raises that error.
+        After a failure it starts no more, cancels the rest, awaits them, and raises that error,
+        with outcomes.
         """
         concurrency = self._count("run.all: concurrency", concurrency)
         return self._expect_await("run.all", self._all(functions, concurrency))
@@ -280,7 +282,7 @@ class Run:
     def now(self) -> datetime:
         """Return when the latest operation ended, or the run started, in UTC."""
         self._enter()
-        return datetime.fromtimestamp(self._instance.event["time"] / 1000, timezone.utc)
+        return datetime.fromtimestamp(self._instance.read_clock() / 1000, timezone.utc)
 
     def random(self) -> float:
         """Return a number from 0 up to, but not including, 1 that is the same in each execution."""

@@ -73,11 +73,11 @@ class Workflow(Generic[T]):
 
     def _limit_key(self, input: Any) -> Json:
         """Return the reply to LimitKey."""
-        if self._limit is None or self._limit.key is None:  # A deploy has just removed it.
-            return {"value": ""}
         try:
             is_absent = input is None and not self._method.needs_request
             arguments = self._method.arguments(ABSENT if is_absent else input)
+            if self._limit is None or self._limit.key is None:
+                return {"value": ""}
             key = self._limit.key(arguments[0] if arguments else input)
             key = key.value if isinstance(key, Enum) else key
             if not isinstance(key, (str, int)):
@@ -89,6 +89,7 @@ class Workflow(Generic[T]):
     def _manifest(self) -> dict[str, Any]:
         schemas = present(
             input_schema=self._method.manifest.get("request_schema"),
+            validates=bool(self._method.manifest.get("request_schema")) or None,
             result_schema=self._method.manifest.get("reply_schema"),
         )
         return present(name=self.kind, expire=self._expire, workflow={**self._options, **schemas})

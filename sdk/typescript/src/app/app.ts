@@ -104,6 +104,7 @@ function manifestOf(entity: Entity): unknown {
       overlap,
       limit: limit && { ...limit, key: limit.key !== undefined },
       input_schema: jsonSchemaOf(input),
+      validates: input ? true : undefined,
     };
     return { name: kind, expire, workflow };
   }

@@ -1,5 +1,12 @@
 import { problemError } from "../client/failures.js";
-import { EffectError, isDeliberate, isPermanent, problemOf } from "../common/errors.js";
+import {
+  EffectError,
+  isDeliberate,
+  isError,
+  isPermanent,
+  problemOf,
+  retryAfterOf,
+} from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
 import type { Scope } from "../common/shared.js";
 import type { Envelope, Host } from "../entity/host.js";
@@ -150,7 +157,7 @@ export class Call implements Host {
     const isForAdmin = this.envelope.schema > 0 && this.route?.handler === indexState;
     const { status, detail, data } = problemOf(error, isForAdmin);
     try {
-      this.finish(problem(status, detail, data, isPermanent(error)));
+      this.finish(problem(status, detail, data, error));
     } catch (invalidData) {
       this.fail(invalidData);
     }
@@ -208,8 +215,10 @@ function nameOf(type: Request["type"]): string {
   return type === "rows" ? "ctx.map or ctx.list" : `ctx.${type}`;
 }
 
-function problem(status: number, detail: string, data: unknown, permanent: boolean): string {
+function problem(status: number, detail: string, data: unknown, error: unknown): string {
   const dataMember = data === undefined ? "" : `,"data":${stringify(data, "data")}`;
-  const optional = permanent ? `${dataMember},"permanent":true` : dataMember;
+  const delay = isError(error, "EntityError") ? retryAfterOf(error) : undefined;
+  const delayMember = delay ? `,"retry_after_ms":${delay}` : "";
+  const optional = dataMember + (isPermanent(error) ? `,"permanent":true` : delayMember);
   return `"error":{"status":${status},"detail":${JSON.stringify(detail)}${optional}}`;
 }

@@ -82,8 +82,8 @@ export class Instances {
 
 async function limitKey({ workflow }: Workflow, input: unknown): Promise<string> {
   const keyOf = workflow.limit?.key;
-  if (!keyOf) return ""; // A deploy has just removed it.
-  const key = keyOf(workflow.input ? await validate(workflow.input, input) : input);
+  const converted = workflow.input ? await validate(workflow.input, input) : input;
+  const key = keyOf ? keyOf(converted) : "";
   if (typeof key === "string" || Number.isFinite(key)) return String(key);
   throw new TypeError(`limit.key has returned ${key}; want a string or a number`);
 }

@@ -34,3 +34,18 @@ export function milliseconds(value: Duration | undefined): number | undefined {
   }
   return Math.round(total);
 }
+
+/** Is `milliseconds` that also takes a header Retry-After (RFC 9110), and ignores what is invalid. */
+export function requestedDelay(value: Duration | null | undefined): number | undefined {
+  let delay = value ?? undefined;
+  if (typeof delay === "string") {
+    const text = delay.trim();
+    if (/^[\d.]+$/.test(text)) delay = Number(text) * 1000;
+    else if (text.includes(":")) delay = Date.parse(text.replace(/ \d{4}$/, "$& GMT")) - Date.now();
+  }
+  try {
+    return milliseconds(delay);
+  } catch {
+    return undefined;
+  }
+}

@@ -1,4 +1,4 @@
-import { type Duration, milliseconds } from "./duration.js";
+import { type Duration, requestedDelay } from "./duration.js";
 
 // A bundler may load the SDK twice, and instanceof would not recognize the errors of the other
 // copy.
@@ -28,7 +28,9 @@ export class EntityError extends Error {
   declare stepId?: string;
   /** Set if an attempt was lost, timed out or interrupted, so that it may still take effect. */
   declare outcome?: "unknown";
-  /** A step that throws this runs again after so many milliseconds, and uses no attempt. */
+  /** Set if `run.race` or `run.all` has thrown it. */
+  declare outcomes?: NamedOutcome[];
+  /** A step or a message that fails with this runs again after so many milliseconds, and uses no attempt. */
   declare retryAfter?: number;
 
   constructor(
@@ -37,12 +39,12 @@ export class EntityError extends Error {
     message: string,
     /** JSON for the caller, who gets it as the `data` of a CallError. */
     readonly data?: unknown,
-    { retryAfter }: { retryAfter?: Duration } = {},
+    /** `retryAfter` is a duration, or a header Retry-After as it is. Anything else is ignored. */
+    { retryAfter, cause }: { retryAfter?: Duration | null; cause?: unknown } = {},
   ) {
-    super(message);
-    const isHeader = typeof retryAfter === "string" && /^\d+$/.test(retryAfter); // Retry-After, in seconds
-    if (isHeader) retryAfter = Number(retryAfter) * 1000;
-    if (retryAfter !== undefined) this.retryAfter = milliseconds(retryAfter);
+    super(message, cause === undefined ? undefined : { cause });
+    const delay = requestedDelay(retryAfter);
+    if (delay !== undefined) this.retryAfter = delay;
     if (!Number.isInteger(status) || status < 400 || status > 599) {
       throw new RangeError(`status ${status}: want 400 to 599`);
     }
@@ -69,7 +71,21 @@ export class Canceled extends Error {
   declare stepId?: string;
   /** Set if an attempt was lost, timed out or interrupted, so that it may still take effect. */
   declare outcome?: "unknown";
+  /** Set if `run.race` or `run.all` has thrown it. */
+  declare outcomes?: NamedOutcome[];
 }
+
+/** How a branch has ended. */
+export type BranchOutcome<T = any> =
+  | { status: "completed"; value: T; error?: undefined }
+  | { status: "canceled"; error: Canceled; value?: undefined }
+  | { status: "failed"; error: unknown; value?: undefined };
+
+/**
+ * An element of the `outcomes` of whatever `run.race` or `run.all` throws. The `name` is the branch's
+ * name or index, after those of the branches around it, as in "2/charge".
+ */
+export type NamedOutcome = BranchOutcome & { name: string };
 
 /** Whether a failed call ran: never, up to an error, or possibly to its commit. */
 export type CallOutcome = "not-executed" | "answered" | "unknown";
@@ -137,6 +153,14 @@ export function markPermanent<E>(error: E, permanent = true): E {
     Object.defineProperty(error, permanence, { value: permanent, configurable: true });
   }
   return error;
+}
+
+/** Returns the delay that an error asks for, in whole milliseconds. */
+export function retryAfterOf(error: unknown): number | undefined {
+  const mayAsk =
+    isError(error, "EntityError") || (isError(error, "CallError") && error.outcome !== "unknown");
+  if (!mayAsk || !Number.isFinite(error.retryAfter)) return undefined;
+  return Math.min(Math.max(Math.ceil(error.retryAfter!), 1), Number.MAX_SAFE_INTEGER);
 }
 
 export function isPermanent(error: any): boolean {

@@ -79,6 +79,10 @@ class AuthorizeContext {
     return this.#run.key;
   }
 
+  get now() {
+    return this.#run.now;
+  }
+
   get callId() {
     return this.#run.callId;
   }

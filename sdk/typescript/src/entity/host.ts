@@ -5,6 +5,7 @@ export interface Envelope {
   method: string;
   key: string;
   call_id: string;
+  now?: number;
   /** Set if other callers get the result too, unless the handler reads its caller. */
   watched?: boolean;
   caller?: Partial<Caller>;

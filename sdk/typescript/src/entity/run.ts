@@ -54,6 +54,11 @@ export class Run implements Context<unknown>, RunningHandler {
     this.#state = new WorkingState(route.entity, call);
   }
 
+  // It is a getter, so that a handler can destructure it.
+  get now() {
+    return () => this.#call.now ?? Date.now();
+  }
+
   get state() {
     this.#failIfSettling("ctx.state");
     if (!this.#ended) return this.#state.value;

@@ -150,6 +150,11 @@ export interface QueryContext<S> {
    * handler runs for this call.
    */
   readonly callId: string;
+  /**
+   * Returns when the handler was called, in Unix milliseconds, by the clock that fires timers. Unlike
+   * `Date.now`, it follows a harness that skips time.
+   */
+  readonly now: () => number;
   /** Who made the call. A watched query that reads it runs separately for each viewer. */
   readonly caller: Caller;
   /** The call's metadata, which includes the trace context. */

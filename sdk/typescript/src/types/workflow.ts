@@ -1,7 +1,7 @@
 // A declared workflow, and what its function gets.
 
 import type { Duration } from "../common/duration.js";
-import type { Canceled } from "../common/errors.js";
+import type { BranchOutcome, NamedOutcome } from "../common/errors.js";
 import type { Caller } from "./context.js";
 import type { Entity } from "./entity.js";
 import type { Schema } from "./schema.js";
@@ -57,11 +57,7 @@ export interface ChildOptions extends OperationOptions {
   join?: boolean;
 }
 
-/** How a branch has ended. */
-export type BranchOutcome<T = any> =
-  | { status: "completed"; value: T; error?: undefined }
-  | { status: "canceled"; error: Canceled; value?: undefined }
-  | { status: "failed"; error: unknown; value?: undefined };
+export type { BranchOutcome, NamedOutcome };
 
 /** A signal's value, and who has sent it. */
 export interface SignalWithCaller<T = any> {
@@ -206,12 +202,14 @@ export interface WorkflowRun<Input = any> {
   branch<T>(fn: (run: WorkflowRun) => T, options?: { shield?: boolean }): BranchHandle<Awaited<T>>;
   /**
    * Runs each function in a branch. Once one has ended, it cancels the others, and waits until they
-   * have ended too. It throws if the winner has.
+   * have ended too. It throws if the winner has, and adds `outcomes` to the error. A branch that was
+   * only canceled wins only if all were. One whose compensation has failed always does.
    */
   race<B extends Record<string, (run: WorkflowRun) => unknown>>(branches: B): Promise<Winner<B>>;
   /**
    * Runs each function in a branch, by default all at once, and returns their values. After a
-   * failure it starts no more, cancels the rest, waits until they have ended, and throws that error.
+   * failure it starts no more, cancels the rest, waits until they have ended, and throws that error,
+   * with `outcomes`.
    */
   all<const B extends readonly ((run: WorkflowRun) => unknown)[]>(
     branches: B,

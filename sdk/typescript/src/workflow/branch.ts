@@ -1,8 +1,11 @@
 import { Canceled, isError } from "../common/errors.js";
 import { type Scope, shared } from "../common/shared.js";
-import type { BranchOutcome, TakenSignal } from "../types/workflow.js";
+import type { BranchOutcome, NamedOutcome, TakenSignal } from "../types/workflow.js";
 import type { Instance } from "./instance.js";
 import type { Operation } from "./operation.js";
+
+/** Guards each point where version 0.3 let a cancellation hide another outcome. */
+export const outcomesPatch = "mesh-outcomes";
 
 /**
  * A concurrent part of a run, and the scope of its tasks. The root is the workflow's function.
@@ -29,6 +32,12 @@ export class Branch implements Scope {
   readonly ended: Promise<BranchOutcome>;
   /** Whether the function has asked for its outcome. */
   observed = false;
+  /** Whether an operation was canceled in it, or in a branch whose result it has used. */
+  interrupted = false;
+  /** The same for the failure of a shielded operation. */
+  shieldFailed = false;
+  /** The outcomes of each `race` and `all` that has thrown in it. */
+  nested: NamedOutcome[] = [];
   /** If set, it collects the signals that it and its children take. */
   signals?: TakenSignal[];
   /** Its operation, for as long as it has had only one. */
@@ -79,6 +88,12 @@ export class Branch implements Scope {
     this.onlyOperation = ++this.#operationCount === 1 ? operation : undefined;
   }
 
+  /** Notes that it depends on the result of another branch. */
+  use(other: Branch) {
+    this.interrupted ||= other.interrupted;
+    this.shieldFailed ||= other.shieldFailed;
+  }
+
   noteSignal(signal: TakenSignal) {
     this.signals?.push(signal);
     this.parent?.noteSignal(signal);
@@ -126,8 +141,8 @@ export class Branch implements Scope {
     this.#canceled = true;
     const ops = [];
     for (const branch of this.#exposed()) {
-      for (const { op, shield } of branch.operations) {
-        if (!shield) ops.push(op);
+      for (const { op, shield, isOneWay } of branch.operations) {
+        if (!shield && !isOneWay) ops.push(op);
       }
       for (const interrupt of branch.joins) interrupt();
     }
@@ -146,7 +161,14 @@ export class Branch implements Scope {
   end() {
     this.hasEnded = true;
     const failed = this.#failedChildren.find((child) => !child.observed);
-    if (failed && this.outcome!.status === "completed") this.outcome = failed.outcome;
+    const { status } = this.outcome!;
+    if (
+      failed &&
+      (status === "completed" || (status === "canceled" && this.instance.patched(outcomesPatch)))
+    ) {
+      this.outcome = failed.outcome;
+      this.use(failed);
+    }
     if (this.parent) {
       this.parent.children.delete(this);
       if (this.outcome!.status === "failed" && !this.observed)

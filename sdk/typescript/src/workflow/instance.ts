@@ -1,7 +1,7 @@
 // The app's side of "Workflows" in docs/reference/app-connection.md. Outcomes and commands are
 // passed as JSON text.
 import { createHash } from "node:crypto";
-import { Canceled, isError } from "../common/errors.js";
+import { Canceled, isError, retryAfterOf } from "../common/errors.js";
 import { stringify } from "../common/json.js";
 import { shared } from "../common/shared.js";
 import { setImmediate } from "../common/timers.js";
@@ -12,15 +12,7 @@ import type { Workflow } from "../types/workflow.js";
 import type { StepAttempt } from "./attempt.js";
 import { Branch } from "./branch.js";
 import type { Operation } from "./operation.js";
-import {
-  Continuation,
-  type Event,
-  encode,
-  failure,
-  retryAfterOf,
-  success,
-  valueIn,
-} from "./outcome.js";
+import { Continuation, type Event, encode, failure, success, valueIn } from "./outcome.js";
 import { Run } from "./run.js";
 
 // A reply to Advance takes no further event after this many milliseconds or characters.
@@ -32,6 +24,7 @@ interface Reaction {
   commands: string[];
   patches: [string, boolean][];
   draws: number;
+  clockReads: number;
   seen?: string;
   progress?: string;
 }
@@ -56,6 +49,8 @@ export class Instance {
   eventCount = 0;
   /** Whether the function has called `continueAsNew`. */
   wantsToContinue = false;
+  /** Whether any operation has been canceled or refused. */
+  sawCancellation = false;
   #workflow: Workflow;
   #seed: string;
   #patches = new Map<string, boolean>();
@@ -90,7 +85,8 @@ export class Instance {
     return [...this.#pending.values()].some((operation) => operation.fn);
   }
 
-  get time(): number {
+  readClock(): number {
+    if (this.#reaction) this.#reaction.clockReads++;
     return this.#event!.time;
   }
 
@@ -108,7 +104,7 @@ export class Instance {
   }
 
   async #react(event: Event): Promise<string> {
-    const reaction: Reaction = { commands: [], patches: [], draws: 0 };
+    const reaction: Reaction = { commands: [], patches: [], draws: 0, clockReads: 0 };
     this.#reaction = reaction;
     this.#event = event;
     this.eventCount++;
@@ -125,11 +121,12 @@ export class Instance {
     await this.#runUntilWaiting();
     this.#reaction = undefined;
 
-    const { commands, patches, draws, seen, progress } = reaction;
+    const { commands, patches, draws, clockReads, seen, progress } = reaction;
     const members = [
       commands.length > 0 && `"commands":[${commands.join()}]`,
       patches.length > 0 && `"patches":${JSON.stringify(Object.fromEntries(patches))}`,
       draws > 0 && `"draws":${draws}`,
+      clockReads > 0 && `"clock_reads":${clockReads}`,
       seen && `"seen":${seen}`,
       progress && `"progress":${progress}`,
       this.#end && `"end":${this.#end}`,
@@ -181,8 +178,13 @@ export class Instance {
       if (this.wantsToContinue && !(value instanceof Continuation)) {
         return { invalid: "run.continueAsNew only works if the function returns its result" };
       }
+      const uninterrupted = (this.sawCancellation && !this.root.interrupted) || undefined;
       // `return run.all(…)` has an undefined for each branch without a result.
-      return { ...success(Array.isArray(value) ? value.map((v) => v ?? null) : value), unread };
+      return {
+        ...success(Array.isArray(value) ? value.map((v) => v ?? null) : value),
+        unread,
+        uninterrupted,
+      };
     }
     this.log("the function", outcome.error);
     return { ...failure(outcome.error), unread };
@@ -252,7 +254,7 @@ export class Instance {
     if (!this.#patches.has(name)) {
       const isNew = !this.#event!.replay;
       this.#patches.set(name, isNew);
-      this.#reaction!.patches.push([name, isNew]);
+      this.#reaction?.patches.push([name, isNew]);
     }
     return this.#patches.get(name)!;
   }

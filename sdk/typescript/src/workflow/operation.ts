@@ -64,6 +64,11 @@ export class Operation {
     return this.op.startsWith("sleep:") || this.op.startsWith("signal:");
   }
 
+  /** Whether it is a call that nothing awaits. Its withdrawal would go unnoticed. */
+  get isOneWay(): boolean {
+    return this.op.startsWith("call:") && !this.needsAwait && !this.promise.awaited;
+  }
+
   get isForgotten(): boolean {
     return this.needsAwait && !this.promise.awaited;
   }
@@ -79,7 +84,9 @@ export class Operation {
       this.needsAwait = true;
       this.branch.unawaitedFailures.push(this);
     }
-    const error = errorOf(event.error);
+    if (event.error.canceled) this.branch.interrupted = this.branch.instance.sawCancellation = true;
+    else if (this.shield || this.branch.isShielded) this.branch.shieldFailed = true;
+    const error = errorOf(this.op, event.error);
     let left = beside.size;
     if (left === 0) this.#reject(error);
     const countDown = () => {

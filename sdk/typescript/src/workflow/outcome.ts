@@ -24,6 +24,7 @@ interface Failure {
   unknown?: boolean;
   step_id?: string;
   stack?: string;
+  cause?: string;
 }
 
 /** The result of `run.continueAsNew`. */
@@ -36,8 +37,14 @@ export function valueIn({ value, bytes }: Event): unknown {
   return bytes ? new Uint8Array(Buffer.from(value as string, "base64")) : value;
 }
 
-export function errorOf({ status, detail, data, canceled, unknown, step_id }: Failure): Error {
+const operationOf = new WeakMap<object, string>();
+
+export function errorOf(
+  op: string,
+  { status, detail, data, canceled, unknown, step_id }: Failure,
+): Error {
   const error = canceled ? new Canceled(detail) : new EntityError(status, detail, data);
+  if (!canceled) operationOf.set(error, op);
   if (step_id) error.stepId = step_id;
   if (unknown) error.outcome = "unknown";
   return error;
@@ -55,22 +62,50 @@ export function failure(error: any): { error: Failure } {
   if (isError(error, "Canceled")) {
     return { error: { status: 499, detail: textOf(error.message), canceled: true } };
   }
-  const stack = typeof error?.stack === "string" ? textOf(error.stack) : undefined;
+  const chain = chainOf(error);
+  const stack =
+    typeof error?.stack === "string"
+      ? textOf(
+          chain
+            .map((link) => textOf(link.stack ?? link).slice(0, 4000 / chain.length))
+            .join("\nCaused by: "),
+        )
+      : undefined;
+  const cause = chain.map((link) => operationOf.get(link)).find(Boolean);
   if (isError(error, "EntityError")) {
     const { status, message, data } = error;
-    return { error: { status, detail: textOf(message), data, stack } };
+    return { error: { status, detail: textOf(message), data, stack, cause } };
   }
   const hasMessage = error?.message !== undefined;
-  const detail = textOf(hasMessage ? `${error.name ?? "Error"}: ${error.message}` : error);
-  return { error: { status: 500, detail, stack } };
+  const text = textOf(hasMessage ? `${error.name ?? "Error"}: ${error.message}` : error);
+  const facts = isError(error, "CallError") ? [] : factsOf(chain);
+  if (facts.length === 0) return { error: { status: 500, detail: text, stack, cause } };
+  const detail = `${text} (${facts.map((fact) => fact.join(" ")).join(", ")})`;
+  return { error: { status: 500, detail, data: Object.fromEntries(facts), stack, cause } };
 }
 
-/** Returns the delay that a step's error asks for, in whole milliseconds. */
-export function retryAfterOf(error: unknown): number | undefined {
-  const mayAsk =
-    isError(error, "EntityError") || (isError(error, "CallError") && error.outcome !== "unknown");
-  if (!mayAsk || !Number.isFinite(error.retryAfter)) return undefined;
-  return Math.min(Math.max(Math.ceil(error.retryAfter!), 1), Number.MAX_SAFE_INTEGER);
+/** Returns an error, and its first few causes. */
+function chainOf(error: any): any[] {
+  const chain = [];
+  for (let link = error; link && chain.length < 5; link = link.cause) chain.push(link);
+  return chain;
+}
+
+/** Returns the outermost `status` and `code` of a library's error. */
+function factsOf(chain: any[]): [string, string | number][] {
+  const status = chain
+    .flatMap((link) => [
+      link.status,
+      link.statusCode,
+      link.response?.status,
+      link.$metadata?.httpStatusCode,
+    ])
+    .find(Number.isSafeInteger);
+  const code = chain
+    .map((link) => link.code)
+    .find((code) => typeof code === "string" || Number.isSafeInteger(code));
+  const facts = { status, code: typeof code === "string" ? textOf(code.slice(0, 256)) : code };
+  return Object.entries(facts).filter(([, value]) => value !== undefined);
 }
 
 export function encode(outcome: object): string {

@@ -13,6 +13,7 @@ import type {
 } from "../types/workflow.js";
 import { StepAttempt } from "./attempt.js";
 import { Branch, unwrap } from "./branch.js";
+import { winnerOf, withOutcomes } from "./group.js";
 import type { Instance } from "./instance.js";
 import { Operation, type StepFunction } from "./operation.js";
 import { Continuation } from "./outcome.js";
@@ -128,6 +129,7 @@ export class Run implements WorkflowRun {
     }
     branch.observed = true;
     this.#instance.unread.delete(branch);
+    waiter.use(branch);
     return unwrap(branch.outcome!);
   }
 
@@ -138,7 +140,9 @@ export class Run implements WorkflowRun {
     branch.observed = true;
     branch.cancel();
     const outcome = await waiter.join("branch.cancel", branch.ended);
-    if (outcome.status === "failed") throw outcome.error;
+    if (outcome.status !== "failed") return;
+    waiter.use(branch);
+    throw outcome.error;
   }
 
   async race(functions: Record<string, BranchFunction>): Promise<any> {
@@ -151,19 +155,23 @@ export class Run implements WorkflowRun {
 
     const prefix = parent.nextName("race");
     const branches = names.map((name) => new Branch(this.#instance, parent, `${prefix}/${name}`));
-    let first: number | undefined;
+    const settled: Branch[] = [];
     for (const [i, branch] of branches.entries()) {
       branch.observed = true;
       branch.signals = [];
       const onSettled = () => {
-        first ??= i;
-        cancelOthers(branches, branches[first]!);
+        settled.push(branch);
+        cancelOthers(branches, settled[0]!);
       };
       void branch.start(() => functions[names[i]!]!(new Run(branch)), onSettled);
     }
     await parent.joinGroup("run.race", Promise.all(branches.map((branch) => branch.ended)));
 
-    const value = unwrap(branches[first!]!.outcome!);
+    const winner = winnerOf(settled);
+    const first = branches.indexOf(winner);
+    parent.use(winner);
+    const { status, value, error } = winner.outcome!;
+    if (status !== "completed") throw withOutcomes(parent, error, branches, names);
     const losers = branches
       .map((branch, i) => [names[i], loserOf(branch)])
       .filter((_, i) => i !== first);
@@ -172,7 +180,7 @@ export class Run implements WorkflowRun {
       const isInLoser = branches.some((branch, i) => i !== first && branch.contains(kept));
       if (isInLoser) this.#instance.unread.delete(kept);
     }
-    return { name: names[first!], value, losers: Object.fromEntries(losers) };
+    return { name: names[first], value, losers: Object.fromEntries(losers) };
   }
 
   async all(
@@ -191,7 +199,7 @@ export class Run implements WorkflowRun {
 
   now() {
     this.#enter("now");
-    return this.#instance.time;
+    return this.#instance.readClock();
   }
 
   random() {
@@ -308,6 +316,7 @@ function cancelOthers(branches: Iterable<Branch>, except: Branch) {
 async function runAll(parent: Branch, functions: BranchFunction[], concurrency: number) {
   const prefix = parent.nextName("all");
   const values: unknown[] = [];
+  const started: Branch[] = [];
   const open = new Set<Branch>();
   let failure: BranchOutcome | undefined; // the first, but a real error replaces a cancellation
   let next = 0;
@@ -325,16 +334,18 @@ async function runAll(parent: Branch, functions: BranchFunction[], concurrency: 
       const branch = new Branch(parent.instance, parent, `${prefix}/${i}`);
       branch.observed = true;
       open.add(branch);
+      started.push(branch);
       void branch.start(
         () => functions[i]!(new Run(branch)),
         () => check(branch),
       );
       values[i] = (await branch.ended).value;
       open.delete(branch);
+      parent.use(branch);
       check(branch); // one of its own branches may have failed it
     }
   };
   await Promise.all(Array.from({ length: Math.min(concurrency, functions.length) }, work));
-  if (failure) throw failure.error;
+  if (failure) throw withOutcomes(parent, failure.error, started);
   return values;
 }

@@ -2,9 +2,10 @@ package kv
 
 import (
 	"fmt"
-	"github.com/meshnode/meshnode/internal/storage/disk"
 	"runtime/debug"
 	"slices"
+
+	"github.com/meshnode/meshnode/internal/storage/disk"
 )
 
 // corruption is the value of a panic that a damaged file has caused.
