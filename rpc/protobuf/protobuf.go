@@ -28,7 +28,8 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-func init() { //nolint:gochecknoinits // Importing the package is what enables it, as with an SQL driver. protobridge.Linked = adapter{} }
+//nolint:gochecknoinits // Importing the package is what enables it, as with an SQL driver.
+func init() { protobridge.Linked = adapter{} }
 
 // Status returns the status of gRPC for the error of a call, which may be nil. Return its Err from a gRPC server that is in
 // front of the mesh. rpc.NotOwner becomes Unavailable.

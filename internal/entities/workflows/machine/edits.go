@@ -17,7 +17,7 @@ import (
 const noTimeout = -1
 
 // groups finds each race and all in the path of a branch.
-var groups = regexp.MustCompile(`/(race|all)  `)
+var groups = regexp.MustCompile(`/(race|all) `)
 
 // checkStart returns an error if an operation has begun that the new code would refuse, or if a race and an all have
 // replaced each other around it.

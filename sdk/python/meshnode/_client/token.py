@@ -86,7 +86,8 @@ class Caller:
         else:
             token = await run_blocking.get()(lambda: context.run(function))
         if inspect.isawaitable(token):
-            token = await context.run(lambda: asyncio.ensure_future(token))
+            future: asyncio.Future[Any] = context.run(asyncio.ensure_future, token)
+            return await future
         return token
 
     async def _ask(self, timeout: float | None) -> Bearer:
