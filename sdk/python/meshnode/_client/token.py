@@ -86,8 +86,8 @@ class Caller:
         else:
             token = await run_blocking.get()(lambda: context.run(function))
         if inspect.isawaitable(token):
-            future: asyncio.Future[Any] = context.run(asyncio.ensure_future, token)
-            return await future
+            start: Any = asyncio.ensure_future
+            token = await context.run(start, token)
         return token
 
     async def _ask(self, timeout: float | None) -> Bearer:
