@@ -44,6 +44,7 @@ step mongodb            -     yes  'network mongodb'                    'entitie
 step mistakes           -     yes  'network postgres mongodb'           'wrong stores, wrong clocks, replaced machines and full disks'
 step backups            -     yes  seaweedfs                            'a restore from S3 after the loss of all nodes'
 step recovery           -     yes  network                              'the runbooks for a lost cluster or majority, full disks and damage'
+step growth             -     yes  'node postgres mongodb'              'what operations read beside 100 times more data; watches and migrations'
 step metrics            -     yes  prometheus                           'the alerts and the dashboard against Prometheus'
 step traces             -     yes  ''                                   'export to the OpenTelemetry Collector'
 step browser            -     yes  'node chromium'                      'the console in Chromium'
@@ -122,6 +123,7 @@ run_mesh() { process_test -count "$(size 1 10)" ./tests/mesh; }
 run_chaos() { process_test -count "$(size 1 2)" ./tests/chaos; }
 run_linearizable() { process_test -parallel "$(size 2 1)" ./tests/linearizable; }
 run_joining() { process_test -parallel 4 ./tests/joining; }
+run_growth() { process_test -parallel 3 ./tests/growth; }
 run_endurance() { process_test -v -timeout 0 ./tests/endurance; }
 
 race_test() { GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go_test -race -shuffle="${SHUFFLE:-on}" "$@"; }

@@ -58,12 +58,13 @@ type clientRun struct {
 // clientsComparison holds the flags and the state of "bench clients".
 type clientsComparison struct {
 	*storeCluster
-	o        options
-	cases    *selection
-	binary   string
-	baseline string
-	packages string // the directory with the peers' clients
-	table    rangeTable
+	o          options
+	cases      *selection
+	binary     string
+	baseline   string
+	packages   string         // the directory with the peers' clients
+	replicated *pgtest.Server // waits for one of two standbys
+	table      rangeTable
 }
 
 func clientsCommand() *cobra.Command {
@@ -110,10 +111,11 @@ func (r *clientsComparison) run(ctx context.Context, out io.Writer) {
 			}
 			if ours, ok := runs[c]; ok && c.peer != "" {
 				r.addRatio(c, c.peer, ours, r.load(ctx, current, c.peer, c, []string{r.db.URL()}, func() {}))
+				r.addRatio(c, "replicated "+c.peer, ours, r.load(ctx, current, c.peer, c, []string{r.replicated.URL()}, func() {}))
 			}
 		}
 	}
-	fmt.Fprintf(out, "three nodes with the built-in store; Node.js %s; one PostgreSQL %s with fsync %s, %s, %s; %s of %v\n",
+	fmt.Fprintf(out, "three nodes with the built-in store; Node.js %s; PostgreSQL %s, alone and with two standbys, with fsync %s, %s, %s; %s of %v\n",
 		strings.TrimSpace(r.output(exec.CommandContext(ctx, "node", "--version"))),
 		r.db.Query("SHOW server_version"), r.db.Query("SHOW fsync"), pgPackage, dbosPackage, roundsText(r.o.rounds), r.o.window)
 	r.check(r.table.write(out))
@@ -126,8 +128,15 @@ func (r *clientsComparison) startPeers(ctx context.Context) {
 	r.check(os.MkdirAll(r.packages, 0o755))
 	r.check(npm.Run(ctx, r.packages, "install", pgPackage, dbosPackage))
 	r.db = pgtest.Start(r.storeCluster)
-	r.db.Query(`CREATE TABLE counter (key int PRIMARY KEY, count int NOT NULL) WITH (fillfactor = 70);
-		INSERT INTO counter SELECT i, 0 FROM generate_series(0, 999) i; ANALYZE counter`)
+	const create = `CREATE TABLE counter (key int PRIMARY KEY, count int NOT NULL) WITH (fillfactor = 70);
+		INSERT INTO counter SELECT i, 0 FROM generate_series(0, 999) i; ANALYZE counter`
+	r.db.Query(create)
+	r.replicated = pgtest.Start(r.storeCluster)
+	r.replicated.Query(create)
+	r.replicated.Standby()
+	r.replicated.Standby()
+	r.replicated.Set("synchronous_standby_names", "ANY 1 (*)")
+	r.replicated.Await("SELECT count(*) = 2 FROM pg_stat_replication WHERE sync_state = 'quorum'")
 }
 
 func (r *clientsComparison) addRatio(c clientCase, other string, ours, theirs clientRun) {

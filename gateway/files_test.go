@@ -173,7 +173,7 @@ func (f *files) put(key, title string, members ...string) {
 // stored returns the size of the app's data in the store, and a text that changes with it.
 func (f *files) stored() (bytes int, text string) {
 	var all strings.Builder
-	_ = f.store.Export(f.t.Context(), func(item store.Item) error {
+	_ = f.store.Export(f.t.Context(), store.ExportQuery{}, func(item store.Item) error {
 		switch {
 		case item.Record != nil && item.Entity.Kind != "mesh.clock":
 			fmt.Fprint(&all, item.Record.Version)

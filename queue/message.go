@@ -77,7 +77,7 @@ type Status struct {
 	Due       int       `json:"due"`
 	Oldest    time.Time `json:"oldest,omitzero"` // since when the first of them has been ready
 	Blocked   int       `json:"blocked"`         // those that wait behind an earlier message to their key
-	Scheduled int       `json:"scheduled"`       // those that wait for their time or a retry, or are being delivered
+	Scheduled int       `json:"scheduled"`       // those that wait for their time or a retry, or are being delivered; up to 1,000
 	Dead      int       `json:"dead"`            // dead letters
 	Done      int       `json:"done"`            // delivered messages whose ids and replies are retained; it saturates at 1,000
 	Now       time.Time `json:"now"`             // the store's time

@@ -215,12 +215,12 @@ func (s *Memory) conflictsLocked(t *Txn) bool {
 }
 
 // EraseResults implements Store.
-func (s *Memory) EraseResults(ctx context.Context, e EntityID, calls []string) error {
+func (s *Memory) EraseResults(ctx context.Context, results []ResultID) error {
 	return s.do(ctx, func() {
-		for _, call := range calls {
-			id := resultID{e, call}
+		for _, r := range results {
+			id := resultID{r.Entity, r.Call}
 			if old := s.results[id]; old != nil { // An export may share it.
-				s.results[id] = &storedResult{e, Result{Call: call, Expires: old.Expires}}
+				s.results[id] = &storedResult{r.Entity, Result{Call: r.Call, Expires: old.Expires}}
 				s.expiry.ReplaceOrInsert(s.results[id])
 			}
 		}
@@ -251,7 +251,7 @@ func (s *Memory) Backlog(ctx context.Context) (backlog Backlog, err error) {
 }
 
 // Export implements Store. Its snapshot shares all states, results and bodies with the store.
-func (s *Memory) Export(ctx context.Context, yield func(Item) error) error {
+func (s *Memory) Export(ctx context.Context, q ExportQuery, yield func(Item) error) error {
 	var (
 		entities []storedEntity
 		results  tree[*storedResult]
@@ -274,7 +274,7 @@ func (s *Memory) Export(ctx context.Context, yield func(Item) error) error {
 		return err
 	}
 	emit := func(item Item) bool {
-		if err = cmp.Or(err, ctx.Err()); err == nil {
+		if err = cmp.Or(err, ctx.Err()); err == nil && q.Has(&item) {
 			err = yield(item)
 		}
 		return err == nil

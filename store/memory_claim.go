@@ -99,7 +99,7 @@ func (t *messageTable) backlog(now time.Time) Backlog {
 		if !head.NextAttempt.After(now) {
 			b.Kinds = append(b.Kinds, KindBacklog{Kind: kind, Oldest: head.NextAttempt})
 		}
-		b.Scheduled += t.countReady(kind, now.Add(time.Microsecond), time.UnixMicro(math.MaxInt64), MaxBacklog-b.Scheduled)
+		b.Scheduled += t.countReady(kind, now.Add(time.Microsecond), time.UnixMicro(math.MaxInt64), MaxScheduled-b.Scheduled)
 		from = turns.After(kind)
 	}
 	b.CountDue(func(k KindBacklog, limit int) int { return t.countReady(k.Kind, k.Oldest, now, limit) })

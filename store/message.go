@@ -92,12 +92,15 @@ type MessageQuery struct {
 // MaxBacklog is the number at which the counts of a Backlog saturate, to bound their cost.
 const MaxBacklog = 10_000
 
+// MaxScheduled replaces MaxBacklog for Backlog.Scheduled, because a healthy store has any number of timers.
+const MaxScheduled = 1000
+
 // Backlog counts the pending messages and the dead letters, each up to MaxBacklog.
 type Backlog struct {
 	Due       int       // deliverable messages; see Store.Claim
 	Oldest    time.Time // their earliest NextAttempt; zero if there are none
 	Blocked   int       // messages that are Blocked
-	Scheduled int       // all other pending messages
+	Scheduled int       // all other pending messages, up to MaxScheduled
 	Dead      int       // dead letters
 	// Kinds has the kinds with deliverable messages, ordered by name. If more than MaxKinds kinds have pending
 	// messages, some may be missing, also from Due, Oldest and Scheduled.

@@ -19,6 +19,7 @@ package store
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 )
 
@@ -57,14 +58,14 @@ type Store interface {
 	Messages(ctx context.Context, q MessageQuery) ([]Message, error)
 	// Backlog counts the pending messages and the dead letters, and the deliverable messages of each kind.
 	Backlog(ctx context.Context) (Backlog, error)
-	// Export calls yield with every record as of one instant: first the entities, then their rows, grouped
+	// Export calls yield with the records of q as of one instant: first the entities, then their rows, grouped
 	// by entity and without the discarded ones, then the results, then the messages, ordered by Status and
-	// then by Seq. It stops at the first error of yield,
+	// then by Seq unless q has a Kind. It stops at the first error of yield,
 	// and returns it. A slow yield neither delays other methods nor makes Export buffer records.
-	Export(ctx context.Context, yield func(Item) error) error
-	// EraseResults durably empties the Value of the entity's results for these calls, of which there are at most MaxErased.
+	Export(ctx context.Context, q ExportQuery, yield func(Item) error) error
+	// EraseResults durably empties the Value of at most MaxErased results.
 	// The results keep their expiry, and so still reject duplicates. It skips those that do not exist.
-	EraseResults(ctx context.Context, e EntityID, calls []string) error
+	EraseResults(ctx context.Context, results []ResultID) error
 	// Info identifies the store and reads its clock. It may return the ID even with an error.
 	Info(ctx context.Context) (Info, error)
 	// Advance durably moves the store's clock forward to t, unless it has passed t. In either case, it
@@ -72,8 +73,14 @@ type Store interface {
 	Advance(ctx context.Context, t time.Time) error
 }
 
-// MaxErased limits the calls of Store.EraseResults.
+// MaxErased limits the results of Store.EraseResults.
 const MaxErased = 100
+
+// ResultID addresses a Result.
+type ResultID struct {
+	Entity EntityID
+	Call   string
+}
 
 // Sharded is an optional interface of a Store whose parts fail separately. A node keeps the entities that are
 // unavailable out of its batches, so that they do not fail the others. Claim omits their messages, and Info.Degraded
@@ -213,6 +220,31 @@ type ScanQuery struct {
 	// Without, if set, selects only the entities that have no IndexEntry for this index. The cost does not grow
 	// with the number of those that have one.
 	Without string
+}
+
+// ExportQuery selects records by their entity. The zero value selects all.
+//
+// The cost does not grow with the records of other entities, except that a store may scan all results. An index of those
+// would slow down every call.
+type ExportQuery struct {
+	Kind       string
+	Prefix     string // of the keys; only with a Kind
+	NoStates   bool   // omits the entities and their rows
+	NoResults  bool
+	NoMessages bool
+}
+
+// Has reports whether q selects an item.
+func (q ExportQuery) Has(it *Item) bool {
+	switch {
+	case q.Kind != "" && (it.Entity.Kind != q.Kind || !strings.HasPrefix(it.Entity.Key, q.Prefix)):
+		return false
+	case it.Result != nil:
+		return !q.NoResults
+	case it.Message != nil:
+		return !q.NoMessages
+	}
+	return !q.NoStates
 }
 
 // Item is one record of an export. Exactly one of Record, Row, Result and Message is set.

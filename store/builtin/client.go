@@ -180,21 +180,21 @@ func (s *Store) Advance(ctx context.Context, t time.Time) error {
 }
 
 // EraseResults implements store.Store.
-func (s *Store) EraseResults(ctx context.Context, e store.EntityID, calls []string) error {
+func (s *Store) EraseResults(ctx context.Context, results []store.ResultID) error {
 	req := &state.Request{Op: state.EraseResults}
-	for _, call := range calls {
-		req.Reads = append(req.Reads, store.Read{Type: store.ReadResult, Entity: e, ID: call})
+	for _, r := range results {
+		req.Reads = append(req.Reads, store.Read{Type: store.ReadResult, Entity: r.Entity, ID: r.Call})
 	}
 	_, err := s.call(ctx, req)
 	return err
 }
 
 // Export implements store.Store. It reads from the leader, and fails if that node exits meanwhile.
-func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error {
+func (s *Store) Export(ctx context.Context, q store.ExportQuery, yield func(store.Item) error) error {
 	var failed error // a failure after the export has started; a retry would repeat items
 	err := s.retry(ctx, true, func(ctx context.Context, to target, answered func()) error {
 		started := false
-		err := s.mesh.stream(ctx, exportStream, to.node(), s.newFrame(to, nil), nil, func(chunk []byte) (err error) {
+		err := s.mesh.stream(ctx, exportStream, to.node(), s.newFrame(to, state.EncodeExportQuery(q)), nil, func(chunk []byte) (err error) {
 			if started {
 				failed = state.DecodeExport(chunk, yield)
 				return failed

@@ -36,6 +36,8 @@ func (s *Store) collect(out *metrics.Sink) {
 	out.Family("meshnode_raft_rejected_total", "Requests of the store's protocol that were malformed, or came from a caller that is not a member.", "reason")
 	out.Counter(s.malformed.Load(), "malformed")
 	out.Counter(s.denied.Load(), "not_member")
+	out.Family("meshnode_raft_items_read_total", "Items that this node's replica has read for requests and exports. Many more than calls indicate scans.")
+	out.Counter(s.stats.ItemsRead.Load())
 	out.Family("meshnode_raft_sync_seconds", "Time to write and sync the redo log. It bounds the latency of every commit.")
 	out.Histogram(&s.stats.Syncs)
 	out.Family("meshnode_raft_checkpoint_seconds", "Time to save a checkpoint. Commits wait if the next one is due before it is done.")

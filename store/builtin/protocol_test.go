@@ -129,7 +129,7 @@ func TestLargeRequestsAndReplies(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
 			exported := 0
-			if err := c.store(via).Export(ctx, func(store.Item) error { exported++; return nil }); err != nil || exported < len(c.acked) {
+			if err := c.store(via).Export(ctx, store.ExportQuery{}, func(store.Item) error { exported++; return nil }); err != nil || exported < len(c.acked) {
 				t.Errorf("%d of %d entities were exported: %v", exported, len(c.acked), err)
 			}
 		})

@@ -191,7 +191,7 @@ func (s salvaged) Info(context.Context) (store.Info, error) {
 	return store.Info{ID: s.id, Now: time.UnixMicro(s.Now)}, nil
 }
 
-func (s salvaged) Export(_ context.Context, yield func(store.Item) error) error {
+func (s salvaged) Export(_ context.Context, _ store.ExportQuery, yield func(store.Item) error) error {
 	return kv.Guard(func() error { return s.Salvage.Export(yield) })
 }
 

@@ -191,12 +191,12 @@ func (s *Store) serveExport(ctx context.Context, _ string, b blobs) error {
 	if err != nil {
 		return err
 	}
-	group, relay, _, err := s.acceptFrame(frame)
+	group, relay, query, err := s.acceptFrame(frame)
 	if err != nil {
 		return err
 	}
 	if to := (target{route: s.locator.current()}); relay && to.Group == group && to.Leader != "" {
-		return s.mesh.stream(ctx, exportStream, to.Leader, s.newFrame(to, nil), nil, b.send)
+		return s.mesh.stream(ctx, exportStream, to.Leader, s.newFrame(to, query), nil, b.send)
 	}
 	r := s.dir.current() // a backup also works during a split brain
 	if r == nil || r.Status().Group != group {
@@ -211,7 +211,7 @@ func (s *Store) serveExport(ctx context.Context, _ string, b blobs) error {
 	if err := b.send([]byte{replyOK}); err != nil {
 		return err
 	}
-	err = state.Export(snapshot, b.send)
+	err = state.Export(snapshot, query, r.Yielding(), b.send)
 	r.ReportDamage(err)
 	return err
 }

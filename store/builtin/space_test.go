@@ -59,7 +59,7 @@ func TestFullDisksOnlyRejectNewData(t *testing.T) {
 			}
 			delete(c.acked, "key1")
 			exported := 0
-			if err := c.store("c").Export(t.Context(), func(store.Item) error { exported++; return nil }); err != nil || exported != len(c.acked)+1 {
+			if err := c.store("c").Export(t.Context(), store.ExportQuery{}, func(store.Item) error { exported++; return nil }); err != nil || exported != len(c.acked)+1 {
 				t.Errorf("exported %d of %d: %v", exported, len(c.acked), err)
 			}
 			if s := c.status("a"); !strings.Contains(s.Problem, "nearly full") || len(s.Warnings) != 3 || c.metric("c", "disk_low") != 1 {

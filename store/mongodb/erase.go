@@ -8,10 +8,10 @@ import (
 )
 
 // EraseResults implements store.Store.
-func (s *Store) EraseResults(ctx context.Context, e store.EntityID, calls []string) error {
-	ids := make([]docID, len(calls))
-	for i, call := range calls {
-		ids[i] = idOf(e, typeResult, call)
+func (s *Store) EraseResults(ctx context.Context, results []store.ResultID) error {
+	ids := make([]docID, len(results))
+	for i, r := range results {
+		ids[i] = idOf(r.Entity, typeResult, r.Call)
 	}
 	erase := func(ctx context.Context) error {
 		w := newWorkset()

@@ -102,11 +102,11 @@ func (s *Store) Find(ctx context.Context, q store.FindQuery) (store.Matches, err
 }
 
 // Export implements store.Store. It fails if it outlasts the history that the servers keep.
-func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error {
+func (s *Store) Export(ctx context.Context, q store.ExportQuery, yield func(store.Item) error) error {
 	var yieldErr error
 	err := s.call(ctx, func(ctx context.Context) error {
 		return s.snapshot(ctx, nil, func(ctx context.Context) error {
-			return s.export(ctx, func(item store.Item) error {
+			return s.export(ctx, q, func(item store.Item) error {
 				yieldErr = yield(item)
 				return yieldErr
 			})
@@ -120,20 +120,41 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 	return cmp.Or(yieldErr, err)
 }
 
-func (s *Store) export(ctx context.Context, yield func(store.Item) error) error {
+// exportQueries returns the queries of an export, in its order.
+func exportQueries(q store.ExportQuery, now int64) (queries []query) {
+	heads := query{index: byKey, filter: bson.M{"c": exists()}}
+	rows := query{index: byID, filter: bson.M{"t": bson.M{"$in": bson.A{typeGarbage, typeRow}}}, sort: "_id"}
+	results := query{index: byExpiry, filter: bson.M{"t": typeResult, "x": bson.M{"$gt": now}}}
+	var messages []query
+	for status := store.Pending; status <= store.Dead; status++ {
+		messages = append(messages, messageQuery(store.MessageQuery{Status: status}, now))
+	}
+	if from := entityKey(q.Kind, q.Prefix); q.Kind != "" {
+		entities := between(from, from+sep)
+		ids := between(docID{Entity: from}, docID{Entity: from + sep})
+		heads.filter["_id.e"] = entities
+		rows.filter["_id"] = ids
+		results.filter["_id"] = ids
+		results.index = byID
+		messages = []query{{index: byTarget, filter: bson.M{"_id.e": entities, "m.class": exists(), "x": unexpired(now)}}}
+	}
+	if !q.NoStates {
+		queries = append(queries, heads, rows)
+	}
+	if !q.NoResults {
+		queries = append(queries, results)
+	}
+	if !q.NoMessages {
+		queries = append(queries, messages...)
+	}
+	return queries
+}
+
+func (s *Store) export(ctx context.Context, selection store.ExportQuery, yield func(store.Item) error) error {
 	now, err := s.now()
 	if err != nil {
 		return err
 	}
-	queries := []query{
-		{index: byKey, filter: bson.M{"c": exists()}},
-		{index: byID, filter: bson.M{"t": bson.M{"$in": bson.A{typeGarbage, typeRow}}}, sort: "_id"},
-		{index: byExpiry, filter: bson.M{"t": typeResult, "x": bson.M{"$gt": now}}},
-	}
-	for status := store.Pending; status <= store.Dead; status++ {
-		queries = append(queries, messageQuery(store.MessageQuery{Status: status}, now))
-	}
-
 	// An entity's ranges of garbage come just before its rows, and hide those that they contain.
 	var entity string
 	var garbage []store.Range
@@ -154,7 +175,7 @@ func (s *Store) export(ctx context.Context, yield func(store.Item) error) error 
 		}
 		return yield(d.item())
 	}
-	for _, q := range queries {
+	for _, q := range exportQueries(selection, now) {
 		if err := s.each(ctx, q, visit); err != nil {
 			return err
 		}

@@ -200,7 +200,7 @@ func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 			return b, err // Only an unblocked message can block others, so none is pending at all.
 		}
 		b.Blocked = count(bySeq, bson.M{"m.class": classOf(store.Pending, roleBlocked)})
-		b.Scheduled = count(byAttempt, bson.M{"m.class": unblocked(), "m.next": bson.M{"$gt": now}})
+		b.Scheduled = countUpTo(store.MaxScheduled, byAttempt, bson.M{"m.class": unblocked(), "m.next": bson.M{"$gt": now}})
 		if oldest.Message.Next <= now {
 			b.Oldest = timeOf(oldest.Message.Next)
 			b.Due = count(byAttempt, bson.M{"m.class": unblocked(), "m.next": bson.M{"$lte": now}})

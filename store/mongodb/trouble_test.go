@@ -123,7 +123,7 @@ func (d deployment) testReadsThroughAnotherRouter(t *testing.T) {
 		case 2:
 			got, err = reader.Scan(ctx, store.ScanQuery{Kind: "kind", Prefix: entity(i).Key, Limit: 1})
 		default:
-			err = reader.Export(ctx, func(item store.Item) error {
+			err = reader.Export(ctx, store.ExportQuery{}, func(item store.Item) error {
 				if item.Entity == entity(i) {
 					got = append(got, *item.Record)
 				}
@@ -209,7 +209,7 @@ func (d deployment) testExportPastSnapshotWindow(t *testing.T) {
 	s := d.create(t, newStore)
 	version := commit(t, s, put("a", 0)).Version
 	defer d.onShards(t, "setParameter", 1, "minSnapshotHistoryWindowInSeconds", 300)
-	err := s.Export(t.Context(), func(store.Item) error {
+	err := s.Export(t.Context(), store.ExportQuery{}, func(store.Item) error {
 		// Write until even a later snapshot is gone.
 		_ = s.snapshot(t.Context(), nil, func(later context.Context) (err error) {
 			d.onShards(t, "setParameter", 1, "minSnapshotHistoryWindowInSeconds", 0)

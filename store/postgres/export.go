@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -11,7 +12,8 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// The queries of Export take the schema and the time of the snapshot. All return a kind, a key, the key of a row or
+// The queries of Export take the schema, the time of the snapshot, and a condition on the entity e.
+// All return a kind, a key, the key of a row or
 // the id of a call, and the columns of loaded.
 const (
 	// noEntity has the last columns of loaded, which only an entity uses.
@@ -19,7 +21,7 @@ const (
 
 	exportEntities = `
 		SELECT kind, key, ''::bytea, version, schema, state, meta, index_names, index_values
-		FROM %[1]s.entities`
+		FROM %[1]s.entities e WHERE %[3]s`
 
 	// exportRows omits the rows that were discarded, and are not pruned yet.
 	exportRows = `
@@ -31,7 +33,7 @@ const (
 					SELECT FROM %[1]s.garbage WHERE incarnation = e.incarnation AND r.key >= low AND r.key < high)
 				ORDER BY key OFFSET 0
 			) r
-		WHERE e.incarnation IS NOT NULL`
+		WHERE e.incarnation IS NOT NULL AND %[3]s`
 
 	// exportResults omits a logged result that the table has too, because the deletion of its entity has copied it.
 	exportResults = `
@@ -42,19 +44,19 @@ const (
 			SELECT r.* FROM %[1]s.result_log l, unnest(l.results) r
 			WHERE r.expires > coalesce(
 				(SELECT expires FROM %[1]s.results WHERE call = r.call AND kind = r.kind AND key = r.key), 0)
-		) r
-		WHERE expires - %[2]d > 0`
+		) e
+		WHERE expires - %[2]d > 0 AND %[3]s`
 
 	exportMessages = `
-		SELECT kind, key, ''::bytea, coalesce(expires, 0), 0, record_send(m)` + noEntity + `
-		FROM %[1]s.messages m
-		WHERE coalesce(expires > %[2]d, true)
+		SELECT kind, key, ''::bytea, coalesce(expires, 0), 0, record_send(e)` + noEntity + `
+		FROM %[1]s.messages e
+		WHERE coalesce(expires > %[2]d, true) AND %[3]s
 		ORDER BY status, seq`
 )
 
 // Export implements store.Store. It occupies one connection with one read-only transaction, which
 // keeps vacuum from removing old rows until Export returns.
-func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error {
+func (s *Store) Export(ctx context.Context, q store.ExportQuery, yield func(store.Item) error) error {
 	if err := s.Ping(ctx); err != nil { // migrates the tables
 		return err
 	}
@@ -62,7 +64,7 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 	defer cancel()
 	var yieldErr error
 	err := s.retry(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return s.export(ctx, conn, func(item store.Item) error {
+		return s.export(ctx, conn, q, func(item store.Item) error {
 			yieldErr = yield(item)
 			if yieldErr != nil {
 				cancel() // Otherwise pgx would read all remaining rows.
@@ -74,7 +76,7 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 }
 
 // export leaves the transaction open if it fails. The pool then closes the connection.
-func (s *Store) export(ctx context.Context, conn *pgx.Conn, yield func(store.Item) error) error {
+func (s *Store) export(ctx context.Context, conn *pgx.Conn, q store.ExportQuery, yield func(store.Item) error) error {
 	// Parallel workers would interleave the rows of different entities. The two timeouts release the snapshot of a
 	// process that is frozen, between two queries or during one.
 	const begin = `BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;
@@ -103,8 +105,12 @@ func (s *Store) export(ctx context.Context, conn *pgx.Conn, yield func(store.Ite
 	if err != nil {
 		return err
 	}
-	for _, sql := range []string{exportEntities, exportRows, exportResults, exportMessages} {
-		err := query(fmt.Sprintf(sql, s.schema, now), func(rows pgx.Rows) error {
+	omits := []bool{q.NoStates, q.NoStates, q.NoResults, q.NoMessages}
+	for i, sql := range []string{exportEntities, exportRows, exportResults, exportMessages} {
+		if omits[i] {
+			continue
+		}
+		err := query(fmt.Sprintf(sql, s.schema, now, conditionOf(q)), func(rows pgx.Rows) error {
 			item, err := scanItem(sql, rows)
 			if err != nil {
 				return err
@@ -116,6 +122,14 @@ func (s *Store) export(ctx context.Context, conn *pgx.Conn, yield func(store.Ite
 		}
 	}
 	return conn.PgConn().Exec(ctx, "COMMIT").Close() // waits for a synchronous standby; see begin_call
+}
+
+func conditionOf(q store.ExportQuery) string {
+	if q.Kind == "" {
+		return "true"
+	}
+	const condition = "e.kind = decode('%x', 'hex') AND e.key BETWEEN decode('%x', 'hex') AND decode('%x', 'hex')"
+	return fmt.Sprintf(condition, q.Kind, q.Prefix, q.Prefix+strings.Repeat("\xff", store.MaxKey))
 }
 
 // scanItem decodes a row of one of the queries of Export.

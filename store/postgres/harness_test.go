@@ -124,7 +124,7 @@ func wantAllFail(t *testing.T, s *Store, timeout time.Duration, want error) {
 	_, errs["Find"] = s.Find(within(t, timeout), store.FindQuery{Kind: "kind", Index: "i", Limit: 1})
 	_, errs["Messages"] = s.Messages(within(t, timeout), store.MessageQuery{Limit: 1})
 	_, errs["Backlog"] = s.Backlog(within(t, timeout))
-	errs["Export"] = s.Export(within(t, timeout), func(store.Item) error { return nil })
+	errs["Export"] = s.Export(within(t, timeout), store.ExportQuery{}, func(store.Item) error { return nil })
 	for method, err := range errs {
 		if !errors.Is(err, want) || strings.Contains(err.Error(), pgtest.Password) {
 			t.Errorf("%s: got %v; want %v, without the password", method, err, want)

@@ -25,6 +25,7 @@ type migration struct {
 
 var migrations = [...]migration{
 	{oldestClient: firstVersion},
+	{oldestClient: 5}, // Release 0.3 cannot run beside 0.4.
 }
 
 const (

@@ -140,7 +140,7 @@ func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 	var kinds [][]byte
 	var oldest, counts []int64
 	read := scanRow((*micros)(&b.Now), &kinds, &oldest, &counts, &b.Blocked, &b.Scheduled, &b.Dead)
-	if err := s.call(ctx, selectAll, "backlog", newArgs().int(store.MaxBacklog).arrays(dueLimits), read); err != nil {
+	if err := s.call(ctx, selectAll, "backlog", newArgs().int(store.MaxBacklog).int(store.MaxScheduled).arrays(dueLimits), read); err != nil {
 		return store.Backlog{}, err
 	}
 

@@ -47,7 +47,7 @@ func wantQuery(t *testing.T, db *pgtest.Server, sql, want string) {
 }
 
 func exported(t *testing.T, s *Store) (n int) {
-	wantError(t, s.Export(t.Context(), func(store.Item) error { n++; return nil }), nil)
+	wantError(t, s.Export(t.Context(), store.ExportQuery{}, func(store.Item) error { n++; return nil }), nil)
 	return n
 }
 

@@ -77,7 +77,7 @@ func testAbortedExportReleasesItsSnapshot(t *testing.T, db *pgtest.Server) {
 	for i := range 32 { // more than the sockets buffer
 		commit(t, s, put(strconv.Itoa(i), 0, strings.Repeat("x", 1<<20)))
 	}
-	wantError(t, s.Export(t.Context(), func(store.Item) error { return io.ErrShortWrite }), io.ErrShortWrite)
+	wantError(t, s.Export(t.Context(), store.ExportQuery{}, func(store.Item) error { return io.ErrShortWrite }), io.ErrShortWrite)
 	testkit.Eventually(t, testTimeout, "the end of the snapshot", func() bool {
 		return db.Query("SELECT count(backend_xmin) FROM pg_stat_activity WHERE application_name = 'meshnode'") == "0"
 	})

@@ -19,7 +19,7 @@ func testEraseResults(h *harness) {
 		}
 	}
 
-	err := h.s.EraseResults(h.ctx, a, []string{"small", "large", "absent"})
+	err := h.s.EraseResults(h.ctx, []store.ResultID{{Entity: a, Call: "small"}, {Entity: a, Call: "large"}, {Entity: entity("absent"), Call: "absent"}})
 	h.require(err == nil, "EraseResults: %v", err)
 	for _, call := range []string{"small", "large"} {
 		erased := h.result(a, call)

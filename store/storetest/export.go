@@ -14,7 +14,7 @@ import (
 // export returns all items, and checks their order. It calls during, if that is set, when it has received the first.
 func (h *harness) export(during func()) (items []store.Item) {
 	h.t.Helper()
-	err := h.s.Export(h.ctx, func(item store.Item) error {
+	err := h.s.Export(h.ctx, store.ExportQuery{}, func(item store.Item) error {
 		if items = append(items, item); len(items) == 1 && during != nil {
 			h.guard(during)
 		}
@@ -97,6 +97,26 @@ func testExport(h *harness) {
 	clear(got[2].Result.Value)
 	clear(got[7].Message.Reply)
 	h.equal("items after the caller has changed them", describeItems(h.export(nil)), describeItems(want))
+	h.checkSelections()
+}
+
+func (h *harness) checkSelections() {
+	h.fill()
+	all := h.export(nil)
+	kind := entity("").Kind
+	for _, q := range []store.ExportQuery{
+		{Kind: "other"}, {Kind: kind[:1]}, {Kind: kind}, {Kind: kind, Prefix: "1"}, {Kind: kind, Prefix: "a\x00\xff"},
+		{Kind: kind, Prefix: "a", NoStates: true}, {Kind: kind, NoResults: true}, {NoMessages: true},
+	} {
+		var got []store.Item
+		err := h.s.Export(h.ctx, q, func(item store.Item) error {
+			got = append(got, item)
+			return nil
+		})
+		h.require(err == nil, "Export: %v", err)
+		want := slices.DeleteFunc(slices.Clone(all), func(item store.Item) bool { return !q.Has(&item) })
+		h.equal(fmt.Sprintf("items of %+v", q), describeItems(got), describeItems(want))
+	}
 }
 
 // fill stores 64 records of each kind.
@@ -116,7 +136,7 @@ func testExportStops(h *harness) {
 	stop := errors.New("stop")
 	for _, last := range []int{1, 100, 150, 200, 256} {
 		calls := 0
-		err := h.s.Export(h.ctx, func(store.Item) error {
+		err := h.s.Export(h.ctx, store.ExportQuery{}, func(store.Item) error {
 			if calls++; calls == last {
 				return stop
 			}
@@ -127,7 +147,7 @@ func testExportStops(h *harness) {
 	ctx, cancel := context.WithCancel(h.ctx)
 	defer cancel()
 	calls := 0
-	err := h.s.Export(ctx, func(store.Item) error {
+	err := h.s.Export(ctx, store.ExportQuery{}, func(store.Item) error {
 		calls++
 		cancel()
 		return nil

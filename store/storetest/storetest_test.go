@@ -30,9 +30,9 @@ type broken struct {
 	export func(ctx context.Context, s store.Store, yield func(store.Item) error) error
 }
 
-func (b broken) Export(ctx context.Context, yield func(store.Item) error) error {
+func (b broken) Export(ctx context.Context, q store.ExportQuery, yield func(store.Item) error) error {
 	if b.export == nil {
-		return b.Memory.Export(ctx, yield)
+		return b.Memory.Export(ctx, q, yield)
 	}
 	return b.export(ctx, b.Memory, yield)
 }
@@ -40,7 +40,7 @@ func (b broken) Export(ctx context.Context, yield func(store.Item) error) error 
 // exportInTwoPasses takes the messages from a later snapshot than the other records.
 func exportInTwoPasses(ctx context.Context, s store.Store, yield func(store.Item) error) (err error) {
 	for _, messages := range []bool{false, true} {
-		err = s.Export(ctx, func(item store.Item) error {
+		err = s.Export(ctx, store.ExportQuery{}, func(item store.Item) error {
 			if (item.Message != nil) != messages {
 				return nil
 			}

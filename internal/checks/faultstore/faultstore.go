@@ -183,13 +183,13 @@ func (s *Store) Advance(ctx context.Context, t time.Time) error {
 	return err
 }
 
-func (s *Store) EraseResults(ctx context.Context, e store.EntityID, calls []string) error {
-	_, err := roundTrip(ctx, s, true, func(Faults) (any, error) { return nil, s.inner.EraseResults(ctx, e, calls) })
+func (s *Store) EraseResults(ctx context.Context, results []store.ResultID) error {
+	_, err := roundTrip(ctx, s, true, func(Faults) (any, error) { return nil, s.inner.EraseResults(ctx, results) })
 	return err
 }
 
-func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error {
-	_, err := roundTrip(ctx, s, false, func(Faults) (any, error) { return nil, s.inner.Export(ctx, yield) })
+func (s *Store) Export(ctx context.Context, q store.ExportQuery, yield func(store.Item) error) error {
+	_, err := roundTrip(ctx, s, false, func(Faults) (any, error) { return nil, s.inner.Export(ctx, q, yield) })
 	return err
 }
 

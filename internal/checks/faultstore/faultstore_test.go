@@ -69,7 +69,7 @@ func TestFaults(t *testing.T) {
 				check("Messages", c.read, func(ctx context.Context) (any, error) { return s.Messages(ctx, store.MessageQuery{Limit: 1}) })
 				check("Backlog", c.read, func(ctx context.Context) (any, error) { return s.Backlog(ctx) })
 				check("Export", c.read, func(ctx context.Context) (any, error) {
-					return nil, s.Export(ctx, func(store.Item) error { return nil })
+					return nil, s.Export(ctx, store.ExportQuery{}, func(store.Item) error { return nil })
 				})
 				if got := len(keys(t, inner)); got != c.applied {
 					t.Errorf("%d transactions were applied; want %d", got, c.applied)

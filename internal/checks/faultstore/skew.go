@@ -71,8 +71,8 @@ func (s skewed) Backlog(ctx context.Context) (store.Backlog, error) {
 	return b, err
 }
 
-func (s skewed) Export(ctx context.Context, yield func(store.Item) error) error {
-	return s.Store.Export(ctx, func(item store.Item) error {
+func (s skewed) Export(ctx context.Context, q store.ExportQuery, yield func(store.Item) error) error {
+	return s.Store.Export(ctx, q, func(item store.Item) error {
 		shift(s.offset, &item.Expires)
 		if item.Result != nil {
 			shift(s.offset, &item.Result.Expires)

@@ -129,15 +129,19 @@ type TimerRequest struct {
 // PurgeRequest is the request of Purge.
 type PurgeRequest struct {
 	DryRun bool `json:"dry_run,omitempty"`
+	// Prefix purges all keys that start with the call's key, which must not be empty.
+	Prefix bool `json:"prefix,omitempty"`
+	Rate   int  `json:"rate,omitempty"` // keys per second; 0 is full speed
 }
 
 // Purged counts the stored replies of an entity, and the messages to it by their status.
 type Purged struct {
-	Existed bool `json:"existed"` // the entity itself
-	Replies int  `json:"replies"` // when the purge began
-	Pending int  `json:"pending"`
-	Done    int  `json:"done"`
-	Dead    int  `json:"dead"`
+	Entities int      `json:"entities"`       // that existed
+	Keys     []string `json:"keys,omitempty"` // some of those that had a record
+	Replies  int      `json:"replies"`
+	Pending  int      `json:"pending"`
+	Done     int      `json:"done"`
+	Dead     int      `json:"dead"`
 }
 
 // EditRequest replaces the state of a durable entity, and leaves its rows and timers.

@@ -2,6 +2,7 @@ package entityrpc
 
 import (
 	"encoding/json"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/pack"
@@ -15,6 +16,8 @@ type Index struct {
 	Missing int64  `json:"missing,omitempty"` // entities that it has yet to index, including those that it has failed to
 	Waiting int64  `json:"waiting,omitempty"` // those of Missing whose states have an older schema, and need a migration
 	Error   string `json:"error,omitempty"`   // its latest failure, with the entity's key
+
+	Remaining time.Duration `json:"remaining_ns,omitempty"` // an estimate
 }
 
 // FindRequest selects a page of an index. Call Find with the key KeyPrefix.

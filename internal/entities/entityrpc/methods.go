@@ -43,7 +43,7 @@ func DeleteTimer(kind string) rpc.Method[TimerRequest, struct{}] {
 	return rpc.NewMethod[TimerRequest, struct{}](kind+"."+deleteTimerName, rpc.Requires(rpc.RoleAdmin))
 }
 
-// Purge erases an entity, and what outlives it. It reads the whole store.
+// Purge erases an entity, and what outlives it. It scans the stored replies once.
 func Purge(kind string) rpc.Method[PurgeRequest, Purged] {
 	return rpc.NewMethod[PurgeRequest, Purged](kind+"."+purgeName, rpc.Requires(rpc.RoleAdmin), rpc.Unlimited(), rpc.MethodTimeout(time.Hour))
 }
@@ -59,8 +59,8 @@ func Watch(kind string) rpc.Stream[WatchRequest, Event] {
 }
 
 // Count counts the entities. It reads all keys, for up to half of the call's timeout.
-func Count(kind string) rpc.Method[struct{}, Counts] {
-	return rpc.NewMethod[struct{}, Counts](kind+"."+countName, rpc.Idempotent(), rpc.Requires(rpc.RoleRead), rpc.MethodTimeout(time.Minute))
+func Count(kind string) rpc.Method[CountRequest, Counts] {
+	return rpc.NewMethod[CountRequest, Counts](kind+"."+countName, rpc.Idempotent(), rpc.Requires(rpc.RoleRead), rpc.MethodTimeout(time.Minute))
 }
 
 // Migrate controls the kind's migration.

@@ -38,6 +38,12 @@ type Outstanding struct {
 	Expire int64 `json:"expire"` // they were last written with a longer expire, or with none
 }
 
+// CountRequest is the request of Count.
+type CountRequest struct {
+	// Sample lets it read only PageSize of the durable entities that are up to date.
+	Sample bool `json:"sample,omitempty"`
+}
+
 // Counts is the reply of Count. It is not a snapshot.
 type Counts struct {
 	Target      Target        `json:"target"`  // as the serving node declares it
@@ -47,6 +53,8 @@ type Counts struct {
 	Statuses map[string]int64 `json:"statuses,omitempty"`
 	// Partial means that the call's timeout was too short to count all entities, so the numbers are lower bounds.
 	Partial bool `json:"partial,omitempty"`
+	// Sampled means that Schemas covers only the first PageSize entities.
+	Sampled bool `json:"sampled,omitempty"`
 }
 
 // SchemaCount is the number of entities whose states have one schema.
@@ -79,6 +87,8 @@ type MigrateRequest struct {
 	From   string        `json:"from,omitempty"` // for MigratePreview
 	// Target, if set, is what the operator has agreed to. MigrateStart fails if a deploy has changed it since.
 	Target *Target `json:"target,omitempty"`
+	// Rate, if set, makes MigrateStart change Migration.Rate, also of one that is running.
+	Rate *int `json:"rate,omitempty"`
 }
 
 // JobStatus says whether a migration has ended, and how.
@@ -103,6 +113,10 @@ type Migration struct {
 	Reason  string    `json:"reason,omitempty"` // why it has stopped
 	Next    string    `json:"next,omitempty"`   // the lowest key that it has yet to visit
 	Total   int64     `json:"total,omitempty"`  // entities when it began; 0 if they are too many to count quickly, and in a preview
+	// Rate is in entities per second. With 0, it runs at full speed, and yields to calls.
+	Rate int `json:"rate,omitempty"`
+	// Remaining is an estimate, while it runs; 0 if there is none.
+	Remaining time.Duration `json:"remaining_ns,omitempty"`
 	Progress
 }
 
@@ -171,4 +185,6 @@ type Visited struct {
 	Progress
 	// Refusal, if not empty, says why the node does this for no entity.
 	Refusal string `json:"refusal,omitempty"`
+	// Busy means that the node has had other calls since its previous visit.
+	Busy bool `json:"busy,omitempty"`
 }

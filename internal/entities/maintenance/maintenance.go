@@ -8,7 +8,7 @@
 //
 //  1. The node that runs the kind's jobs checks that all members declare the same schema and expire, and stores the job's
 //     record (job/record.go).
-//  2. job/walk.go lists the keys, visits them in small batches, and rests after each. job/migrate.go saves the position every
+//  2. job/walk.go lists the keys, and visits them in batches, at the speed of a pace.Pacer. job/migrate.go saves the position every
 //     second, so that another node can resume.
 //  3. A visit is a background call (visit.go). It stores the converted state with its index entries, and with how long the
 //     entity had been idle.
@@ -103,10 +103,10 @@ func (m *Kind) AddStatus(d *entityrpc.Kind) {
 	_, d.Canary = m.kind.Rollout()
 }
 
-func (m *Kind) count(ctx context.Context, _ *struct{}) (*entityrpc.Counts, error) {
+func (m *Kind) count(ctx context.Context, req *entityrpc.CountRequest) (*entityrpc.Counts, error) {
 	ctx, cancel := context.WithTimeout(ctx, runtime.TimeLeft(ctx)/2)
 	defer cancel()
-	return m.jobs.Count(ctx)
+	return m.jobs.Count(ctx, *req)
 }
 
 func (m *Kind) migrate(ctx context.Context, req *entityrpc.MigrateRequest) (*entityrpc.Migration, error) {

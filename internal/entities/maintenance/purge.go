@@ -10,7 +10,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/purge"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 func (m *Kind) purge(ctx context.Context, req *entityrpc.PurgeRequest) (*entityrpc.Purged, error) {
@@ -18,29 +17,34 @@ func (m *Kind) purge(ctx context.Context, req *entityrpc.PurgeRequest) (*entityr
 	if err != nil {
 		return nil, err
 	}
-	p := purge.Purge{Entity: store.EntityID{Kind: m.kind.Name(), Key: c.Key}, Store: m.kind.Store(), Retention: m.kind.Retention()}
-	p.Delete = func(ctx context.Context) error {
-		_, err := entityrpc.Delete(m.kind.Name()).Call(ctx, dispatch.IsolatedCaller{Caller: m.kind.Node()}, nil, rpc.Key(c.Key), rpc.Timeout(m.kind.Env().CallTimeout))
+	if req.Prefix && c.Key == "" {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "an empty prefix would purge all entities of %s", m.kind.Name())
+	}
+	p := purge.Purge{PurgeRequest: *req, Kind: m.kind.Name(), Key: c.Key, Store: m.kind.Store(), Retention: m.kind.Retention()}
+	p.Delete = func(ctx context.Context, key string) error {
+		_, err := entityrpc.Delete(m.kind.Name()).Call(ctx, dispatch.IsolatedCaller{Caller: m.kind.Node()}, nil, rpc.Key(key), rpc.Timeout(m.kind.Env().CallTimeout))
 		return err
 	}
-	missing := m.readExisting(c, func(backend.Snapshot) {})
-	if missing != nil && !errors.Is(missing, rpc.NotFound) {
-		return nil, missing
+	p.List = func(ctx context.Context, from string) ([]entityrpc.Summary, error) {
+		if req.Prefix {
+			return m.kind.Backend().List(ctx, entityrpc.ListRequest{Prefix: c.Key, From: from, Limit: entityrpc.PageSize, Moving: true})
+		}
+		err := m.readExisting(c, func(backend.Snapshot) {})
+		if errors.Is(err, rpc.NotFound) {
+			return nil, nil
+		}
+		return []entityrpc.Summary{{Key: c.Key}}, err
 	}
-	run := p.Run
-	if req.DryRun {
-		run = p.Preview
-	}
-	counts, err := run(ctx)
+	counts, err := p.Run(ctx)
 	if err != nil {
 		e := rpc.AsError(err)
 		return nil, rpc.Errorf(e.Code, "the purge of %s %.128q is incomplete, and can be repeated: %s", m.kind.Name(), c.Key, e.Message)
 	}
-	counts.Existed = missing == nil
+
 	if !req.DryRun {
-		m.kind.Log().Info().Str("caller", c.Info.Caller.Name).Str("key", c.Key).Interface("erased", counts).Msg("admin purged an entity")
+		m.kind.Log().Info().Str("caller", c.Info.Caller.Name).Str("key", c.Key).Bool("prefix", req.Prefix).Interface("erased", counts).Msg("admin purged an entity")
 	}
-	return &counts, nil
+	return counts, nil
 }
 
 func deleteTimer(r *runtime.Run, req any) (any, error) {

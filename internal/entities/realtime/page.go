@@ -44,9 +44,9 @@ func (rt *Kind) WatchOf(ctx context.Context, info *rpc.Info) search.Watch {
 	return w
 }
 
-func (w *watchedPage) ReadIndex(req *entityrpc.FindRequest, found *entityrpc.Matches) {
+func (w *watchedPage) ReadIndex(req *entityrpc.FindRequest, found *entityrpc.Matches, entries int) {
 	rt := w.evaluation.realtime
-	w.Add(rt.epochOf(0), rt.indexRead(req, found))
+	w.Add(rt.epochOf(0), rt.indexRead(req, found, entries))
 }
 
 func (w *watchedPage) Visit(ctx context.Context, v search.Visit, pace func() error) (_ []byte, err error) {

@@ -105,17 +105,28 @@ func recordPresence(r *runtime.Run, set []entityrpc.PresenceEntry) []entityrpc.P
 
 func stampOf(values ...any) uint64 { return live.Digest(fmt.Sprint(values...)) }
 
-func (rt *Kind) indexRead(req *entityrpc.FindRequest, found *entityrpc.Matches) live.Read {
+func (rt *Kind) indexRead(req *entityrpc.FindRequest, found *entityrpc.Matches, entries int) live.Read {
 	encoded, _ := rpc.Encode(nil, req) // It has only strings and numbers.
 	code, _ := rt.codeOf(req.KeyPrefix)
 	return live.Read{
-		Type:  live.Index,
-		Kind:  rt.kind.Name(),
-		Key:   req.KeyPrefix,
-		Find:  string(encoded),
-		Stamp: stampOf(*found, code),
-		Topic: live.IndexTopic(rt.kind.Name(), req.Index, index.OnlyValue(req)),
+		Type:    live.Index,
+		Kind:    rt.kind.Name(),
+		Key:     req.KeyPrefix,
+		Find:    string(encoded),
+		Stamp:   stampOf(*found, code),
+		Topic:   selectionOf(string(encoded)).Topic(rt.kind.Name()),
+		Entries: entries,
 	}
+}
+
+// selectionOf is live.Publisher.Select. An invalid find selects nothing.
+func selectionOf(find string) *live.Selection {
+	var req entityrpc.FindRequest
+	if rpc.Decode([]byte(find), &req) != nil {
+		return new(live.Selection)
+	}
+	values, _ := index.RangesOf(&req)
+	return &live.Selection{Index: req.Index, KeyPrefix: req.KeyPrefix, Values: values}
 }
 
 // checkReads serves live.Methods.Check.
@@ -158,8 +169,14 @@ func (rt *Kind) isPageCurrent(ctx context.Context, read *live.Read) bool {
 	if !rt.kind.Durable() || ctx.Err() != nil || rpc.Decode([]byte(read.Find), &req) != nil {
 		return false
 	}
-	found, err := index.Find(ctx, rt.kind.Store(), new(rt.kind.Describe()), &req)
-	return err == nil && rt.indexRead(&req, found).Stamp == read.Stamp
+	allowed := 2 * read.Entries // If it needs more by now, an evaluation charges that to its user.
+	found, err := index.Find(ctx, rt.kind.Store(), new(rt.kind.Describe()), &req, func(entries int) error {
+		if allowed -= entries; allowed < 0 {
+			return rpc.ResourceExhausted
+		}
+		return nil
+	})
+	return err == nil && rt.indexRead(&req, found, 0).Stamp == read.Stamp
 }
 
 // Changed implements runtime.Observer.
@@ -170,15 +187,13 @@ func (rt *Kind) Changed(key string) {
 }
 
 // Reindexed implements runtime.Observer.
-func (rt *Kind) Reindexed(before, after []store.IndexEntry) {
+func (rt *Kind) Reindexed(key string, before, after []store.IndexEntry) {
 	if !rt.hints.Active() || slices.Equal(before, after) {
 		return
 	}
 	for _, entry := range slices.Concat(before, after) {
 		if entry.Value != "" && slices.Contains(before, entry) != slices.Contains(after, entry) {
-			name := index.NameOf(entry.Index)
-			rt.hints.Hint(live.IndexTopic(rt.kind.Name(), name, entry.Value))
-			rt.hints.Hint(live.IndexTopic(rt.kind.Name(), name, ""))
+			rt.hints.HintEntry(index.NameOf(entry.Index), key, entry.Value)
 		}
 	}
 }

@@ -111,6 +111,7 @@ func (h *Host) NewKind(k *runtime.Kind, guard *access.Guard, cfg Config) *Kind {
 		instance:        mix(seed),
 	}
 	rt.lineages.Store(seed)
+	rt.hints.Select = selectionOf
 	rt.rosters.MaxSize = k.Env().MaxBody / 2 // A set fits into one message.
 	rt.rosters.Changed = rt.presenceChanged
 	return rt

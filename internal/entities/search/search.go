@@ -25,6 +25,7 @@ import (
 // Host has what the kinds of one node share. It is safe for concurrent use.
 type Host struct {
 	visits rates.Buckets // see userVisits
+	scans  rates.Buckets // see userScans
 	sealer func() *pages.Sealer
 }
 
@@ -33,8 +34,8 @@ func NewHost() *Host { return &Host{sealer: sync.OnceValue(pages.NewSealer)} }
 
 // Watch follows one find whose page is watched. It is safe for concurrent use.
 type Watch interface {
-	// ReadIndex reports the matches that the find has read.
-	ReadIndex(*entityrpc.FindRequest, *entityrpc.Matches)
+	// ReadIndex reports the matches that the find has read, and among how many entries.
+	ReadIndex(req *entityrpc.FindRequest, found *entityrpc.Matches, entries int)
 	// Visit returns the encoded reply of a visit. Unless an earlier reply is still current, it calls pace and then the query.
 	Visit(ctx context.Context, v Visit, pace func() error) ([]byte, error)
 	// KeepCursor may replace the cursor of a page by an equivalent one.

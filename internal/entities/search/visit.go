@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,13 @@ import (
 // as many. Each costs a query, and the gateway counts only the request.
 const userVisits = 500
 
+// userScans is how many entries per second those finds may read beyond their pages, to skip the keys without their prefix.
+// A burst has up to scanBurst, which is about what one call can read before its timeout.
+const (
+	userScans = 20_000
+	scanBurst = 1_000_000
+)
+
 // search is a listing or a find that may have to visit its entities.
 type search struct {
 	context.Context
@@ -36,9 +44,19 @@ type search struct {
 
 // readIndex is index.Find.
 func (s *search) readIndex(kind *entityrpc.Kind, req *entityrpc.FindRequest) (*entityrpc.Matches, error) {
-	found, err := index.Find(s, s.kind.Store(), kind, req)
+	read := 0
+	found, err := index.Find(s, s.kind.Store(), kind, req, func(entries int) error {
+		if read += entries; read <= 2*entityrpc.PageSize || s.info.Caller.Role != rpc.RoleUser {
+			return nil
+		}
+		if s.host.scans.Of(s.budget(), userScans).Tokens() < -scanBurst {
+			return visibility.Errorf(rpc.ResourceExhausted, "this user's searches skip too many keys; begin the values of the index %s with the tenant, and search by that prefix", req.Index).After(time.Second)
+		}
+		s.host.scans.Debit(s.budget(), userScans, entries)
+		return nil
+	})
 	if s.watched != nil && err == nil {
-		s.watched.ReadIndex(req, found)
+		s.watched.ReadIndex(req, found, read)
 	}
 	return found, err
 }
@@ -72,16 +90,18 @@ func (s *search) pace(visits int) error {
 	return s.waitToVisit(visits)
 }
 
-func (s *search) waitToVisit(visits int) error {
+// budget names the caller's buckets. Watches have their own, so that they cause no refusal of a call.
+func (s *search) budget() string {
 	user := &s.info.Caller
-	if user.Role != rpc.RoleUser {
-		return nil
-	}
-	name := user.Name
+	name := strconv.FormatBool(s.watched != nil) + user.Name
 	if user.IsAnonymous() {
 		name += user.Claims // An anonymous caller's claims hold its address.
 	}
-	if s.host.visits.Of(name, userVisits).WaitN(s, visits) != nil {
+	return name
+}
+
+func (s *search) waitToVisit(visits int) error {
+	if s.info.Caller.Role == rpc.RoleUser && s.host.visits.Of(s.budget(), userVisits).WaitN(s, visits) != nil {
 		return visibility.Errorf(rpc.ResourceExhausted, "this user's searches visit too many entities; try again").After(time.Second)
 	}
 	return nil

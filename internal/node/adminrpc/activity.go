@@ -31,7 +31,7 @@ type (
 		AgeSeconds    float64          `json:"age_s"`              // node uptime, for computing rates from two replies
 		Serving       int              `json:"serving"`            // in-flight inbound calls
 		Services      []string         `json:"services,omitempty"` // services that the node has handlers for, sorted
-		Methods       []MethodActivity `json:"methods"`            // by name; "other" is all beyond the first 200
+		Methods       []MethodActivity `json:"methods"`            // by name; "other" is all without counters of their own
 		Events        []Event          `json:"events"`             // the oldest first
 		App           *admin.AppStatus `json:"app,omitempty"`      // nil: the node has no app
 		Warnings      []MeshWarning    `json:"warnings,omitempty"`

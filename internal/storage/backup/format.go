@@ -85,7 +85,7 @@ func HasData(ctx context.Context, s store.Store) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	errFound := errors.New("found")
-	err := s.Export(ctx, func(item store.Item) error {
+	err := s.Export(ctx, store.ExportQuery{}, func(item store.Item) error {
 		if isData(&item) {
 			return errFound
 		}
@@ -100,7 +100,7 @@ func HasData(ctx context.Context, s store.Store) (bool, error) {
 // Exporter is the part of store.Store that a backup reads.
 type Exporter interface {
 	Info(context.Context) (store.Info, error)
-	Export(context.Context, func(store.Item) error) error
+	Export(context.Context, store.ExportQuery, func(store.Item) error) error
 }
 
 // Write writes a backup of s to w. If w blocks for stallTimeout, Write releases the store's snapshot at once, and
@@ -145,7 +145,7 @@ func writeItems(ctx context.Context, s Exporter, w io.Writer) error {
 	if err := write(store.Item{Entity: sysrecord.Origin.ID, Record: origin}); err != nil {
 		return err
 	}
-	if err := s.Export(ctx, write); err != nil {
+	if err := s.Export(ctx, store.ExportQuery{}, write); err != nil {
 		return err
 	}
 	end := []byte{0} // a length of 0

@@ -24,7 +24,7 @@ type fixed struct {
 	items []store.Item
 }
 
-func (s fixed) Export(_ context.Context, yield func(store.Item) error) error {
+func (s fixed) Export(_ context.Context, _ store.ExportQuery, yield func(store.Item) error) error {
 	for _, item := range s.items {
 		if err := yield(item); err != nil {
 			return err

@@ -116,7 +116,7 @@ func (re *restorer) empty(ctx context.Context) (expired time.Time, err error) {
 	errBatch := errors.New("the batch is full")
 	for {
 		var txns []store.Txn
-		err := re.store.Export(ctx, func(item store.Item) error {
+		err := re.store.Export(ctx, store.ExportQuery{}, func(item store.Item) error {
 			record, _ := sysrecord.Of(item.Entity)
 			switch m := item.Message; {
 			case record.Restore == sysrecord.Keep:

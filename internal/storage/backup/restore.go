@@ -147,7 +147,7 @@ func (re *restorer) requireEmpty(ctx context.Context) error {
 	if re.awaited || re.Replace {
 		return nil
 	}
-	return re.store.Export(ctx, func(item store.Item) error {
+	return re.store.Export(ctx, store.ExportQuery{}, func(item store.Item) error {
 		if !isData(&item) {
 			return nil
 		}

@@ -73,7 +73,7 @@ func populated(t *testing.T, n int) *store.Memory {
 
 // contents describes everything that a restore preserves.
 func contents(t *testing.T, s store.Store) (lines []string) {
-	must(t, s.Export(t.Context(), func(item store.Item) error {
+	must(t, s.Export(t.Context(), store.ExportQuery{}, func(item store.Item) error {
 		if item.Entity == sysrecord.Ancestry.ID || item.Entity == sysrecord.Clock.ID {
 			return nil
 		}
@@ -258,7 +258,7 @@ type rowSource struct {
 	n int
 }
 
-func (s rowSource) Export(_ context.Context, yield func(store.Item) error) error {
+func (s rowSource) Export(_ context.Context, _ store.ExportQuery, yield func(store.Item) error) error {
 	err := yield(store.Item{Entity: id("k"), Record: new(store.Record)})
 	for i, value := s.n, make([]byte, 1<<10); i > 0 && err == nil; i-- {
 		err = yield(store.Item{Entity: id("k"), Row: &store.Row{Key: fmt.Sprintf("%07d", i), Value: value}})

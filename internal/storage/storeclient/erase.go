@@ -2,70 +2,47 @@ package storeclient
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/meshnode/meshnode/store"
 )
 
-// maxCalls limits the ids that EraseReplies holds in memory.
-const maxCalls = 100_000
-
-// errStopExport ends an export early.
-var errStopExport = errors.New("no more results are needed")
-
-// eachReply visits the results of the selected entities that are not erased, until yield returns false. Stores do not
-// index results by entity, which would slow down every call, so it reads an export.
-func (c *Client) eachReply(ctx context.Context, selects func(store.EntityID) bool, yield func(e store.EntityID, call string) bool) error {
-	err := c.store.Export(ctx, func(item store.Item) error {
-		pastResults := item.Message != nil
-		isSelected := item.Result != nil && len(item.Result.Value) > 0 && selects(item.Entity)
-		if pastResults || isSelected && !yield(item.Entity, item.Result.Call) {
-			return errStopExport
-		}
-		return nil
-	})
-	if errors.Is(err, errStopExport) {
-		return nil
-	}
-	return err
+// Export calls the store's Export.
+func (c *Client) Export(ctx context.Context, q store.ExportQuery, yield func(store.Item) error) error {
+	return c.store.Export(ctx, q, yield)
 }
 
-// CountReplies counts the replies that EraseReplies would erase.
-func (c *Client) CountReplies(ctx context.Context, selects func(store.EntityID) bool) (n int, err error) {
-	err = c.eachReply(ctx, selects, func(store.EntityID, string) bool {
-		n++
-		return true
-	})
-	return n, err
-}
-
-// EraseReplies erases the stored replies of the selected entities, and keeps their ids. It first calls before with the
-// size of each batch.
-func (c *Client) EraseReplies(ctx context.Context, selects func(store.EntityID) bool, before func(n int) error) error {
-	for {
-		found := 0
-		calls := map[store.EntityID][]string{}
-		err := c.eachReply(ctx, selects, func(e store.EntityID, call string) bool {
-			calls[e] = append(calls[e], call)
-			found++
-			return found < maxCalls
-		})
-		if err != nil {
-			return err
-		}
-		for e, all := range calls {
-			for batch := range slices.Chunk(all, store.MaxErased) {
-				if err := before(len(batch)); err != nil {
-					return err
-				}
-				if err := c.store.EraseResults(ctx, e, batch); err != nil {
-					return err
-				}
+// EachReply passes to visit the selected results under a prefix that are not erased, in batches for EraseReplies. It
+// scans the store's results once.
+func (c *Client) EachReply(ctx context.Context, kind, prefix string, selects func(*store.Item) bool, visit func([]store.ResultID) error) error {
+	// A long scan needs a second connection for its visits. A short one ends before them.
+	const maxHeld = 100_000
+	var held []store.ResultID
+	flush := func() error {
+		for batch := range slices.Chunk(held, store.MaxErased) {
+			if err := visit(batch); err != nil {
+				return err
 			}
 		}
-		if found < maxCalls {
+		held = nil
+		return nil
+	}
+	err := c.Export(ctx, store.ExportQuery{Kind: kind, Prefix: prefix, NoStates: true, NoMessages: true}, func(item store.Item) error {
+		if len(item.Result.Value) > 0 && selects(&item) {
+			held = append(held, store.ResultID{Entity: item.Entity, Call: item.Result.Call})
+		}
+		if len(held) < maxHeld {
 			return nil
 		}
+		return flush()
+	})
+	if err != nil {
+		return err
 	}
+	return flush()
+}
+
+// EraseReplies erases stored replies, and keeps their ids.
+func (c *Client) EraseReplies(ctx context.Context, batch []store.ResultID) error {
+	return c.store.EraseResults(ctx, batch)
 }

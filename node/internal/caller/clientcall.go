@@ -134,7 +134,7 @@ func (cc *clientCall) record(err error) {
 		return
 	}
 	took := cc.finishedAt - cc.began
-	cc.stats.RecordCall(cc.call.Dest.Kind, err, took)
+	cc.caller.stats.Methods.OfEnded(cc.stats, cc.call.Spec, rpc.CodeOf(err)).RecordCall(cc.call.Dest.Kind, err, took)
 	if trace := stats.TraceOf(cc.call.Metadata); trace != "" {
 		cc.stats.Took.SetExemplar(took, trace, time.Now())
 	}

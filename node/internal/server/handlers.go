@@ -23,6 +23,7 @@ import (
 // registry holds the handlers of a node. Its maps are copy-on-write, so lookups take no lock.
 type registry struct {
 	mu       sync.Mutex // serializes writers
+	cached   int        // at least the number of wildcard handlers in all
 	all      atomic.Pointer[map[string]*handler]
 	services atomic.Pointer[map[string]func(method string) *handler] // wildcard handler factories; may be nil
 }
@@ -41,8 +42,8 @@ type handler struct {
 	intercepted bool // runs behind interceptors, and the call waits for it; see rpcstate.Runs
 }
 
-func (s *Server) newHandler(h *rpc.Handler) *handler {
-	wrapped := &handler{Handler: h, HandlerState: *rpcstate.OfHandler(h), stats: s.stats.Methods.Of(h.Spec.Name())}
+func (s *Server) newHandler(h *rpc.Handler, counters *stats.Method) *handler {
+	wrapped := &handler{Handler: h, HandlerState: *rpcstate.OfHandler(h), stats: counters}
 	wrapped.load = s.loads.of(h.Spec.Service())
 	if h.Spec.Service() != routing.MeshName {
 		wrapped.epochs = s.cfg.Epochs.Of(h.Spec.ServiceID())
@@ -96,7 +97,7 @@ func (r *registry) findBytes(name []byte) *handler {
 	return r.findWildcard(string(name))
 }
 
-// maxCachedHandlers is the registry size at which wildcard handlers are no longer cached. The limit
+// maxCachedHandlers is the number at which the cached wildcard handlers are dropped. The limit
 // is needed because callers choose the method names.
 const maxCachedHandlers = 1000
 
@@ -121,8 +122,12 @@ func (r *registry) findWildcard(method string) *handler {
 	if all[method] != nil {
 		return all[method]
 	}
-	if len(all) < maxCachedHandlers && r.services.Load() == services { // else h may precede a reset
+	if r.services.Load() == services { // else h may precede a reset
 		next := maps.Clone(all)
+		if r.cached++; r.cached > maxCachedHandlers {
+			maps.DeleteFunc(next, func(_ string, h *handler) bool { return h.wildcard })
+			r.cached = 1
+		}
 		next[method] = h
 		r.all.Store(&next)
 	}
@@ -168,7 +173,7 @@ type ServiceFunc = func(ctx context.Context, method string, req []byte) ([]byte,
 
 // Register adds a method's handler and announces its service to the cluster.
 func (s *Server) Register(h *rpc.Handler) error {
-	if err := s.handlers.add(s.newHandler(h)); err != nil {
+	if err := s.handlers.add(s.newHandler(h, s.stats.Methods.OfRegistered(h.Spec.Name()))); err != nil {
 		return err
 	}
 	return s.cfg.Announce(h.Spec.Service())
@@ -208,7 +213,7 @@ func (s *Server) HandleAll(service string, create func(*rpc.Spec) *rpc.Handler) 
 		if err != nil {
 			return nil
 		}
-		h := s.newHandler(create(spec))
+		h := s.newHandler(create(spec), s.stats.Methods.Of(method))
 		h.wildcard = true
 		if !h.TakesSlots { // An app's methods get the safety net.
 			h.limits = h.load.methods.Of(method)

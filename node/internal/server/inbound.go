@@ -240,19 +240,20 @@ func (t *handlerTimer) stop(e *rpc.Error) {
 		state.Waited = 0
 	}
 
-	var elapsed time.Duration
-	if !t.h.Spec.Inline() {
-		elapsed = t.server.router.Now() - t.start
-		t.h.stats.Running.Observe(elapsed)
-		if t.trace != "" {
-			t.h.stats.Running.SetExemplar(elapsed, t.trace, time.Now())
-		}
-	}
 	code := rpc.OK
 	if e != nil {
 		code = e.Code
 	}
-	if count := t.h.stats.Served.Add(code); t.info.Keyed && t.h.hotKeys.Sampled(count) && !rpcstate.OfInfo(t.info).Counted {
+	counters := t.server.stats.Methods.OfEnded(t.h.stats, t.h.Spec, code)
+	var elapsed time.Duration
+	if !t.h.Spec.Inline() {
+		elapsed = t.server.router.Now() - t.start
+		counters.Running.Observe(elapsed)
+		if t.trace != "" {
+			counters.Running.SetExemplar(elapsed, t.trace, time.Now())
+		}
+	}
+	if count := counters.Served.Add(code); t.info.Keyed && t.h.hotKeys.Sampled(count) && !rpcstate.OfInfo(t.info).Counted {
 		if t.h.Spec.IsStream() { // a stream is mostly idle, so its duration is not load
 			elapsed = 0
 		}

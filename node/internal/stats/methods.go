@@ -3,6 +3,7 @@ package stats
 import (
 	"encoding/hex"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -15,9 +16,10 @@ import (
 )
 
 const (
-	// maxMethods limits how many methods have their own counters, because gateways and clients can
-	// supply arbitrary names. Further methods share one set.
-	maxMethods = 200
+	// Clients can invent names. So besides the registered methods, only maxMethods have their own counters, and after the
+	// first maxUnproven, only those that some handler has run. The others share one set.
+	maxMethods  = 250
+	maxUnproven = 50
 	// otherMethods is the name of that set.
 	otherMethods = "other"
 	// codeCount is the size of ByCode: one counter per known code, indexed by the code, and one for
@@ -49,30 +51,32 @@ func (c *ByCode) Each(yield func(code string, n uint64)) {
 
 // Method holds the client-side and server-side statistics of one method.
 type Method struct {
-	name   string
-	failed [destKinds]ByCode          // failed outgoing calls
-	others [destKinds]metrics.Counter // outgoing calls not addressed to a key
-	Took   metrics.Histogram          // latency of outgoing calls, including all attempts
-	P95    *metrics.Recent            // recent 95th percentile of Took
+	name     string
+	isShared bool                       // it is otherMethods
+	failed   [destKinds]ByCode          // failed outgoing calls
+	others   [destKinds]metrics.Counter // outgoing calls not addressed to a key
+	Took     metrics.Histogram          // latency of outgoing calls, including all attempts
+	P95      *metrics.Recent            // recent 95th percentile of Took
 
 	Served  ByCode
 	Running metrics.Histogram // run time of handlers, except inline ones
 }
 
 func newMethod(name string) *Method {
-	m := &Method{name: name}
+	m := &Method{name: name, isShared: name == otherMethods}
 	m.P95 = metrics.NewRecent(&m.Took, 0.95)
 	return m
 }
 
 // Methods holds the counters of all methods. Reads are lock-free, because the map is copy-on-write.
 //
-// Invariant: the map has at most maxMethods entries besides otherMethods.
+// Invariant: the map has at most maxMethods entries besides otherMethods and the registered methods.
 type Methods struct {
 	cache [64]atomic.Pointer[cacheEntry] // cache indexed by Spec address; faster than the map
 
-	mu  sync.Mutex
-	all atomic.Pointer[map[string]*Method]
+	mu           sync.Mutex
+	unregistered int // entries of all
+	all          atomic.Pointer[map[string]*Method]
 }
 
 type cacheEntry struct {
@@ -87,12 +91,35 @@ func (m *Methods) OfSpec(s *rpc.Spec) *Method {
 		return known.stats
 	}
 	stats := m.Of(s.Name())
-	slot.Store(&cacheEntry{s, stats})
+	if !stats.isShared {
+		slot.Store(&cacheEntry{s, stats})
+	}
 	return stats
 }
 
-// Of returns the counters of a method. Methods beyond the first maxMethods share one set.
-func (m *Methods) Of(name string) *Method {
+// Of returns the counters for a name that may be invented.
+func (m *Methods) Of(name string) *Method { return m.add(name, maxUnproven) }
+
+// OfRegistered returns the counters of a method that this node's code has named.
+func (m *Methods) OfRegistered(name string) *Method { return m.add(name, math.MaxInt) }
+
+// OfEnded returns the counters for a call that has ended, given those with which it began.
+func (m *Methods) OfEnded(began *Method, spec *rpc.Spec, code rpc.Code) *Method {
+	if !began.isShared {
+		return began
+	}
+	return m.prove(spec.Name(), code)
+}
+
+func (m *Methods) prove(name string, code rpc.Code) *Method {
+	if hasRun := code == rpc.OK || code == rpc.Internal; hasRun {
+		return m.add(name, maxMethods)
+	}
+	return m.Of(name)
+}
+
+// add returns the counters of a name. It creates them unless m.unregistered has reached limit.
+func (m *Methods) add(name string, limit int) *Method {
 	if s := (*m.all.Load())[name]; s != nil {
 		return s
 	}
@@ -102,8 +129,10 @@ func (m *Methods) Of(name string) *Method {
 	if s := all[name]; s != nil {
 		return s
 	}
-	if len(all) > maxMethods {
+	if m.unregistered >= limit {
 		return all[otherMethods]
+	} else if limit <= maxMethods {
+		m.unregistered++
 	}
 	next := maps.Clone(all)
 	next[name] = newMethod(name)

@@ -2,6 +2,7 @@ package stats
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -68,5 +69,22 @@ func TestCountersHaveUniqueNames(t *testing.T) {
 	t.Parallel()
 	if names := New().Values(); len(names) != int(counterCount) {
 		t.Errorf("%d counters have %d names", counterCount, len(names))
+	}
+}
+
+func TestInventedNamesLeaveRoomForRealMethods(t *testing.T) {
+	var m Methods
+	m.all.Store(&map[string]*Method{otherMethods: newMethod(otherMethods)})
+	end := func(name string, code rpc.Code) string {
+		spec := rpc.NewMethod[int, int](name).Spec()
+		return m.OfEnded(m.OfSpec(spec), spec, code).name
+	}
+	for i := range 3 * maxMethods {
+		end(fmt.Sprint("cart.Invented", i), rpc.Unimplemented)
+		m.OfRegistered(fmt.Sprint("cart.Registered", i))
+	}
+	got := []string{end("cart.Invented", rpc.NotFound), end("cart.Add", rpc.OK), end("cart.Add", rpc.NotFound), end("cart.Registered700", rpc.Aborted)}
+	if want := []string{otherMethods, "cart.Add", "cart.Add", "cart.Registered700"}; !slices.Equal(got, want) {
+		t.Errorf("the calls count as %v; want %v", got, want)
 	}
 }

@@ -182,6 +182,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshnode.backlog(
   client bigint,
   max_count bigint,
+  max_scheduled bigint,
   due_limits bigint[],  -- its length is the number of kinds to examine
   OUT at bigint,        -- store time
   OUT kinds bytea[],    -- with messages that are ready now
@@ -204,7 +205,7 @@ BEGIN
   scheduled := 0;
   listed := meshnode.ready_kinds('', cardinality(due_limits));
   FOR i IN 1 .. cardinality(listed.kinds) LOOP
-    scheduled := scheduled + meshnode.count_ready(listed.kinds[i], at + 1, forever, max_count - scheduled);
+    scheduled := scheduled + meshnode.count_ready(listed.kinds[i], at + 1, forever, max_scheduled - scheduled);
     IF listed.heads[i] <= at THEN
       kinds := kinds || listed.kinds[i];
       oldest := oldest || listed.heads[i];

@@ -32,7 +32,7 @@ func TestPlacementCommands(t *testing.T) {
 			rpc.NewMethod[int, int](kind+".Add").Handle(n, func(_ context.Context, req *int) (*int, error) { return req, nil })
 			extension.Of(n).DeclareSchema(kind, schema)
 		}
-		entityrpc.Count("cart").Handle(n, func(context.Context, *struct{}) (*entityrpc.Counts, error) {
+		entityrpc.Count("cart").Handle(n, func(context.Context, *entityrpc.CountRequest) (*entityrpc.Counts, error) {
 			return &entityrpc.Counts{Schemas: []entityrpc.SchemaCount{{Schema: 1, Entities: 1200}, {Schema: 2, Entities: 36}}, Partial: true}, nil
 		})
 		if err := n.Start(t.Context()); err != nil {

@@ -206,7 +206,7 @@ func (c clonedStore) Info(ctx context.Context) (store.Info, error) { return c.or
 func (f *fixture) clone() *fixture {
 	ctx := f.t.Context()
 	s := clonedStore{store.NewMemory(), f.store}
-	must(f.t, f.store.Export(ctx, func(item store.Item) error {
+	must(f.t, f.store.Export(ctx, store.ExportQuery{}, func(item store.Item) error {
 		return commit(ctx, s, store.Txn{Changes: []store.Change{{Entity: item.Entity, Op: store.Put, State: item.Record.State}}})
 	}))
 	return &fixture{newScheduler(f.cfg, s), f.t, f.folder}

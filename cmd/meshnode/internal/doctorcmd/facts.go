@@ -135,7 +135,7 @@ func countKinds(ctx context.Context, c rpc.Caller, timeout rpc.CallOption) ([]en
 		if mayNeedMigration := !k.Workflow && (k.Schema > 1 || k.Expire > 0); !mayNeedMigration {
 			continue
 		}
-		counts, err := entityrpc.Count(k.Name).Call(ctx, c, nil, rpc.Key(""), timeout)
+		counts, err := entityrpc.Count(k.Name).Call(ctx, c, &entityrpc.CountRequest{Sample: true}, rpc.Key(""), timeout)
 		if err != nil {
 			return kinds, fmt.Errorf("%s: %w", k.Name, err)
 		}

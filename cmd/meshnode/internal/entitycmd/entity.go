@@ -36,7 +36,10 @@ to the key starts with a new state. With --timer, deletes only that timer.
 
 Its stored replies and the messages to it remain, and a pending message recreates it.
 --purge erases those too, but keeps their ids, so that a retry is not applied twice. It
-reads the whole store. See docs/how-to/erase-data.md for when the bytes leave the disk.
+scans the stored replies once. See docs/how-to/erase-data.md for when the bytes leave the disk.
+
+--purge --prefix does that for all keys with a prefix, including those that were deleted
+earlier. It only shows the counts and some keys, until you confirm with --force.
 
 Deleting an entity or a timer that does not exist is not an error.`
 
@@ -208,13 +211,24 @@ type deletion struct {
 }
 
 func newDelete(a *cli.App) *cobra.Command {
-	var timer string
-	var purge, dryRun bool
+	var timer, prefix string
+	var purge, dryRun, force bool
+	var rate int
 	cmd := &cobra.Command{
-		Use:     "delete KIND KEY",
-		Short:   "Delete an entity, or one of its timers",
-		Long:    deleteLong,
-		Args:    kindAndKey(),
+		Use:   "delete KIND [KEY]",
+		Short: "Delete an entity, or one of its timers",
+		Long:  deleteLong,
+		Args: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case !cmd.Flags().Changed("prefix"):
+				return kindAndKey()(cmd, args)
+			case prefix == "": // An unset shell variable must not purge the kind.
+				return cli.Usagef("an empty --prefix would purge the whole kind")
+			case !purge:
+				return cli.Usagef("--prefix needs --purge")
+			}
+			return cli.ArgCount(1, 1, "with --prefix, want a kind and no key")(cmd, args)
+		},
 		Example: "  meshnode entity delete cart alice\n  meshnode entity delete cart alice --timer remind\n  meshnode entity delete cart alice --purge --dry-run",
 	}
 	cmd.RunE = withTarget(a, func(ctx context.Context, t *target) (err error) {
@@ -222,8 +236,11 @@ func newDelete(a *cli.App) *cobra.Command {
 		switch {
 		case purge && cmd.Flags().Changed("timer"):
 			return cli.Usagef("--purge erases the whole entity; omit --timer")
+		case prefix != "":
+			t.key = prefix
+			return t.purge(ctx, entityrpc.PurgeRequest{Prefix: true, DryRun: dryRun || !force, Rate: rate})
 		case purge:
-			return t.purge(ctx, dryRun)
+			return t.purge(ctx, entityrpc.PurgeRequest{DryRun: dryRun})
 		case timer == "" && cmd.Flags().Changed("timer"): // an unset shell variable must not delete the entity
 			return cli.Usagef("--timer needs the name of a timer; 'meshnode entity show' lists them")
 		case dryRun:
@@ -242,6 +259,9 @@ func newDelete(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&purge, "purge", false, "also erase its stored replies, and all messages to it")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be deleted, and change nothing")
 	cmd.Flags().StringVar(&timer, "timer", "", "delete only the timer with this `name`")
-	cli.IgnoreEnv(cmd, "purge")
+	cmd.Flags().StringVar(&prefix, "prefix", "", "purge all keys that start with this `text`")
+	cmd.Flags().BoolVar(&force, "force", false, "confirm the purge of a prefix")
+	rateFlag(cmd, &rate, "0 is full speed")
+	cli.IgnoreEnv(cmd, "purge", "prefix")
 	return cmd
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/migration"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -96,6 +97,7 @@ func backfill(x entityrpc.Index) (text string) {
 		if x.Waiting > 0 {
 			text += ", " + render.Thousands(x.Waiting) + " of them waiting for a migration"
 		}
+		text += migration.TimeLeft(x.Remaining)
 		if x.Error != "" {
 			text += "; " + render.Inert(x.Error)
 		}

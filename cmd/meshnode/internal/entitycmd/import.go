@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/migration"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/base/pace"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/transfer"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -51,6 +54,7 @@ func newImport(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&o.Prefix, "prefix", "", "import and compare only keys that start with this `text`")
 	cmd.Flags().BoolVar(&o.Replace, "replace", false, "overwrite the entities that exist, with their rows and timers")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "have the app check each state, and change nothing")
+	rateFlag(cmd, &o.Rate, "0 is full speed")
 	cli.IgnoreEnv(cmd, "replace", "prefix")
 	cmd.RunE = withTarget(a, func(ctx context.Context, t *target) error {
 		file, closeFile, err := openSeekable(a, cmd.Flags().Arg(1))
@@ -60,11 +64,18 @@ func newImport(a *cli.App) *cobra.Command {
 		defer closeFile()
 		o.Kind = t.declared
 		o.Checking = showProgress(a, "checked")
+		var total int
+		var began time.Time
 		o.Checked = func(c transfer.Counts) {
+			total, began = c.Entities, time.Now()
 			render.Progress(a.Stderr, "")
 			fmt.Fprintln(a.Stderr, "the file has", countsText(c))
 		}
-		o.Progress = showProgress(a, "sent")
+		progress := newProgress(a.Stderr)
+		o.Progress = func(c transfer.Counts) {
+			remaining := pace.Remaining(int64(total-c.Entities), int64(c.Entities), began)
+			progress(func() string { return "sent " + countsText(c) + migration.TimeLeft(remaining) })
+		}
 		report, err := transfer.Import(ctx, t.client, file, o)
 		render.Progress(a.Stderr, "")
 		if report == nil {

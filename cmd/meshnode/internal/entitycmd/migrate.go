@@ -20,6 +20,8 @@ been idle for longer are deleted at once. Neither can be undone: use --dry-run f
 
 The nodes do the work in the background, while calls go on. The command starts a migration,
 or joins the one that is running, and waits for its end. Ctrl-C does not stop it; --cancel does.
+It runs at full speed on an idle cluster, and yields to calls. --rate sets its speed instead,
+also while it runs.
 
 --dry-run writes nothing. It shows the failures, sample differences, and how many entities
 would be deleted. For a durable kind it uses the member with the newest schema, even one
@@ -47,6 +49,7 @@ type outcome struct {
 
 func newMigrate(a *cli.App) *cobra.Command {
 	var dryRun, cancel bool
+	var rate int
 	cmd := &cobra.Command{
 		Use:     "migrate KIND",
 		Short:   "Apply a kind's current schema and expire to all its entities",
@@ -56,6 +59,9 @@ func newMigrate(a *cli.App) *cobra.Command {
 	}
 	cmd.RunE = withTarget(a, func(ctx context.Context, t *target) error {
 		jobs := migration.Client{Caller: t.client, Kind: t.kind, Durable: t.declared.Durable}
+		if cmd.Flags().Changed("rate") {
+			jobs.Rate = &rate
+		}
 		switch {
 		case dryRun && cancel:
 			return cli.Usagef("--dry-run starts nothing that --cancel could stop; give only one of them")
@@ -70,6 +76,7 @@ func newMigrate(a *cli.App) *cobra.Command {
 	})
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would change or fail, and write nothing")
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "stop the running migration; what it has changed stays changed")
+	rateFlag(cmd, &rate, "0 yields to calls")
 	cli.IgnoreEnv(cmd, "cancel")
 	return cmd
 }
@@ -163,4 +170,10 @@ func (t *target) cancel(ctx context.Context, jobs migration.Client) error {
 		line = "no migration of " + t.kind + " is running"
 	}
 	return t.app.Print(outcome{Kind: t.kind, Migration: *job}, line)
+}
+
+// rateFlag adds --rate. zero describes the default.
+func rateFlag(cmd *cobra.Command, rate *int, zero string) {
+	cli.Flag(cmd, rate, "rate", "", "0", "work on up to `n` entities per second; "+zero, cli.ParseCount(0, 1_000_000))
+	cli.IgnoreEnv(cmd, "rate")
 }

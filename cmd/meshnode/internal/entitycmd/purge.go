@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/migration"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -17,34 +18,39 @@ import (
 type purgeReport struct {
 	deletion
 	entityrpc.Purged
-	DryRun bool `json:"dry_run"`
+	Existed bool `json:"existed"`
+	DryRun  bool `json:"dry_run"`
 }
 
-func (t *target) purge(ctx context.Context, dryRun bool) error {
+func (t *target) purge(ctx context.Context, req entityrpc.PurgeRequest) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var progress sync.WaitGroup
 	progress.Go(func() {
 		for began := time.Now(); pause.For(ctx, progressLineInterval); {
-			fmt.Fprintf(t.app.Stderr, "searching the store for the records of %s (%v)\n", t, time.Since(began).Round(time.Second))
+			fmt.Fprintf(t.app.Stderr, "working on the records of %s (%v)\n", t, time.Since(began).Round(time.Second))
 		}
 	})
-	counts, err := entityrpc.Purge(t.kind).Call(ctx, t.client, &entityrpc.PurgeRequest{DryRun: dryRun}, rpc.Key(t.key))
+	counts, err := entityrpc.Purge(t.kind).Call(ctx, t.client, &req, rpc.Key(t.key))
 	cancel()
 	progress.Wait()
 	if err != nil {
 		return err
 	}
 
-	report := purgeReport{deletion{Kind: t.kind, Key: t.key}, *counts, dryRun}
+	report := purgeReport{deletion{Kind: t.kind, Key: t.key}, *counts, counts.Entities > 0, req.DryRun}
 	var title string
 	switch {
-	case *counts == entityrpc.Purged{}:
+	case len(counts.Keys) == 0:
 		return t.app.Print(report, t.String()+" does not exist, and has nothing to erase; check the key")
-	case counts.Existed && dryRun:
+	case req.Prefix && req.DryRun:
+		title = "with --force, a purge would delete " + report.describePrefix() + ", and erase:"
+	case req.Prefix:
+		title = "deleted " + report.describePrefix() + ", and erased:"
+	case report.Existed && req.DryRun:
 		title = "a purge would delete " + t.String() + ", and erase:"
-	case counts.Existed:
+	case report.Existed:
 		title = t.String() + " is deleted, and these are erased:"
-	case dryRun:
+	case req.DryRun:
 		title = t.String() + " does not exist, but a purge would erase:"
 	default:
 		title = t.String() + " did not exist, but these are erased:"
@@ -55,6 +61,10 @@ func (t *target) purge(ctx context.Context, dryRun bool) error {
 		fmt.Sprintf("  delivered messages  %d", counts.Done),
 		fmt.Sprintf("  dead letters        %d", counts.Dead),
 		"earlier backups and the store's free space keep the bytes; see docs/how-to/erase-data.md")
+}
+
+func (r *purgeReport) describePrefix() string {
+	return fmt.Sprintf("%s of %s under %q, with keys such as %q", migration.Entities(int64(r.Entities)), r.Kind, r.Key, r.Keys)
 }
 
 type deletionPreview struct {

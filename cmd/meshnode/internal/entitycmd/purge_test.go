@@ -27,7 +27,7 @@ func (f fixture) must(_ any, err error) {
 
 // recordsWith counts the records of a store that contain a text.
 func (f fixture) recordsWith(s store.Store, text string) (n int) {
-	f.must(nil, s.Export(f.t.Context(), func(item store.Item) error {
+	f.must(nil, s.Export(f.t.Context(), store.ExportQuery{}, func(item store.Item) error {
 		encoded, err := rpc.Encode(nil, &item)
 		if strings.Contains(string(encoded), text) {
 			n++
@@ -156,5 +156,29 @@ func TestEditKeepsUntouchedValuesAndUpdatesIndexes(t *testing.T) {
 	}
 	if !reflect.DeepEqual(*got, want) {
 		t.Errorf("got %+v; want %+v", *got, want)
+	}
+}
+
+func TestPurgeOfAPrefixIncludesDeletedKeys(t *testing.T) {
+	f := newFixture(t)
+	s := store.NewMemory()
+	set := entity.NewMethod[string, string](entity.New[string]("person"), "Set")
+	set.Handle(entity.NewHost(f.node, entity.WithStore(s)), func(_ *entity.Context, state, req *string) (*string, error) {
+		*state = *req
+		return req, nil
+	})
+	f.awaitService("person")
+	for _, key := range []string{"acme/a", "acme/ab", "acme/deleted", "acme2/a"} {
+		f.must(set.Call(t.Context(), f.node, key, new("secret of "+key)))
+		f.must(set.Send(t.Context(), f.node, key+"-awaited", new("secret of "+key), rpc.After(time.Hour)))
+	}
+	f.expect("entity delete person acme/deleted", 0, "")
+	f.expect("entity delete person acme/a --purge --dry-run", 0, "stored replies      1\n")
+	f.expect("entity delete person --purge --prefix= --force", cli.ExitUsage, "whole kind")
+	f.expect("entity delete person --prefix acme/ --force", cli.ExitUsage, "needs --purge")
+	f.expect("entity delete person --purge --prefix acme/", 0, `would delete 2 entities of person under "acme/", with keys such as ["acme/a"`)
+	f.expect("entity delete person --purge --prefix acme/ --force", 0, "stored replies      3\n  pending messages    3")
+	if own, other := f.recordsWith(s, "secret of acme/"), f.recordsWith(s, "secret of acme2/"); own != 0 || other != 3 {
+		t.Errorf("%d records of the tenant and %d of another remain; want 0 and 3", own, other)
 	}
 }

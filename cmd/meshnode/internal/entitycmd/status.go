@@ -22,8 +22,8 @@ const statusLong = `Counts the entities of each schema, and those that 'meshnode
 It also shows the indexes that are being filled or wait for a migration, and the latest
 migration. Without KIND, it shows all kinds except workflows.
 
-It reads all keys, so it takes a while for a large kind. The exit status is 1 only if a
-kind cannot be counted.`
+With KIND, it reads all keys, so it takes a while for a large kind. Otherwise it shows the
+schemas of the first 1,000 entities. The exit status is 1 only if a kind cannot be counted.`
 
 // maxStatusFailures limits the failures in the text of a status.
 const maxStatusFailures = 5
@@ -53,7 +53,7 @@ func newStatus(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return printStatus(ctx, a, c, kinds)
+			return printStatus(ctx, a, c, kinds, &entityrpc.CountRequest{Sample: len(args) == 0})
 		}),
 	}
 }
@@ -67,7 +67,7 @@ func selectKinds(ctx context.Context, c rpc.Caller, args []string) ([]entityrpc.
 	return slices.DeleteFunc(kinds, func(k entityrpc.Kind) bool { return k.Workflow }), err
 }
 
-func printStatus(ctx context.Context, a *cli.App, c rpc.Caller, kinds []entityrpc.Kind) error {
+func printStatus(ctx context.Context, a *cli.App, c rpc.Caller, kinds []entityrpc.Kind, count *entityrpc.CountRequest) error {
 	all := []kindStatus{}
 	pauses := cli.PausesOf(ctx, c)
 	if len(kinds) == 0 {
@@ -76,7 +76,7 @@ func printStatus(ctx context.Context, a *cli.App, c rpc.Caller, kinds []entityrp
 	var lines []string
 	var failure error
 	for _, k := range kinds {
-		s, err := statusOf(ctx, c, &k)
+		s, err := statusOf(ctx, c, &k, count)
 		if err != nil {
 			s.Error = err.Error()
 			failure = cmp.Or(failure, err)
@@ -95,9 +95,9 @@ func printStatus(ctx context.Context, a *cli.App, c rpc.Caller, kinds []entityrp
 	return cmp.Or(a.Print(all, lines[1:]...), failure)
 }
 
-func statusOf(ctx context.Context, c rpc.Caller, k *entityrpc.Kind) (s kindStatus, err error) {
+func statusOf(ctx context.Context, c rpc.Caller, k *entityrpc.Kind, count *entityrpc.CountRequest) (s kindStatus, err error) {
 	s = kindStatus{Kind: k.Name, Indexes: k.Indexes, Mixed: k.Mixed}
-	if s.Counts, err = entityrpc.Count(k.Name).Call(ctx, c, nil, rpc.Key("")); err != nil || k.Workflow {
+	if s.Counts, err = entityrpc.Count(k.Name).Call(ctx, c, count, rpc.Key("")); err != nil || k.Workflow {
 		return s, err
 	}
 	job, err := entityrpc.Migrate(k.Name).Call(ctx, c, &entityrpc.MigrateRequest{Action: entityrpc.MigrateStatus}, rpc.Key(""))
@@ -131,6 +131,9 @@ func (s *kindStatus) lines() []string {
 			text += ", which no node can read; deploy a version with this schema"
 		}
 		add(label, text)
+	}
+	if s.Sampled {
+		add("", "these are only the first; 'meshnode entity status "+render.ShellQuote(s.Kind)+"' counts all")
 	}
 	outstanding := outstandingText(s.Counts)
 	if s.Outstanding != (entityrpc.Outstanding{}) && !isRunning(s.Migration) && !s.Mixed {

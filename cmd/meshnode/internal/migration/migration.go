@@ -29,6 +29,7 @@ type Client struct {
 	Caller  rpc.Caller
 	Kind    string
 	Durable bool
+	Rate    *int // see entityrpc.MigrateRequest
 }
 
 // Count counts the kind's entities.
@@ -92,7 +93,7 @@ func (c Client) replace(ctx context.Context, lost entityrpc.Migration) (*entityr
 
 // Start starts a migration unless one is running. It fails if the kind no longer declares the target.
 func (c Client) Start(ctx context.Context, target entityrpc.Target) (*entityrpc.Migration, error) {
-	req := &entityrpc.MigrateRequest{Action: entityrpc.MigrateStart, Target: &target}
+	req := &entityrpc.MigrateRequest{Action: entityrpc.MigrateStart, Target: &target, Rate: c.Rate}
 	return retry(ctx, func() (*entityrpc.Migration, error) {
 		return entityrpc.Migrate(c.Kind).Call(ctx, c.Caller, req, rpc.Key(""))
 	})

@@ -70,7 +70,7 @@ func TestAwaitRestartsOnlyTheLostJobOfAnInMemoryKind(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := &script{schema: c.schema, replies: []any{c.first, jobOn("b", entityrpc.Completed)}}
-			job, err := Client{s, "cart", c.durable}.Await(t.Context(), jobOn("a", entityrpc.Running), ignore)
+			job, err := Client{s, "cart", c.durable, nil}.Await(t.Context(), jobOn("a", entityrpc.Running), ignore)
 			if err != nil || job.Status != c.want || slices.Contains(s.calls, "start//") != c.restarts {
 				t.Errorf("%s: %+v, %v after the calls %q", name, job, err, s.calls)
 			}
@@ -80,7 +80,7 @@ func TestAwaitRestartsOnlyTheLostJobOfAnInMemoryKind(t *testing.T) {
 
 func TestAwaitFailsAfterALongOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := Client{&script{replies: []any{rpc.Errorf(rpc.Unavailable, "down")}}, "cart", true}
+		c := Client{&script{replies: []any{rpc.Errorf(rpc.Unavailable, "down")}}, "cart", true, nil}
 		if _, err := c.Await(t.Context(), jobOn("a", entityrpc.Running), ignore); !errors.Is(err, rpc.Unavailable) {
 			t.Errorf("got %v", err)
 		}
@@ -90,7 +90,7 @@ func TestAwaitFailsAfterALongOutage(t *testing.T) {
 func TestPreviewPagesThroughTheMemberWithTheNewestSchema(t *testing.T) {
 	last := jobOn("", entityrpc.Completed)
 	s := &script{replies: []any{jobOn("", entityrpc.Running), last}}
-	c := Client{s, "cart", true}
+	c := Client{s, "cart", true, nil}
 	sum, err := c.Preview(t.Context(), ignore)
 	if err != nil || sum.Visited != 20 || !slices.Equal(s.calls, []string{"preview/canary/", "preview/canary/k"}) {
 		t.Errorf("%+v, %v after the calls %q", sum, err, s.calls)

@@ -3,6 +3,7 @@ package migration
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -46,6 +47,12 @@ func Describe(job *entityrpc.Migration) string {
 		text += fmt.Sprintf(", %s got the expire (%s deleted at once)", render.Thousands(job.Expiring), render.Thousands(job.Overdue))
 	}
 	text += fmt.Sprintf(", %s failed", render.Thousands(job.Failed))
+	if job.Status == entityrpc.Running {
+		if job.Rate > 0 {
+			text += ", at most " + render.Thousands(job.Rate) + " per second"
+		}
+		text += TimeLeft(job.Remaining)
+	}
 	if job.Reason != "" {
 		text += "; " + render.OneLine(job.Reason)
 	}
@@ -61,4 +68,12 @@ func FailureLines(job *entityrpc.Migration, limit int) (lines []string) {
 		lines = append(lines, "  and "+render.Thousands(more)+" more")
 	}
 	return lines
+}
+
+// TimeLeft returns a clause with an estimate, or "" if that is 0.
+func TimeLeft(remaining time.Duration) string {
+	if remaining == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", about %v left", remaining)
 }

@@ -120,7 +120,7 @@ func status(ctx context.Context, a *cli.App, q *queue.Queue) error {
 		t.Add("longest wait", render.Duration(s.Now.Sub(s.Oldest)))
 	}
 	t.Add("blocked", countUpTo(s.Blocked, store.MaxBacklog))
-	t.Add("scheduled", countUpTo(s.Scheduled, store.MaxBacklog))
+	t.Add("scheduled", countUpTo(s.Scheduled, store.MaxScheduled))
 	t.Add("dead letters", countUpTo(s.Dead, store.MaxBacklog))
 	t.Add("delivered", countUpTo(s.Done, queuerpc.MaxDone))
 	totals := t.Lines()[1:] // skip the empty heading

@@ -227,7 +227,7 @@ type Config struct {
 	Feeds *feed.Hub // receives the committed events
 	Stats *Stats
 	// Reindexed gets the index entries of a durable entity around each commit. It must not block, and may be nil.
-	Reindexed func(before, after []store.IndexEntry)
+	Reindexed func(key string, before, after []store.IndexEntry)
 	Memory    *membudget.Budget
 	// HoldsTimer reports whether a pause delays an in-memory timer that is overdue by late. It may block, and may be nil.
 	HoldsTimer func(ctx context.Context, key string, late time.Duration) bool

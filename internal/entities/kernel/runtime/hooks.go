@@ -88,7 +88,7 @@ type Observer interface {
 	// Changed runs after a commit that has changed the state or the rows of an entity.
 	Changed(key string)
 	// Reindexed is backend.Config.Reindexed.
-	Reindexed(before, after []store.IndexEntry)
+	Reindexed(key string, before, after []store.IndexEntry)
 }
 
 // QueryObserver follows one call of a query, which then never makes a cached read.

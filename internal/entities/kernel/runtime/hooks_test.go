@@ -67,7 +67,7 @@ func (*transcript) HoldsEviction() bool                                     { re
 func (h *transcript) ObserveQuery(*rpc.Info) runtime.QueryObserver          { return h }
 func (*transcript) ObserveParticipant(*runtime.Run)                         {}
 func (h *transcript) Changed(key string)                                    { _ = h.add("changed " + key) }
-func (*transcript) Reindexed(_, _ []store.IndexEntry)                       {}
+func (*transcript) Reindexed(_ string, _, _ []store.IndexEntry)             {}
 func (h *transcript) Run(q runtime.Query) (any, error)                      { return q.Invoke(h) }
 func (*transcript) Relayed()                                                {}
 func (h *transcript) MarkPersonal()                                         { _ = h.add("personal") }

@@ -28,6 +28,7 @@ type Host struct {
 	relays    *relay.Service      // nil without a store
 	retention time.Duration
 	skipsTime atomic.Bool
+	busy      atomic.Bool // see Kind.TakeBusy
 	faults    bool
 	starting  sync.Mutex // held by Kind.Start
 	byName    sync.Map   // kind name → *Kind

@@ -130,6 +130,9 @@ func (k *Kind) Durable() bool      { return k.cfg.Durable }
 func (k *Kind) Node() backend.Node { return k.node }
 func (k *Kind) Env() *Env          { return &k.host.env }
 
+// TakeBusy reports whether any kind of this node has had a call, other than a job's, since the previous TakeBusy.
+func (k *Kind) TakeBusy() bool { return k.host.busy.Swap(false) }
+
 // Log returns a rate-limited logger.
 func (k *Kind) Log() *zerolog.Logger { return &k.log }
 

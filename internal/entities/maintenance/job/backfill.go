@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/backoff"
+	"github.com/meshnode/meshnode/internal/base/pace"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
@@ -17,10 +18,8 @@ const (
 	// The pause between backfills doubles from minPause to maxPause while they find entities that they cannot index.
 	minPause = 2 * time.Second
 	maxPause = time.Minute
-	// countInterval is the shortest time between two counts of the outstanding entities. If there are very many, it is
-	// countRest times as long as a count takes. The same goes for maxPause.
+	// countInterval is the shortest time between two counts of the outstanding entities.
 	countInterval = time.Minute
-	countRest     = 100
 )
 
 // watch does a durable kind's periodic work until ctx is done.
@@ -45,14 +44,14 @@ func (r *Runner) watch(ctx context.Context) {
 
 		kind := r.cfg.Kind.Describe()
 		if began := time.Now(); !began.Before(nextCount) && r.refresh(ctx, &kind) == nil {
-			nextCount = began.Add(max(countInterval, countRest*time.Since(began)))
+			nextCount = began.Add(pace.Interval(countInterval, began))
 		}
 		if time.Now().Before(nextBackfill) {
 			continue
 		}
 		began := time.Now()
 		if stuck := r.backfill(ctx, &kind); stuck {
-			wait = backoff.Next(wait, minPause, max(maxPause, countRest*time.Since(began)))
+			wait = backoff.Next(wait, minPause, pace.Interval(maxPause, began))
 		} else {
 			wait = minPause
 		}
@@ -157,7 +156,8 @@ func (r *Runner) countMissing(ctx context.Context, kind *entityrpc.Kind) (incomp
 
 // fill visits the entities that lack the entry with a stored name. Its result is that of backfill.
 func (r *Runner) fill(ctx context.Context, kind *entityrpc.Kind, name string) (stuck bool) {
-	var selected int64
+	var selected, filled int64
+	began := time.Now()
 	_, _ = r.run(ctx, walk{ // After an error, the next pass goes on.
 		entities: r.lacking(ctx, name),
 		request:  entityrpc.VisitRequest{Target: kind.Target, Indexes: kind.Indexes},
@@ -170,7 +170,8 @@ func (r *Runner) fill(ctx context.Context, kind *entityrpc.Kind, name string) (s
 			return true
 		},
 		report: func(batch entityrpc.Progress, _ string) bool {
-			r.countFilled(name, selected-batch.Failed, batch.Failures)
+			filled += selected
+			r.countFilled(name, selected-batch.Failed, batch.Failures, func(left int64) time.Duration { return pace.Remaining(left, filled, began) })
 			selected = 0
 			stuck = stuck || batch.Failed > 0
 			return r.cfg.Assignment.Assigned()
@@ -180,7 +181,7 @@ func (r *Runner) fill(ctx context.Context, kind *entityrpc.Kind, name string) (s
 }
 
 // countFilled adds a batch to the progress of an index.
-func (r *Runner) countFilled(name string, filled int64, failures []entityrpc.Failure) {
+func (r *Runner) countFilled(name string, filled int64, failures []entityrpc.Failure, estimate func(left int64) time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	x, isIndex := r.filling[name]
@@ -189,6 +190,7 @@ func (r *Runner) countFilled(name string, filled int64, failures []entityrpc.Fai
 	}
 	x.Filled += filled
 	x.Missing = max(x.Missing-filled, 0)
+	x.Remaining = estimate(x.Missing - x.Waiting)
 	for _, f := range failures {
 		x.Error = fmt.Sprintf("key %.128q: %s", f.Key, f.Error)
 		r.cfg.Log.Error().Str("kind", r.cfg.Name).Str("index", x.Name).Str("error", x.Error).

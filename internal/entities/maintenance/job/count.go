@@ -15,21 +15,34 @@ import (
 )
 
 // Count serves entityrpc.Count. If ctx ends first, the counts are partial.
-func (r *Runner) Count(ctx context.Context) (*entityrpc.Counts, error) {
+func (r *Runner) Count(ctx context.Context, req entityrpc.CountRequest) (*entityrpc.Counts, error) {
 	kind := r.cfg.Kind.Describe()
 	counts := &entityrpc.Counts{Target: kind.Target, Schemas: []entityrpc.SchemaCount{}}
-	bySchema, err := countBySchema(r.list(ctx, entityrpc.ListRequest{}))
+	bySchema := schemaCounts{}
+	var e entityrpc.Summary
+	var err error
+	for e, err = range r.list(ctx, entityrpc.ListRequest{}) {
+		if err != nil {
+			break
+		}
+		bySchema[e.Schema]++
+		if counts.Sampled = req.Sample && r.cfg.Store != nil && bySchema.total() == entityrpc.PageSize; counts.Sampled {
+			break
+		}
+	}
 	counts.Outstanding.Schema = bySchema.older(kind.Target)
 	for _, schema := range slices.Sorted(maps.Keys(bySchema)) {
 		counts.Schemas = append(counts.Schemas, entityrpc.SchemaCount{Schema: schema, Entities: bySchema[schema]})
 	}
-	if err == nil && !kind.Workflow {
+	switch {
+	case err != nil:
+	case kind.Workflow:
+		counts.Statuses, err = r.countStatuses(ctx)
+	case counts.Sampled:
+		counts.Outstanding, err = r.countOutstanding(ctx, kind.Target)
+	default:
 		counts.Outstanding.Expire, err = r.countExpiringLater(ctx, kind.Expire)
 	}
-	if err == nil && kind.Workflow {
-		counts.Statuses, err = r.countStatuses(ctx)
-	}
-
 	counts.Partial = err != nil
 	outOfTime := ctx.Err() != nil && len(bySchema) > 0
 	if err != nil && !outOfTime {

@@ -1,11 +1,13 @@
 package job
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pace"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -25,6 +27,9 @@ func (r *Runner) Control(ctx context.Context, req *entityrpc.MigrateRequest, by 
 		return nil, rpc.Errorf(rpc.InvalidArgument, "unknown action %.32q; want start, status, cancel or preview", req.Action)
 	}
 
+	if req.Rate != nil && *req.Rate < 0 {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a rate of %d; want entities per second, or 0 to yield to calls", *req.Rate)
+	}
 	for {
 		m, err := r.readAndResume(ctx)
 		if err != nil {
@@ -33,6 +38,7 @@ func (r *Runner) Control(ctx context.Context, req *entityrpc.MigrateRequest, by 
 		switch running := m.Status == entityrpc.Running; {
 		case req.Action == entityrpc.MigrateStart && !running:
 			m.Migration = r.newMigration()
+			m.Rate = *cmp.Or(req.Rate, new(0))
 			if req.Target != nil && *req.Target != m.Target {
 				return nil, rpc.Errorf(rpc.FailedPrecondition, "%s now has %v, and no longer %v; check the deploy, and try again", r.cfg.Name, m.Target, *req.Target)
 			}
@@ -40,6 +46,9 @@ func (r *Runner) Control(ctx context.Context, req *entityrpc.MigrateRequest, by 
 				return nil, err
 			}
 			r.cfg.Log.Info().Str("kind", r.cfg.Name).Stringer("target", m.Target).Str("by", by).Msg("starting a migration")
+		case req.Action == entityrpc.MigrateStart && req.Rate != nil:
+			m.Rate = *req.Rate
+			m.Remaining = 0
 		case req.Action == entityrpc.MigrateCancel && running:
 			m.Status = entityrpc.Stopped
 			m.Reason = "it was canceled by " + by
@@ -113,16 +122,22 @@ func (r *Runner) step(ctx context.Context) error {
 	}
 	working, stop := context.WithCancel(ctx)
 	defer stop()
-	go func(version store.Version) {
-		r.awaitChange(working, version)
+	before := m
+	go func() {
+		r.awaitChange(working, before)
 		stop()
-	}(m.version)
-
+	}()
 	m.Node = r.cfg.Node
 	if m.Visited == 0 {
 		m.Total = r.countQuickly(working)
 	}
+	began := time.Now()
 	err = r.advance(working, &m.Migration, entityrpc.VisitRequest{Target: m.Target, Migrate: true})
+	m.Remaining = pace.Remaining(m.Total-m.Visited, m.Visited-before.Visited, began)
+	if latest, err := r.read(ctx); err == nil && latest.continues(before) {
+		m.Rate = latest.Rate
+		m.version = latest.version
+	}
 	return errors.Join(err, r.save(ctx, m))
 }
 
@@ -137,11 +152,11 @@ func (r *Runner) countQuickly(ctx context.Context) int64 {
 	return all.total()
 }
 
-// awaitChange returns once the record has another version or cannot be read, or ctx is done. The visits in progress
+// awaitChange returns once the record has changed or cannot be read, or ctx is done. The visits in progress
 // must then stop, or their retries would migrate entities that a restore has just brought back.
-func (r *Runner) awaitChange(ctx context.Context, version store.Version) {
+func (r *Runner) awaitChange(ctx context.Context, before record) {
 	for pause.For(ctx, stepTime) {
-		if m, err := r.read(ctx); err != nil || m.version != version {
+		if m, err := r.read(ctx); err != nil || !m.continues(before) {
 			return
 		}
 	}
@@ -161,6 +176,7 @@ func (r *Runner) advance(ctx context.Context, m *entityrpc.Migration, req entity
 		entities: r.list(ctx, entityrpc.ListRequest{From: m.Next}),
 		selects:  func(schema uint32) bool { return visitsAll || !m.Target.IsCurrent(schema) },
 		request:  req,
+		rate:     m.Rate,
 		report: func(batch entityrpc.Progress, next string) bool {
 			m.Add(batch)
 			m.Next = next

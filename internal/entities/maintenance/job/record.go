@@ -20,6 +20,11 @@ type record struct {
 	version store.Version
 }
 
+// continues reports whether at most the rate has changed since an earlier record.
+func (m record) continues(earlier record) bool {
+	return m.Status == earlier.Status && m.Started.Equal(earlier.Started) && m.Next == earlier.Next
+}
+
 // read returns the record. A damaged one counts as none.
 func (r *Runner) read(ctx context.Context) (record, error) {
 	if r.cfg.Store == nil {

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pace"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -15,13 +16,6 @@ import (
 )
 
 const (
-	// batchSize is the number of entities that a job visits at once. They share the store's loads and commits.
-	batchSize = 16
-	// After each batch, a job rests restFactor times as long as the batch took, up to maxRest. So it slows down with the
-	// cluster, and few calls meet a batch, or a checkpoint of the store that the batches have caused.
-	restFactor = 4
-	maxRest    = 250 * time.Millisecond
-
 	// A visit that fails transiently is repeated every retryInterval. retryTimeout outlasts a failover or the
 	// restart of an app.
 	retryInterval = 250 * time.Millisecond
@@ -89,6 +83,8 @@ type walk struct {
 	// selects reports whether an entity with this schema needs a visit. The others only count as visited.
 	selects func(schema uint32) bool
 	request entityrpc.VisitRequest
+	rate    int // see pace.New
+
 	// report gets the progress of each batch, and the key at which the walk could resume. It returns false to end it.
 	report func(batch entityrpc.Progress, next string) bool
 }
@@ -98,12 +94,14 @@ func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
 	var batch []string
 	var listed int64
 	var next string
+	pacer := pace.New(w.rate)
 	flush := func() (goOn bool, _ error) {
 		progress, err := r.visitAll(ctx, batch, w.request)
+		pacer.Rest(ctx, len(batch), progress.Busy)
 		progress.Visited = listed
 		batch = nil
 		listed = 0
-		return err == nil && w.report(progress, next), err
+		return err == nil && w.report(progress.Progress, next), err
 	}
 
 	for e, err := range w.entities {
@@ -115,7 +113,7 @@ func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
 		if w.selects(e.Schema) {
 			batch = append(batch, e.Key)
 		}
-		if len(batch) == batchSize || listed == entityrpc.PageSize {
+		if len(batch) >= pacer.Batch() || listed == entityrpc.PageSize {
 			if goOn, err := flush(); !goOn {
 				return false, err
 			}
@@ -125,9 +123,8 @@ func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
 	return err == nil, err
 }
 
-// visitAll visits a batch, and then rests. Its error is a refusal, or that of ctx.
-func (r *Runner) visitAll(ctx context.Context, keys []string, req entityrpc.VisitRequest) (sum entityrpc.Progress, _ error) {
-	began := time.Now()
+// visitAll visits a batch, whose entities share the store's loads and commits. Its error is a refusal, or that of ctx.
+func (r *Runner) visitAll(ctx context.Context, keys []string, req entityrpc.VisitRequest) (sum entityrpc.Visited, _ error) {
 	attempts := make([]<-chan attempt, len(keys))
 	for i, key := range keys {
 		attempts[i] = r.visit(ctx, key, req)
@@ -146,9 +143,10 @@ func (r *Runner) visitAll(ctx context.Context, keys []string, req entityrpc.Visi
 			return sum, refusal(last.Refusal)
 		default:
 			sum.Add(last.Progress)
+			sum.Busy = sum.Busy || last.Busy
 		}
 	}
-	pause.For(ctx, min(restFactor*time.Since(began), maxRest))
+
 	return sum, ctx.Err()
 }
 

@@ -1,98 +1,198 @@
-// Package purge deletes an entity together with the records that outlive it: its stored replies, and the messages to
-// it. It keeps their ids, so that no retry is applied twice. A purge is not atomic, and can be repeated.
+// Package purge deletes entities together with the records that outlive them: their stored replies, and the messages to
+// them. It keeps their ids, so that no retry is applied twice. A purge is not atomic, and can be repeated.
 package purge
 
 import (
 	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/meshnode/meshnode/internal/base/pace"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
-// maxRounds limits how often a purge starts over because further messages have arrived.
-const maxRounds = 5
+const (
+	// maxRounds limits how often the purge of a key starts over because further messages have arrived.
+	maxRounds = 5
+	// maxSamples limits entityrpc.Purged.Keys.
+	maxSamples = 10
+	// maxHeld limits the keys that wait for their purge.
+	maxHeld = 100_000
+)
 
-// Purge describes the purge of one entity.
+// Purge describes the purge of a key or a prefix.
 //
-// Invariant: it erases nothing before Delete has succeeded once, so a refused deletion changes nothing.
+// Invariant: it erases no message before the deletion of its target has succeeded once, and no reply before all have.
 type Purge struct {
-	Entity    store.EntityID
+	entityrpc.PurgeRequest
+	Kind, Key string
 	Store     *storeclient.Client // nil if the node has none
 	Retention time.Duration       // of the ids of erased messages
-	Delete    func(context.Context) error
+	// List returns a page of the selected entities.
+	List   func(ctx context.Context, from string) ([]entityrpc.Summary, error)
+	Delete func(ctx context.Context, key string) error
+
+	mu     sync.Mutex
+	counts entityrpc.Purged
 }
 
-// Preview counts what Run would erase.
-func (p *Purge) Preview(ctx context.Context) (found entityrpc.Purged, err error) {
-	if p.Store == nil {
-		return found, nil
+// Run purges, and counts what it has erased. With DryRun, it only counts.
+func (p *Purge) Run(ctx context.Context) (*entityrpc.Purged, error) {
+	if err := p.purgeExisting(ctx); err != nil || p.Store == nil {
+		return &p.counts, err
 	}
-	if err := p.eachMessage(ctx, &found, func(store.MessageID) error { return nil }); err != nil {
-		return found, err
+	if err := p.purgeTargets(ctx); err != nil {
+		return nil, err
 	}
-	found.Replies, err = p.Store.CountReplies(ctx, p.isTarget)
-	return found, err
+	// The results of deletions have no data, and the purge has just added some.
+	deletion := entityrpc.Delete(p.Kind).Name()
+	noRequest, _ := rpc.Encode(nil, new(struct{})) // It cannot fail.
+	selects := func(it *store.Item) bool {
+		return (p.Prefix || it.Entity.Key == p.Key) && !durable.IsResultOf(it.Result.Value, deletion, noRequest)
+	}
+	return &p.counts, p.Store.EachReply(ctx, p.Kind, p.Key, selects, func(batch []store.ResultID) error {
+		for _, result := range batch {
+			p.count(&p.counts.Replies, result.Entity.Key)
+		}
+		if p.DryRun {
+			return nil
+		}
+		return p.Store.EraseReplies(ctx, batch)
+	})
 }
 
-// Run purges the entity. A message may recreate it before that message is erased, so Run deletes it until it finds none.
-func (p *Purge) Run(ctx context.Context) (erased entityrpc.Purged, err error) {
-	if p.Store == nil {
-		return erased, p.Delete(ctx)
-	}
-	// The count comes first, because each call of Delete stores a reply too.
-	if erased.Replies, err = p.Store.CountReplies(ctx, p.isTarget); err != nil {
-		return erased, err
-	}
-	erase := func(id store.MessageID) error { return delivery.Erase(ctx, p.Store, id, p.Retention) }
-	for round := range maxRounds {
-		if err := p.Delete(ctx); err != nil {
-			return erased, err
-		}
-		before := erased
-		if err := p.eachMessage(ctx, &erased, erase); err != nil {
-			return erased, err
-		}
-		// The first round proves nothing: a handler's message leaves no record once it is delivered.
-		if round > 0 && erased == before {
-			return erased, p.Store.EraseReplies(ctx, p.isTarget, func(int) error { return nil })
-		}
-	}
-	return erased, rpc.Errorf(rpc.FailedPrecondition, "%s %.128q keeps getting messages; stop their senders", p.Entity.Kind, p.Entity.Key)
-}
-
-// eachMessage visits and counts the messages that are not erased. It omits timers, which a deletion removes.
-func (p *Purge) eachMessage(ctx context.Context, counts *entityrpc.Purged, visit func(store.MessageID) error) error {
-	query := store.MessageQuery{Target: &p.Entity, Limit: entityrpc.PageSize}
-	for {
-		page, err := p.Store.Messages(ctx, query)
+func (p *Purge) purgeExisting(ctx context.Context) error {
+	for from := ""; ; {
+		page, err := p.List(ctx, from)
 		if err != nil {
 			return err
 		}
-		for _, m := range page {
-			query.After = m.Seq
-			if m.Timer != "" || delivery.IsErased(&m) {
-				continue
-			}
-			if err := visit(store.MessageID{Target: m.Target, ID: m.ID}); err != nil {
-				return err
-			}
-			switch m.Status {
-			case store.Pending:
-				counts.Pending++
-			case store.Done:
-				counts.Done++
-			case store.Dead:
-				counts.Dead++
-			}
+		var keys []string
+		for _, e := range page {
+			p.count(&p.counts.Entities, e.Key)
+			keys = append(keys, e.Key)
+			from = e.Key + "\x00"
 		}
-		if len(page) < query.Limit {
-			return nil
+		if err := p.purgeKeys(ctx, keys); err != nil || len(page) < entityrpc.PageSize {
+			return err
 		}
 	}
 }
 
-func (p *Purge) isTarget(e store.EntityID) bool { return e == p.Entity }
+// purgeTargets purges the keys that still have messages, such as those that were deleted earlier.
+func (p *Purge) purgeTargets(ctx context.Context) error {
+	switch {
+	case !p.Prefix && p.DryRun:
+		_, err := p.eraseMessages(ctx, p.Key)
+		return err
+	case !p.Prefix:
+		return p.purgeKey(ctx, p.Key)
+	}
+	for {
+		targets := map[string]bool{}
+		err := p.Store.Export(ctx, store.ExportQuery{Kind: p.Kind, Prefix: p.Key, NoStates: true, NoResults: true}, func(it store.Item) error {
+			switch {
+			case !hasData(it.Message):
+			case p.DryRun:
+				p.countMessage(it.Message)
+			case len(targets) < maxHeld:
+				targets[it.Entity.Key] = true
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if err := p.purgeKeys(ctx, slices.Sorted(maps.Keys(targets))); err != nil || len(targets) < maxHeld {
+			return err
+		}
+	}
+}
+
+func (p *Purge) purgeKeys(ctx context.Context, keys []string) error {
+	if p.DryRun {
+		return nil
+	}
+	pacer := pace.New(p.Rate)
+	for batch := range slices.Chunk(keys, pacer.Batch()) {
+		var all errgroup.Group
+		for _, key := range batch {
+			all.Go(func() error { return p.purgeKey(ctx, key) })
+		}
+		if err := all.Wait(); err != nil {
+			return err
+		}
+		pacer.Rest(ctx, len(batch), false)
+	}
+	return ctx.Err()
+}
+
+// purgeKey deletes an entity until it has no messages, because one may recreate it before it is erased.
+func (p *Purge) purgeKey(ctx context.Context, key string) error {
+	for round := range maxRounds {
+		if err := p.Delete(ctx, key); err != nil || p.Store == nil {
+			return err
+		}
+		// The first round proves nothing: a handler's message leaves no record once it is delivered.
+		if found, err := p.eraseMessages(ctx, key); err != nil || round > 0 && !found {
+			return err
+		}
+	}
+	return rpc.Errorf(rpc.FailedPrecondition, "%s %.128q keeps getting messages; stop their senders", p.Kind, key)
+}
+
+// eraseMessages counts the messages to a key, and erases them unless DryRun is set.
+func (p *Purge) eraseMessages(ctx context.Context, key string) (found bool, _ error) {
+	query := store.MessageQuery{Target: &store.EntityID{Kind: p.Kind, Key: key}, Limit: entityrpc.PageSize}
+	for {
+		page, err := p.Store.Messages(ctx, query)
+		for _, m := range page {
+			query.After = m.Seq
+			if err != nil || !hasData(&m) {
+				continue
+			}
+			found = true
+			p.countMessage(&m)
+			if !p.DryRun {
+				err = delivery.Erase(ctx, p.Store, store.MessageID{Target: m.Target, ID: m.ID}, p.Retention)
+			}
+		}
+		if err != nil || len(page) < query.Limit {
+			return found, err
+		}
+	}
+}
+
+// hasData is false for a timer, which a deletion removes.
+func hasData(m *store.Message) bool { return m.Timer == "" && !delivery.IsErased(m) }
+
+func (p *Purge) countMessage(m *store.Message) {
+	switch m.Status {
+	case store.Pending:
+		p.count(&p.counts.Pending, m.Target.Key)
+	case store.Done:
+		p.count(&p.counts.Done, m.Target.Key)
+	case store.Dead:
+		p.count(&p.counts.Dead, m.Target.Key)
+	}
+}
+
+// count adds a record of a key to a field of p.counts.
+func (p *Purge) count(field *int, key string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	*field++
+	if len(p.counts.Keys) < maxSamples && !slices.Contains(p.counts.Keys, key) {
+		p.counts.Keys = append(p.counts.Keys, strings.Clone(key))
+	}
+}

@@ -147,14 +147,18 @@ func (d *dropper) discard(page []store.Message) (txn store.Txn, last uint64) {
 
 func (d *dropper) has(e store.EntityID) bool { return e.Kind == d.Kind }
 
-func (d *dropper) dropReplies(ctx context.Context) (err error) {
-	if d.Force {
-		return d.client.EraseReplies(ctx, d.has, func(n int) error {
-			d.total.Replies += n
-			return cmp.Or(d.checkUndeclared(ctx), d.send(new(d.total)))
-		})
-	}
-	if d.total.Replies, err = d.client.CountReplies(ctx, d.has); err != nil {
+func (d *dropper) dropReplies(ctx context.Context) error {
+	err := d.client.EachReply(ctx, d.Kind, "", func(*store.Item) bool { return true }, func(batch []store.ResultID) error {
+		d.total.Replies += len(batch)
+		if !d.Force {
+			return nil
+		}
+		if err := cmp.Or(d.checkUndeclared(ctx), d.send(new(d.total))); err != nil {
+			return err
+		}
+		return d.client.EraseReplies(ctx, batch)
+	})
+	if err != nil {
 		return err
 	}
 	return d.send(new(d.total))

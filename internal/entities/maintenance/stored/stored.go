@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -72,7 +73,7 @@ func isReserved(kind string) bool { return strings.HasPrefix(kind, "mesh.") }
 func (s *service) kinds(ctx context.Context, _ *struct{}) (*map[string]int, error) {
 	counts := map[string]int{}
 	errDone := errors.New("no more entities")
-	err := s.backend.Export(ctx, func(item store.Item) error {
+	err := s.backend.Export(ctx, store.ExportQuery{}, func(item store.Item) error {
 		if item.Record == nil {
 			return errDone
 		}
@@ -119,17 +120,29 @@ type filtered struct {
 	selection Selection
 }
 
-func (f filtered) Export(ctx context.Context, yield func(store.Item) error) error {
-	selects := func(item *store.Item) bool { return f.selection.Has(item.Entity) }
+func (f filtered) Export(ctx context.Context, _ store.ExportQuery, yield func(store.Item) error) error {
 	if f.selection.OpenRuns {
-		selects = selectOpenRuns()
+		selects := selectOpenRuns()
+		return f.Store.Export(ctx, store.ExportQuery{NoResults: true, NoMessages: true}, func(item store.Item) error {
+			if selects(&item) || isReserved(item.Entity.Kind) {
+				return yield(item)
+			}
+			return nil
+		})
 	}
-	return f.Store.Export(ctx, func(item store.Item) error {
-		if item.Result == nil && (selects(&item) || isReserved(item.Entity.Kind)) {
-			return yield(item)
+	if err := entityrpc.CheckKind(f.selection.Kind); err != nil {
+		return err
+	}
+	// A restore that overlaps the selection's instant has its marker before or after that, which fails the backup.
+	marker := store.ExportQuery{Kind: sysrecord.RestoreMarker.ID.Kind, NoResults: true, NoMessages: true}
+	clock := store.ExportQuery{Kind: sysrecord.Clock.ID.Kind, NoResults: true, NoMessages: true}
+	selected := store.ExportQuery{Kind: f.selection.Kind, Prefix: f.selection.Prefix, NoResults: true}
+	for _, q := range []store.ExportQuery{marker, clock, selected, marker} {
+		if err := f.Store.Export(ctx, q, yield); err != nil {
+			return err
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 // Snapshot returns a backup that has only the selected entities.

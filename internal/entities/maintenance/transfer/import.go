@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/base/pace"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/importer"
@@ -26,6 +27,8 @@ type Options struct {
 	Prefix  string // other keys in the file are ignored
 	Replace bool
 	DryRun  bool
+	Rate    int // entities per second; 0 is full speed
+
 	// Checking reports the progress of the first pass over the file.
 	Checking func(done Counts)
 	// Checked is called when the file has been checked, before the first write. Progress is never called concurrently.
@@ -103,8 +106,12 @@ func Import(ctx context.Context, c rpc.Caller, file io.ReadSeeker, o Options) (*
 
 	ctx, s.stop = context.WithCancelCause(ctx)
 	defer s.stop(nil)
+	pacer := pace.New(o.Rate)
 	_, err = read(file, &o.Kind, o.Prefix, func(p *part) error {
 		s.submit(ctx, p)
+		if p.Last {
+			pacer.Rest(ctx, 1, false)
+		}
 		return ctx.Err()
 	})
 	s.calls.Wait()

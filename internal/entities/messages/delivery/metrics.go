@@ -129,7 +129,7 @@ func (g *backlogGauges) collect(s *metrics.Sink) {
 	s.Gauge(float64(b.Due))
 	s.Family("meshnode_queue_blocked_messages", "Messages that wait behind an earlier message to their key, up to 10,000. Growth means that a key's handler fails or is too slow.")
 	s.Gauge(float64(b.Blocked))
-	s.Family("meshnode_queue_scheduled_messages", "Messages and timers that wait for their time or a retry, or are being delivered, up to 10,000.")
+	s.Family("meshnode_queue_scheduled_messages", "Messages and timers that wait for their time or a retry, or are being delivered, up to 1,000.")
 	s.Gauge(float64(b.Scheduled))
 	s.Family("meshnode_queue_oldest_due_seconds", "How long the oldest ready message or timer has waited for a node to claim it. Steady growth means that delivery cannot keep up.")
 	if b.Oldest.IsZero() {
@@ -161,7 +161,7 @@ type labelBacklog struct {
 func (g *backlogGauges) byLabel(b *store.Backlog) ([]string, map[string]labelBacklog) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.labels == nil {
+	if g.labels == nil || len(g.labels) > maxKindLabels { // Names whose backlog has gone make room.
 		g.labels = map[string]bool{otherKinds: true}
 	}
 	kinds := map[string]labelBacklog{}

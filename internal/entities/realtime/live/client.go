@@ -17,10 +17,14 @@ const (
 	maxUnread      = 8 << 20 // bytes of results at which its evaluations wait
 
 	// These apply only to users.
-	userRate           = 500 // evaluations per second, with bursts of twice as many
-	bytesPerEvaluation = 16 << 10
-	maxUserReads       = 32 << 10
-	indexReadWeight    = 64 // Its check is a request of its own to the store.
+	userRate             = 500 // evaluations per second, with bursts of twice as many
+	bytesPerEvaluation   = 16 << 10
+	entriesPerEvaluation = 32      // of indexes
+	maxCheckedEntries    = 100_000 // in one round of checks
+	// staleAfter is how long an evaluation waits for its turn before its viewers are told.
+	staleAfter      = 2 * time.Second
+	maxUserReads    = 32 << 10
+	indexReadWeight = 64 // Its check is a request of its own to the store.
 )
 
 // client bounds the work and the memory of the viewers of one user or connection. Hub.mu guards viewers and reads.
@@ -69,11 +73,18 @@ func (c *client) maySyncShared() bool {
 	return c.rates == nil || c.rates.Of(c.name, userRate).AllowN(time.Now(), weight)
 }
 
-// countBytes makes a large result count as several evaluations.
-func (c *client) countBytes(bytes int) {
-	if c.rates != nil && bytes >= bytesPerEvaluation {
-		c.rates.Debit(c.name, userRate, bytes/bytesPerEvaluation)
+// countWork makes a large result, or one that has read many entries, count as several evaluations. o may be nil.
+func (c *client) countWork(o *Outcome) {
+	if c.rates != nil && o != nil {
+		c.rates.Debit(c.name, userRate, len(o.Result)/bytesPerEvaluation+entriesOf(o.Reads)/entriesPerEvaluation)
 	}
+}
+
+func entriesOf(reads []Read) (entries int) {
+	for i := range reads {
+		entries += reads[i].Entries
+	}
+	return entries
 }
 
 func weightOf(reads []Read) (weight int) {

@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -132,7 +133,7 @@ func (g *group) run(ctx context.Context) {
 
 // nextClient returns the client whose limits apply to the next evaluation, or nil if none is due. It is the least busy
 // one, so that no viewer can slow the others.
-func (g *group) nextClient() (charged *client) {
+func (g *group) nextClient() *client {
 	g.hub.mu.Lock()
 	defer g.hub.mu.Unlock()
 	if !g.invalid || len(g.viewers) == 0 {
@@ -140,6 +141,10 @@ func (g *group) nextClient() (charged *client) {
 		g.stop = nil
 		return nil
 	}
+	return g.leastBusyLocked()
+}
+
+func (g *group) leastBusyLocked() (charged *client) {
 	for v := range g.viewers {
 		if charged == nil || v.client.load() < charged.load() {
 			charged = v.client
@@ -150,7 +155,7 @@ func (g *group) nextClient() (charged *client) {
 
 // evaluate returns how long to rest.
 func (g *group) evaluate(ctx context.Context, charged *client) time.Duration {
-	if !charged.acquire(ctx) {
+	if !g.awaitTurn(ctx, charged) {
 		return minRest
 	}
 	defer charged.release()
@@ -162,7 +167,7 @@ func (g *group) evaluate(ctx context.Context, charged *client) time.Duration {
 	outcome, err := Evaluate(ctx, g.hub.node, e)
 	rest := min(max(time.Since(began)/2, minRest), maxRest)
 	result := newResult(outcome, err)
-	charged.countBytes(len(result.Reply))
+	charged.countWork(outcome)
 
 	g.hub.mu.Lock()
 	defer g.hub.mu.Unlock()
@@ -178,6 +183,24 @@ func (g *group) evaluate(ctx context.Context, charged *client) time.Duration {
 	}
 	g.failures = 0
 	return rest
+}
+
+// awaitTurn is client.acquire. It marks the viewers' results as stale if their user is beyond the budget.
+func (g *group) awaitTurn(ctx context.Context, charged *client) bool {
+	if charged.rates == nil {
+		return charged.acquire(ctx)
+	}
+	defer time.AfterFunc(staleAfter, func() {
+		stale := newResult(nil, visibility.Errorf(rpc.ResourceExhausted, "this user's watches need too much work, so their updates are late; close or narrow some"))
+		g.hub.mu.Lock()
+		defer g.hub.mu.Unlock()
+		if g.invalid && g.purpose != Opening { // So a result follows, and one has come before.
+			for v := range g.viewers {
+				v.deliverLocked(stale)
+			}
+		}
+	}).Stop()
+	return charged.acquire(ctx)
 }
 
 func (g *group) begin() (*Evaluation, []*Viewer) {

@@ -2,7 +2,6 @@ package live
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,12 +14,18 @@ import (
 
 const (
 	maxTopics      = 1 << 20 // of one stream; others get no hints
-	topicBatch     = 4096
+	topicBatch     = checkBatch
 	reconnectDelay = 500 * time.Millisecond
 )
 
 // Interest changes the topics of a stream of hints.
-type Interest struct{ Add, Remove []Topic }
+type Interest struct {
+	Add    interests
+	Remove []Topic
+}
+
+// interests has the Read.Find of each topic.
+type interests = map[Topic]string
 
 // Hints is a message of that stream.
 type Hints struct {
@@ -31,10 +36,13 @@ type Hints struct {
 
 type topicSet = map[Topic]struct{}
 
-// Publisher sends the hints of one kind on one node. The zero value is ready, and it is safe for concurrent use.
+// Publisher sends the hints of one kind on one node. It is safe for concurrent use.
 //
 // Invariant: a listener's pending hints are a set of topics, so a slow one takes bounded memory.
 type Publisher struct {
+	// Select returns the selection of a Read.Find.
+	Select func(find string) *Selection
+
 	count     atomic.Int32 // of listeners
 	mu        sync.Mutex
 	listeners []*listener
@@ -42,7 +50,13 @@ type Publisher struct {
 
 type listener struct {
 	topics, changed, added topicSet
+	selections             selections
 	wake                   chan struct{}
+}
+
+func (l *listener) hint(topic Topic) {
+	l.changed[topic] = struct{}{}
+	pause.Wake(l.wake)
 }
 
 // Active reports whether anybody listens. It saves an unwatched kind's commits the work of a hint.
@@ -54,15 +68,24 @@ func (p *Publisher) Hint(topic Topic) {
 	defer p.mu.Unlock()
 	for _, l := range p.listeners {
 		if _, wanted := l.topics[topic]; wanted {
-			l.changed[topic] = struct{}{}
-			pause.Wake(l.wake)
+			l.hint(topic)
 		}
+	}
+}
+
+// HintEntry reports that an entity has gained or lost an entry. It never blocks.
+func (p *Publisher) HintEntry(index, key, value string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, l := range p.listeners {
+		l.selections.match(index, key, value, l.hint)
 	}
 }
 
 // Serve serves Methods.Hints.
 func (p *Publisher) Serve(ctx context.Context, stream *rpc.ServerStream[Interest, Hints]) error {
 	l := &listener{topics: topicSet{}, changed: topicSet{}, added: topicSet{}, wake: make(chan struct{}, 1)}
+	l.selections = selections{map[Topic]*Selection{}, map[string]topicSet{}}
 	defer p.add(l)()
 	go func() {
 		for interest, err := stream.Recv(); err == nil; interest, err = stream.Recv() {
@@ -107,8 +130,15 @@ func (p *Publisher) apply(l *listener, interest *Interest) {
 		delete(l.topics, topic)
 		delete(l.changed, topic)
 		delete(l.added, topic)
+		l.selections.remove(topic)
 	}
-	for _, topic := range interest.Add[:min(len(interest.Add), maxTopics-len(l.topics))] {
+	for topic, find := range interest.Add {
+		if len(l.topics) == maxTopics {
+			break
+		}
+		if find != "" {
+			l.selections.add(topic, p.Select(find))
+		}
 		l.topics[topic] = struct{}{}
 		l.added[topic] = struct{}{}
 	}
@@ -132,18 +162,22 @@ type link struct {
 	cancel context.CancelFunc
 	wake   chan struct{}
 
-	mu             sync.Mutex
-	wanted, unsent topicSet
+	mu     sync.Mutex
+	wanted interests
+	unsent topicSet
 }
 
 func startLink(ctx context.Context, n Node, at host, receive func(*Hints)) *link {
-	l := &link{wake: make(chan struct{}, 1), wanted: topicSet{}, unsent: topicSet{}}
+	l := &link{wake: make(chan struct{}, 1), wanted: interests{}, unsent: topicSet{}}
 	ctx, l.cancel = context.WithCancel(ctx)
 	go func() {
 		for again := true; again; again = pause.For(ctx, reconnectDelay) {
 			l.connect(ctx, n, at, receive)
 			l.mu.Lock()
-			l.unsent = maps.Clone(l.wanted)
+			clear(l.unsent)
+			for topic := range l.wanted {
+				l.unsent[topic] = struct{}{}
+			}
 			l.mu.Unlock()
 		}
 	}()
@@ -151,7 +185,7 @@ func startLink(ctx context.Context, n Node, at host, receive func(*Hints)) *link
 }
 
 // want adds topics. If only is set, it removes all others.
-func (l *link) want(topics topicSet, only bool) {
+func (l *link) want(topics interests, only bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if only {
@@ -162,9 +196,9 @@ func (l *link) want(topics topicSet, only bool) {
 			}
 		}
 	}
-	for topic := range topics {
+	for topic, find := range topics {
 		if _, known := l.wanted[topic]; !known {
-			l.wanted[topic] = struct{}{}
+			l.wanted[topic] = find
 			l.unsent[topic] = struct{}{}
 		}
 	}
@@ -178,10 +212,10 @@ func (l *link) nextInterest() *Interest {
 	if len(l.unsent) == 0 {
 		return nil
 	}
-	interest := new(Interest)
+	interest := &Interest{Add: interests{}}
 	for _, topic := range takeBatch(l.unsent) {
-		if _, wanted := l.wanted[topic]; wanted {
-			interest.Add = append(interest.Add, topic)
+		if find, wanted := l.wanted[topic]; wanted {
+			interest.Add[topic] = find
 		} else {
 			interest.Remove = append(interest.Remove, topic)
 		}

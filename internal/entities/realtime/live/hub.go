@@ -67,7 +67,7 @@ func (t *tracker) run() {
 		case <-ticker.C:
 			reads := t.hub.allReads()
 			t.listen(reads, true)
-			go t.check(reads)
+			go t.check(t.hub.affordable(reads))
 		case <-t.ctx.Done():
 		}
 	}
@@ -103,15 +103,43 @@ func (h *Hub) allReads() []Read {
 	return slices.AppendSeq(make([]Read, 0, len(all)), maps.Keys(all))
 }
 
+// affordable returns the reads that fit their users' budgets for one round of checks. The groups with other reads are
+// evaluated instead, at their users' rates.
+func (h *Hub) affordable(reads []Read) []Read {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	spent := map[*client]int{}
+	unaffordable := map[Read]bool{}
+	for _, groups := range h.topics {
+		for g, reads := range groups {
+			entries := entriesOf(reads)
+			if entries == 0 {
+				continue
+			}
+			c := g.leastBusyLocked()
+			spent[c] += entries
+			exceeds := c.rates != nil && spent[c] > maxCheckedEntries
+			if exceeds {
+				g.invalidateLocked()
+			}
+			for _, read := range reads {
+				forOthers, isShared := unaffordable[read]
+				unaffordable[read] = exceeds && (forOthers || !isShared)
+			}
+		}
+	}
+	return slices.DeleteFunc(reads, func(read Read) bool { return unaffordable[read] })
+}
+
 // listen asks for the hints about reads. If only is set, it ends all others.
 func (t *tracker) listen(reads []Read, only bool) {
-	wanted := map[host]topicSet{}
+	wanted := map[host]interests{}
 	add := func(read *Read, node string) {
 		at := host{read.Kind, node}
 		if wanted[at] == nil {
-			wanted[at] = topicSet{}
+			wanted[at] = interests{}
 		}
-		wanted[at][read.Topic] = struct{}{}
+		wanted[at][read.Topic] = read.Find
 	}
 	for i := range reads {
 		read := &reads[i]

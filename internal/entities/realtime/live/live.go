@@ -118,6 +118,8 @@ type Read struct {
 	Kind string
 	Key  string
 	Find string // an encoded entityrpc.FindRequest
+	// Entries is about how many entries of the index the find has read.
+	Entries int
 	// Version is the backend.Snapshot.Version of an entity, and Stamp a hash of all else that Type covers.
 	Version uint64
 	Stamp   uint64
@@ -132,9 +134,6 @@ func EntityTopic(kind, key string) Topic { return Topic(Digest("entity", kind, k
 
 // PresenceTopic is hinted by an entity's owner when the presence set changes.
 func PresenceTopic(kind, key string) Topic { return Topic(Digest("presence", kind, key)) }
-
-// IndexTopic is hinted by any owner of an entity that gains or loses an encoded value. The empty value stands for all.
-func IndexTopic(kind, index, value string) Topic { return Topic(Digest("index", kind, index, value)) }
 
 // Digest returns a hash that all nodes compute alike.
 func Digest(parts ...string) uint64 {

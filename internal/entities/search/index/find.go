@@ -21,15 +21,22 @@ import (
 // afterText follows all UTF-8 texts.
 const afterText = "\xff"
 
+// A find that skips keys reads pages that grow by pageGrowth.
+const (
+	firstPage  = 32
+	pageGrowth = 4
+)
+
 // Find serves entityrpc.Find. The reply, including its cursor, names no key outside req.KeyPrefix.
+// It passes the length of each page that it reads to charge, whose error ends it.
 func Find(
-	ctx context.Context, s *storeclient.Client, kind *entityrpc.Kind, req *entityrpc.FindRequest,
+	ctx context.Context, s *storeclient.Client, kind *entityrpc.Kind, req *entityrpc.FindRequest, charge func(entries int) error,
 ) (*entityrpc.Matches, error) {
 	q, err := newQuery(kind, req)
 	if err != nil {
 		return nil, err
 	}
-	ranges, err := rangesOf(req)
+	ranges, err := RangesOf(req)
 	if err != nil {
 		return nil, err
 	}
@@ -37,6 +44,9 @@ func Find(
 	limit := min(cmp.Or(req.Limit, entityrpc.PageSize), entityrpc.PageSize)
 	q.Limit = limit + 1 // The extra match reveals whether another page follows.
 
+	if req.Equals != nil && req.KeyPrefix != "" { // The first page may only show which keys to skip.
+		q.Limit = min(q.Limit, firstPage)
+	}
 	reply := &entityrpc.Matches{Entities: []entityrpc.Match{}}
 	if reply.Reason, err = checkSchema(ctx, s, kind.Name, cmp.Or(req.Schema, kind.Schema)); err != nil {
 		return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
@@ -48,6 +58,9 @@ func Find(
 		found, err := s.Find(q)
 		if err != nil {
 			return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
+		}
+		if err := charge(len(found.Page)); err != nil {
+			return nil, err
 		}
 		if found.Incomplete {
 			reply.Reason = cmp.Or(reply.Reason, reasonFilling)
@@ -70,9 +83,9 @@ func Find(
 		if len(found.Page) < q.Limit {
 			ranges = ranges[1:]
 		} else {
-			// The page had keys without the prefix. There may be many more, so continue with large pages.
+
 			q.After = skipOtherKeys(found.Page[q.Limit-1], req)
-			q.Limit = entityrpc.PageSize
+			q.Limit = min(pageGrowth*q.Limit, entityrpc.PageSize)
 		}
 	}
 	return reply, ctx.Err()
@@ -191,9 +204,9 @@ func newQuery(kind *entityrpc.Kind, req *entityrpc.FindRequest) (q store.FindQue
 	return q, nil
 }
 
-// rangesOf returns the stored values that req selects, in its order. A request without a type selects both numbers
+// RangesOf returns the stored values that req selects, in its order. A request without a type selects both numbers
 // and strings, unless its bounds make sense only for strings.
-func rangesOf(req *entityrpc.FindRequest) ([]store.Range, error) {
+func RangesOf(req *entityrpc.FindRequest) ([]store.Range, error) {
 	numbers, errNumbers := rangeOf(req, numberTag)
 	texts, errTexts := rangeOf(req, stringTag)
 	switch {
@@ -257,12 +270,4 @@ func encodeText(text, tag string) (string, error) {
 		return "", fmt.Errorf("the value %.64q; want a number", text)
 	}
 	return encode(min(max(number, -math.MaxFloat64), math.MaxFloat64))
-}
-
-// OnlyValue returns the encoded value that all matches of a request have, or "" if there can be several.
-func OnlyValue(req *entityrpc.FindRequest) string {
-	if ranges, err := rangesOf(req); err == nil && req.Equals != nil && len(ranges) == 1 {
-		return ranges[0].From
-	}
-	return ""
 }

@@ -106,10 +106,10 @@ export function Messages() {
       </section>
     );
   }
-  const capped = (n: number) => count(n) + (n >= maxCount ? "+" : "");
+  const capped = (n: number, limit = maxCount) => count(n) + (n >= limit ? "+" : "");
   const counts = status && {
     dead: capped(status.dead),
-    pending: `${capped(status.due)} due, ${capped(status.blocked)} blocked, ${capped(status.scheduled)} scheduled`,
+    pending: `${capped(status.due)} due, ${capped(status.blocked)} blocked, ${capped(status.scheduled, 1000)} scheduled`,
   };
   return (
     <section class="panel">

@@ -51,6 +51,9 @@ function Progress({ kind, job }: { kind: string; job: Job }) {
         {count(job.visited)} visited, {count(job.converted)} converted
         {job.expiring > 0 &&
           `, ${count(job.expiring)} got the expire (${count(job.overdue)} deleted at once)`}
+        {isRunning &&
+          job.remaining_ns &&
+          `, about ${count(Math.ceil(job.remaining_ns / 6e10))} min left`}
         .
       </p>
       {job.failed > 0 && (

@@ -252,6 +252,7 @@ export interface Migration {
   node?: string;
   reason?: string;
   total?: number;
+  remaining_ns?: number;
   visited: number;
   converted: number;
   expiring: number;

@@ -163,9 +163,9 @@ type watchedExport struct {
 	ended chan struct{}
 }
 
-func (s watchedExport) Export(ctx context.Context, yield func(store.Item) error) error {
+func (s watchedExport) Export(ctx context.Context, q store.ExportQuery, yield func(store.Item) error) error {
 	defer close(s.ended)
-	return s.Store.Export(ctx, yield)
+	return s.Store.Export(ctx, q, yield)
 }
 
 // hungDisk blocks its writes until it is closed.

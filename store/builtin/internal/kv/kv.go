@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/storage/disk"
 )
@@ -75,6 +76,8 @@ const metaKey = "\x00"
 // Invariant: an item's current value is in the first of active, frozen and file that has its key.
 // frozen is empty except during a checkpoint, which owns meta, digest, sweepFrom and *compaction.
 type DB struct {
+	itemsRead atomic.Uint64
+
 	file   file
 	active *memtable
 	frozen *memtable

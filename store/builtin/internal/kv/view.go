@@ -19,6 +19,8 @@ type View struct {
 	key       []byte // a buffer for lookup
 	now       int64
 	trial     *trial
+	db        *DB
+	read      uint64 // items
 }
 
 // View returns a view that also shows later writes. Close it before the next checkpoint begins.
@@ -33,13 +35,21 @@ func (db *DB) View(now int64) (*View, error) {
 		lookup:    finder{cursor: f.cursor()},
 		now:       now,
 		trial:     db.trial,
+		db:        db,
 	}, nil
 }
 
-func (v *View) Close() { v.file.close() }
+func (v *View) Close() {
+	v.db.itemsRead.Add(v.read)
+	v.file.close()
+}
+
+// TakeItemsRead returns how many items the views have read that were closed since its previous call.
+func (db *DB) TakeItemsRead() uint64 { return db.itemsRead.Swap(0) }
 
 func (v *View) Get(key string) (it Item, ok bool) {
 	v.trial.touch(key)
+	v.read++
 	for _, m := range v.memtables {
 		if it, ok := m.items[key]; ok {
 			return it, it.live(v.now)
@@ -114,6 +124,7 @@ func (v *View) Range(from, to string, reverse bool) iter.Seq[Item] {
 				it.Value, it.Expires = unseal(file.key, file.stored)
 			}
 			v.trial.touch(key)
+			v.read++
 			if it.Value == nil {
 				v.memtables[layer].skipped++
 			} else if it.live(v.now) && !yield(it) {

@@ -331,6 +331,7 @@ func (r *Replica) answerReads(states []raft.ReadState) {
 }
 
 func (r *Replica) read(c *call) {
+	r.served.Add(1)
 	now, exact := r.cfg.Clock.Now()
 	switch writes, err := r.writes(c.request(), now); {
 	case c.snapshot != nil:
@@ -365,6 +366,7 @@ func (r *Replica) apply(e *raftpb.Entry) error {
 	}
 	r.cfg.Clock.Observe(p.time, false)
 	r.applied.Writable = true
+	r.served.Add(1)
 	reply, err := r.machine.Apply(p.request, p.time, r.cfg.Format)
 	if err != nil {
 		return fmt.Errorf("log entry %d: %w", e.GetIndex(), err)

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
@@ -20,8 +19,6 @@ var ErrDamaged = fmt.Errorf("%w; see 'meshnode store status'", store.ErrDamaged)
 const (
 	// ScrubInterval is the time from one scrub to the next.
 	ScrubInterval = 24 * time.Hour
-	// A scrub that nobody waits for rests scrubRestFactor times as long as it reads.
-	scrubRestFactor = 9
 	// maxGapBytes limits the keys in Status.Gaps, because a report must fit into one message.
 	maxGapBytes = 2 << 10
 )
@@ -141,12 +138,12 @@ func (r *Replica) maybeScrub() {
 	db := r.machine.DB
 	r.workers.Go(func() {
 		began := time.Now()
-		rested := began
+		rest := r.Yielding()
 		found, err := db.Scrub(func() bool {
 			if !h.hurry.Load() {
-				pause.For(r.ctx, scrubRestFactor*time.Since(rested))
+				rest()
 			}
-			rested = time.Now()
+
 			return r.ctx.Err() == nil
 		})
 		_ = r.submit(r.ctx, func() error {

@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/meshnode/meshnode/internal/base/membudget"
+	"github.com/meshnode/meshnode/internal/base/pace"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
@@ -53,6 +54,7 @@ type Stats struct {
 	SnapshotsSent     metrics.Counter
 	SnapshotsReceived metrics.Counter
 	Elections         metrics.Counter // won
+	ItemsRead         metrics.Counter
 }
 
 // The election timeout and the interval of heartbeats, in ticks of the Raft clock.
@@ -83,6 +85,7 @@ type Replica struct {
 	tasks      chan func() error // an error stops the replica
 	reclaiming atomic.Bool       // the worker of maybeReclaim runs
 	term       atomic.Uint64     // is raised before the replica acts in a term
+	served     atomic.Uint64     // reads and writes
 	status     atomic.Pointer[Status]
 
 	node      *raft.RawNode
@@ -175,6 +178,7 @@ func (r *Replica) tick() error {
 	}
 	r.calls.dropCanceled()
 	r.countMemory()
+	r.cfg.Stats.ItemsRead.Add(r.machine.DB.TakeItemsRead())
 	if err := r.watchDisk(); err != nil {
 		return err
 	}
@@ -316,5 +320,16 @@ func (r *Replica) awaitTask(ctx context.Context, start func(done chan<- error)) 
 		return ctx.Err()
 	case <-r.ctx.Done():
 		return errInterrupted
+	}
+}
+
+// Yielding returns the function with which a long job rests between its steps, while the replica has requests.
+func (r *Replica) Yielding() (rest func()) {
+	pacer := pace.New(0)
+	served := r.served.Load()
+	return func() {
+		before := served
+		served = r.served.Load()
+		pacer.Rest(r.ctx, 0, served != before)
 	}
 }

@@ -12,7 +12,7 @@ import (
 func (s *session) backlog() (b store.Backlog) {
 	afterNow := sortableTime(s.now.Add(time.Microsecond))
 	countScheduled := func(prefix string) {
-		b.Scheduled += s.count(prefix+afterNow, kv.PrefixEnd(prefix), store.MaxBacklog-b.Scheduled)
+		b.Scheduled += s.count(prefix+afterNow, kv.PrefixEnd(prefix), store.MaxScheduled-b.Scheduled)
 	}
 
 	from := ""

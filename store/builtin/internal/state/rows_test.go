@@ -83,7 +83,7 @@ func exportedRows(t *testing.T, m *Machine) (n int) {
 		t.Fatal(err)
 	}
 	defer snapshot.Close()
-	err = Export(snapshot, func(chunk []byte) error {
+	err = Export(snapshot, EncodeExportQuery(store.ExportQuery{}), func() {}, func(chunk []byte) error {
 		return DecodeExport(chunk, func(it store.Item) error {
 			if it.Row != nil {
 				n++

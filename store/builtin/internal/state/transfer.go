@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"time"
 
@@ -9,27 +10,8 @@ import (
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 )
 
-// pace is how fast a snapshot is sent.
-type pace struct {
-	chunkBytes int // the size at which a chunk is sent
-	// restBudget is how long the sender may still rest, in total. It is bounded because the file cannot reuse its
-	// space while the snapshot is open.
-	restBudget time.Duration
-}
-
-const (
-	// A rest is restFactor times as long as the read before it, up to maxRest.
-	// The factor is large because decoding, compressing and verifying a chunk add to the cost of reading it.
-	restFactor = 8
-	maxRest    = 10 * time.Millisecond
-)
-
-// rest leaves the cores to other work, after a chunk whose reading took the given time.
-func (p *pace) rest(reading time.Duration) {
-	began := time.Now()
-	time.Sleep(min(restFactor*reading, maxRest, p.restBudget))
-	p.restBudget -= time.Since(began)
-}
+// chunkBytes is the size at which a chunk is sent.
+const chunkBytes = 64 << 10
 
 // maxKey limits the keys that Restore accepts, in bytes. Every valid key is shorter.
 const maxKey = 4096
@@ -40,8 +22,11 @@ func Dump(snapshot *kv.Snapshot, send func(chunk []byte) error) error {
 		tableBlobs, tableEntities, tableGarbage, tableIndexed, tableIndexSets, tableMessages, tableOldReady, tableOrdered,
 		tableReady, tableResults, tableStatus, tableTargets, tableUploads, tableRows, tableIndex,
 	}
-	fullSpeed := pace{chunkBytes: 256 << 10} // The store lacks a copy until this ends.
-	return sendChunks(snapshot, tables, fullSpeed, send, func(c *coder, _ *kv.View, it kv.Item) { c.kvItem(&it) })
+	noRest := func() {} // The store lacks a copy until this ends.
+	if err := sendChunks(snapshot, tables, noRest, send, func(c *coder, _ *kv.View, it kv.Item) { c.kvItem(&it) }); err != nil {
+		return err
+	}
+	return snapshot.Verify()
 }
 
 // Restore writes a chunk of Dump to the database.
@@ -64,19 +49,66 @@ func (c *coder) kvItem(v *kv.Item) {
 	number(c, &v.Expires)
 }
 
-// Export passes all records to send, in chunks for DecodeExport.
-func Export(snapshot *kv.Snapshot, send func(chunk []byte) error) error {
-	tables := []string{tableEntities, tableIndexed, tableRows, tableResults, tableStatus}
-	var rows rowFilter
-	// Exports run on the leader, so they are throttled to leave the CPU to its commits.
-	gentle := pace{chunkBytes: 16 << 10, restBudget: time.Minute}
-	return sendChunks(snapshot, tables, gentle, send, func(c *coder, view *kv.View, it kv.Item) {
-		if it.Key[:1] != tableRows {
-			c.item(new(exported(view, it)))
-		} else if rows.accept(view, it) {
-			c.item(&store.Item{Entity: rows.entity, Row: &store.Row{Key: it.Key[rowPrefixSize:], Value: it.Value}})
+func (c *coder) exportQuery(q *store.ExportQuery) {
+	text(c, &q.Kind)
+	text(c, &q.Prefix)
+	c.bool(&q.NoStates)
+	c.bool(&q.NoResults)
+	c.bool(&q.NoMessages)
+}
+
+// EncodeExportQuery returns the query of Export.
+func EncodeExportQuery(q store.ExportQuery) []byte { return encode(nil, &q, (*coder).exportQuery) }
+
+// Export passes the records of a query to send, in chunks for DecodeExport. It calls rest between them.
+func Export(snapshot *kv.Snapshot, query []byte, rest func(), send func(chunk []byte) error) error {
+	q, err := decode(query, (*coder).exportQuery)
+	if err != nil {
+		return err
+	}
+	entities, rows, messages := exportedPrefixes(q)
+	var filter rowFilter
+	add := func(c *coder, view *kv.View, it kv.Item) {
+		if it.Key[:1] == tableRows {
+			if filter.accept(view, it) {
+				c.item(&store.Item{Entity: filter.entity, Row: &store.Row{Key: it.Key[rowPrefixSize:], Value: it.Value}})
+			}
+			return
 		}
-	})
+		item := exported(view, it)
+		if q.Has(&item) {
+			c.item(&item)
+		}
+		if item.Record != nil && q.Kind != "" {
+			if e := mustDecode(it, (*coder).storedEntity); e.incarnation != 0 {
+				rows = append(rows, rowPrefix(e.incarnation))
+			}
+		}
+	}
+	scan := func(omit bool, prefixes ...string) {
+		if err == nil && !omit {
+			err = sendChunks(snapshot, prefixes, rest, send, add)
+		}
+	}
+	scan(q.NoStates, entities...)
+	scan(q.NoStates, rows...)
+	scan(q.NoResults, tableResults)
+	scan(q.NoMessages, messages...)
+	if err != nil || q.Kind != "" {
+		return err
+	}
+	return snapshot.Verify()
+}
+
+// exportedPrefixes returns the prefixes of the items that q selects. With a kind, only the entities tell those of their rows.
+func exportedPrefixes(q store.ExportQuery) (entities, rows, messages []string) {
+	if q.Kind == "" {
+		return []string{tableEntities, tableIndexed}, []string{tableRows}, []string{tableStatus}
+	}
+	for length := len(q.Prefix); length <= store.MaxKey; length++ { // That precedes the key in tableTargets.
+		messages = append(messages, newKey(tableTargets, q.Kind, string(binary.AppendUvarint(nil, uint64(length)))+q.Prefix))
+	}
+	return []string{newKey(tableEntities, q.Kind, q.Prefix), newKey(tableIndexed, q.Kind, q.Prefix)}, nil, messages
 }
 
 // rowFilter follows a scan of tableRows, to tell the rows from the garbage.
@@ -132,35 +164,36 @@ func DecodeExport(chunk []byte, yield func(store.Item) error) error {
 	return decodeChunk(bytes.Clone(chunk), (*coder).item, yield)
 }
 
-// sendChunks encodes the items of the tables. It does not hold the snapshot's lock during send.
+// sendChunks encodes the items with the prefixes. It does not hold the snapshot's lock during send.
 func sendChunks(
-	snapshot *kv.Snapshot, tables []string, p pace, send func([]byte) error, add func(*coder, *kv.View, kv.Item),
+	snapshot *kv.Snapshot, prefixes []string, rest func(), send func([]byte) error, add func(*coder, *kv.View, kv.Item),
 ) error {
 	var c coder
-	from := "" // This is where the scan of tables[0] continues.
-	for len(tables) > 0 {
+	from := "" // This is where the scan of prefixes[0] continues.
+	for len(prefixes) > 0 {
 		full := false
-		began := time.Now()
 		err := snapshot.Read(func(view *kv.View) {
 			readBytes := 0 // This includes the items that add omits, which bounds the time under the lock.
-			for it := range view.Scan(tables[0], from) {
+			for it := range view.Scan(prefixes[0], from) {
 				add(&c, view, it)
 				readBytes += len(it.Key) + len(it.Value)
-				full = readBytes >= p.chunkBytes || len(c.buf) >= p.chunkBytes
+				full = readBytes >= chunkBytes || len(c.buf) >= chunkBytes
 				if full {
 					from = it.Key + "\x00"
 					return
 				}
 			}
-			tables = tables[1:]
+			prefixes = prefixes[1:]
 			from = ""
 		})
 		if err != nil {
 			return err
 		}
-		p.rest(time.Since(began))
+		if full {
+			rest()
+		}
 
-		last := len(tables) == 0
+		last := len(prefixes) == 0
 		if len(c.buf) > 0 && (full || last) {
 			if err := sendOrRelease(snapshot, send, c.buf); err != nil {
 				return err
@@ -168,7 +201,7 @@ func sendChunks(
 			c.buf = c.buf[:0]
 		}
 	}
-	return snapshot.Verify()
+	return nil
 }
 
 // sendTimeout is how long a snapshot stays open for a node that takes no chunk, because the file grows meanwhile.

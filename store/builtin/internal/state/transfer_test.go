@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 )
 
@@ -12,7 +13,10 @@ func TestStalledReceiverReleasesTheSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t)
 		mustApply(t, m, sendDue(Commit, 0, 1))
-		for _, transfer := range []func(*kv.Snapshot, func([]byte) error) error{Export, Dump} {
+		export := func(s *kv.Snapshot, send func([]byte) error) error {
+			return Export(s, EncodeExportQuery(store.ExportQuery{}), func() {}, send)
+		}
+		for _, transfer := range []func(*kv.Snapshot, func([]byte) error) error{export, Dump} {
 			snapshot, err := m.DB.Snapshot(start)
 			if err != nil {
 				t.Fatal(err)

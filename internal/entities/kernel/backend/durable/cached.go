@@ -18,7 +18,7 @@ const (
 // rememberLocked sets the record for cached reads to one that is current now.
 func (e *entity) rememberLocked(record store.Record) {
 	if report := e.backend.cfg.Reindexed; report != nil && !e.checked.IsZero() {
-		report(e.committed.Indexes, record.Indexes)
+		report(e.key, e.committed.Indexes, record.Indexes)
 	}
 	e.committed = record
 	e.checked = time.Now()

@@ -233,8 +233,14 @@ type oldFailure struct {
 }
 
 // fingerprint hashes the call's method and request.
-func fingerprint(c *backend.Call) uint64 {
-	return xxhash.Sum64String(c.Info.Method)*31 + xxhash.Sum64(c.Request)
+func fingerprint(method string, request []byte) uint64 {
+	return xxhash.Sum64String(method)*31 + xxhash.Sum64(request)
+}
+
+// IsResultOf reports whether a stored result belongs to a call with this method and request.
+func IsResultOf(result []byte, method string, request []byte) bool {
+
+	return len(result) >= fingerprintSize && binary.BigEndian.Uint64(result) == fingerprint(method, request)
 }
 
 // storedCaller returns the part of a stored result that names the caller.
@@ -249,7 +255,7 @@ func storedCaller(c *backend.Call) []byte {
 // encodeResult returns the stored result for the outcome of a call.
 func encodeResult(c *backend.Call, outcome backend.Outcome) []byte {
 	b := make([]byte, 0, fingerprintSize+tagSize+len(outcome.Reply))
-	b = binary.BigEndian.AppendUint64(b, fingerprint(c))
+	b = binary.BigEndian.AppendUint64(b, fingerprint(c.Info.Method, c.Request))
 	if c.ID.Explicit() {
 		b = append(b, storedCaller(c)...)
 	}
@@ -288,7 +294,7 @@ func (b *Backend) decodeResult(c *backend.Call, result []byte) backend.Outcome {
 	if !ok {
 		return damagedResult(c)
 	}
-	if c.ID.Explicit() && storedFingerprint != fingerprint(c) {
+	if c.ID.Explicit() && storedFingerprint != fingerprint(c.Info.Method, c.Request) {
 		return backend.Outcome{Err: visibility.Errorf(rpc.FailedPrecondition,
 			"the idempotency key %q was used for a different request to %s %.128q", c.ID.Token, b.cfg.Kind, c.Key)}
 	}

@@ -1,0 +1,69 @@
+// Package pace sets the speed of long jobs, such as migrations, exports and scrubs.
+package pace
+
+import (
+	"context"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+)
+
+const (
+	// Beside calls, a job rests for restFactor times as long as it has worked, but at most for maxRest.
+	restFactor = 2
+	maxRest    = 250 * time.Millisecond
+	idleBatch  = 128
+	busyBatch  = 32
+	// intervalFactor gives periodic work at most a hundredth of the time.
+	intervalFactor = 100
+)
+
+// Pacer paces one job, which calls Rest after each batch. It is not safe for concurrent use.
+//
+// Invariant: with a rate, the job is never more than one batch ahead of it. Without one, it rests only after a batch that
+// has run beside calls.
+type Pacer struct {
+	rate  int       // items per second, or 0
+	busy  bool      // as of the latest batch
+	began time.Time // the current batch
+}
+
+// New returns the pacer of a job that begins now. rate is in items per second. With 0, the job yields to calls instead.
+func New(rate int) *Pacer { return &Pacer{rate: rate, busy: true, began: time.Now()} }
+
+// Batch returns how many entities the job should work on at once.
+func (p *Pacer) Batch() int {
+	switch {
+	case p.rate > 0:
+		return min(p.rate/10+1, idleBatch)
+	case p.busy:
+		return busyBatch
+	}
+	return idleBatch
+}
+
+// Rest follows a batch of items. busy says whether calls have arrived since the previous one. It returns false once ctx is done.
+func (p *Pacer) Rest(ctx context.Context, items int, busy bool) bool {
+	var rest time.Duration
+	if worked := time.Since(p.began); p.rate > 0 {
+		rest = time.Duration(items)*time.Second/time.Duration(p.rate) - worked
+	} else if busy {
+		rest = min(restFactor*worked, maxRest)
+	}
+	p.busy = busy
+	p.began = time.Now().Add(max(rest, 0)) // A timer's delay does not lower the rate.
+	return pause.For(ctx, rest)
+}
+
+// Interval returns the time until periodic work is due again, given when it has begun.
+func Interval(shortest time.Duration, began time.Time) time.Duration {
+	return max(shortest, intervalFactor*time.Since(began))
+}
+
+// Remaining estimates in whole seconds how long the left items take, at the speed of those done since began. It is 0 if that is unknown.
+func Remaining(left, done int64, began time.Time) time.Duration {
+	if left <= 0 || done <= 0 {
+		return 0
+	}
+	return max((time.Since(began) / time.Duration(done) * time.Duration(left)).Round(time.Second), time.Second)
+}
