@@ -12,9 +12,9 @@ var (
 	// its copy of the built-in store. The member stays cordoned if the call times out, or if no spare
 	// can take that copy (FailedPrecondition). The last member that serves a service is not cordoned,
 	// and fails with FailedPrecondition too.
-	Drain = rpc.NewMethod[struct{}, struct{}]("mesh.Drain", rpc.Idempotent(), rpc.MethodTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
+	Drain = rpc.NewMethod[struct{}, struct{}]("mesh.Drain", rpc.Strict(), rpc.Idempotent(), rpc.MethodTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
 	// Uncordon undoes Drain.
-	Uncordon = rpc.NewMethod[struct{}, struct{}]("mesh.Uncordon", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
+	Uncordon = rpc.NewMethod[struct{}, struct{}]("mesh.Uncordon", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 	// SetWeight sets a member's relative share of the keys, from 0.1 to 100.
 	SetWeight = rpc.NewMethod[float64, struct{}]("mesh.SetWeight", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 )

@@ -3,7 +3,7 @@ package admin
 import "github.com/meshnode/meshnode/rpc"
 
 // Members lists the members that a node knows, including dead ones.
-var Members = rpc.NewMethod[MembersRequest, MembersReply]("mesh.Members", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+var Members = rpc.NewMethod[MembersRequest, MembersReply]("mesh.Members", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 
 type (
 	// MembersRequest asks for the members.
@@ -69,4 +69,6 @@ type AppStatus struct {
 type Versions struct {
 	Version    string `json:"version,omitempty"`     // of meshnode
 	AppVersion string `json:"app_version,omitempty"` // see node.Config.AppVersion
+	// Supports is the newest cluster version that the member supports.
+	Supports int `json:"supports,omitempty"`
 }

@@ -13,11 +13,11 @@ const AllKinds = "*"
 var (
 	// Pause holds the messages, timers, expiry and new workflow steps of a kind. It replaces the options of an earlier
 	// pause. It returns once all reachable members obey it; handlers and steps that are running then still finish.
-	Pause = rpc.NewMethod[PauseRequest, PauseList]("mesh.Pause", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin), rpc.MethodTimeout(20*time.Second))
+	Pause = rpc.NewMethod[PauseRequest, PauseList]("mesh.Pause", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin), rpc.MethodTimeout(20*time.Second))
 	// Resume ends the pause of a kind, if it has one. It reads only PauseRequest.Kind.
-	Resume = rpc.NewMethod[PauseRequest, PauseList]("mesh.Resume", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin), rpc.MethodTimeout(20*time.Second))
+	Resume = rpc.NewMethod[PauseRequest, PauseList]("mesh.Resume", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin), rpc.MethodTimeout(20*time.Second))
 	// Pauses makes a member read the pauses from the store, and returns them.
-	Pauses = rpc.NewMethod[struct{}, PauseList]("mesh.Pauses", rpc.Idempotent(), rpc.Requires(rpc.RoleRead), rpc.Unlimited())
+	Pauses = rpc.NewMethod[struct{}, PauseList]("mesh.Pauses", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead), rpc.Unlimited())
 )
 
 // PauseRequest is the request of Pause and Resume.

@@ -9,7 +9,7 @@ import "github.com/meshnode/meshnode/rpc"
 //   - NotFound if no member serves the service, and InvalidArgument if a value is out of range.
 //   - FailedPrecondition if the request needs Migrate, or if only a silent member could tell. 0 percent never needs it.
 //   - FailedPrecondition if a version that no member has would replace a rollout that is under way.
-var SetRollout = rpc.NewMethod[Rollout, struct{}]("mesh.SetRollout", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
+var SetRollout = rpc.NewMethod[Rollout, struct{}]("mesh.SetRollout", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 
 // Rollout is the request of SetRollout.
 type Rollout struct {

@@ -9,13 +9,13 @@ import (
 // These methods operate the store. Only nodes that have one serve them.
 var (
 	// StoreStatus asks all members about the store. It also works without a leader.
-	StoreStatus = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreStatus", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	StoreStatus = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreStatus", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// StoreInit creates the store. It fails with AlreadyExists if a member knows one, and with
 	// Unavailable if a member does not answer. The store is writable once it has enough voters.
-	StoreInit = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreInit", rpc.MethodTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
+	StoreInit = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreInit", rpc.Strict(), rpc.MethodTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
 	// StoreConfirmTime makes timers with a time of day follow the majority's wall clocks; see
 	// StoreStatusReply.Unconfirmed. It fails with FailedPrecondition if they differ from the request by over a minute.
-	StoreConfirmTime = rpc.NewMethod[ConfirmTimeRequest, ConfirmTimeReply]("mesh.StoreConfirmTime", rpc.Requires(rpc.RoleAdmin))
+	StoreConfirmTime = rpc.NewMethod[ConfirmTimeRequest, ConfirmTimeReply]("mesh.StoreConfirmTime", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 )
 
 type (
@@ -54,6 +54,10 @@ type (
 		// many have failed.
 		Tolerates int         `json:"tolerates"`
 		Nodes     []StoreNode `json:"nodes"` // the replicas, then the other nodes with a data directory
+		// ClusterVersion is the active one, or 0 if it is unknown. Unfinalized means that all members which answer support
+		// a newer one; see UpgradeFinalize.
+		ClusterVersion int  `json:"cluster_version,omitempty"`
+		Unfinalized    bool `json:"unfinalized,omitempty"`
 		// Backups is nil if no member runs with --backup-to, or if the store cannot be read.
 		Backups *BackupStatus `json:"backups,omitempty"`
 	}

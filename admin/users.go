@@ -13,14 +13,14 @@ import (
 var (
 	// UserUsage returns the end users for whom one node has stored the most, since it has started. Gather it from all
 	// members. Those without a store answer Unimplemented.
-	UserUsage = rpc.NewMethod[UserUsageRequest, UserUsageReply]("mesh.UserUsage",
+	UserUsage = rpc.NewMethod[UserUsageRequest, UserUsageReply]("mesh.UserUsage", rpc.Strict(),
 		rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin), rpc.MethodTimeout(20*time.Second))
 	// BlockUser refuses all requests of an end user, and closes their sockets and subscriptions, or undoes that. Call any
 	// member with a gateway or an entity host. It returns after it has told the members that it can reach, and the rest follow.
 	// Nodes save blocks beside node.Config.RolloutFile. The error is ResourceExhausted once 100,000 different users have been blocked.
-	BlockUser = rpc.NewMethod[UserBlock, struct{}]("mesh.BlockUser", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
+	BlockUser = rpc.NewMethod[UserBlock, struct{}]("mesh.BlockUser", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 	// BlockedUsers returns a page of the sorted names of the users that such a member blocks. It is empty after the last.
-	BlockedUsers = rpc.NewMethod[BlockedUsersRequest, []string]("mesh.BlockedUsers", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
+	BlockedUsers = rpc.NewMethod[BlockedUsersRequest, []string]("mesh.BlockedUsers", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 )
 
 // UserUsageRequest is the request of UserUsage.

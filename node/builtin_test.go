@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
@@ -25,7 +26,7 @@ func TestPing(t *testing.T) {
 		nodes := l.cluster("a", "b")
 		for _, r := range gatherAll(t, adminrpc.Ping, nodes[0], &adminrpc.PingRequest{}) {
 			want := adminrpc.PingReply{
-				Node: r.Peer, Cluster: l.name, Ready: true, Members: 2, Owners: 2, PeakOwners: 2, Versions: admin.Versions{Version: "(devel)"},
+				Node: r.Peer, Cluster: l.name, Ready: true, Members: 2, Owners: 2, PeakOwners: 2, Versions: admin.Versions{Version: "(devel)", Supports: clusterversion.Newest},
 				Fingerprint: nodes[0].ClusterTable().Fingerprint().String(), MembersDigest: fmt.Sprintf("%016x", nodes[0].Members().Digest),
 			}
 			i := slices.IndexFunc(nodes, func(n *Node) bool { return n.Name() == r.Peer })

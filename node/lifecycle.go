@@ -47,8 +47,8 @@ type lifecycle struct {
 func (l *lifecycle) start() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.stopping {
-		return ErrStopped
+	if l.stopping || l.cause != nil {
+		return cmp.Or(l.cause, ErrStopped)
 	}
 	if l.started {
 		return ErrStarted

@@ -46,9 +46,8 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// Protocol is the version of everything that members must agree on above the framing: gossip
-// metadata, key hashing, ownership tables and the methods that members call on each other. Nodes
-// with different versions refuse to join each other. Clients are not affected.
+// Protocol is the version of gossip metadata, hashing and placement. Members must agree on it, so it is the same in all
+// releases from 0.4 on. Everything else changes with cluster versions; see admin.UpgradeStatus.
 const Protocol = 11
 
 // core implements Node, whose methods have the documentation.
@@ -117,12 +116,13 @@ func New(cfg Config) (*Node, error) {
 		HandleService: n.server.HandleAll, ResetService: n.server.ResetService, InterceptStep: cfg.Interceptors.Step,
 		SetConcurrency: n.server.SetConcurrency, LimitsOf: n.server.LimitsOf,
 		Policy: n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, ReportTransactions: n.stats.ReportTransactions,
-		ReportBacklog: n.stats.ReportBacklog, ReportShards: n.stats.ReportShards, Guard: n.guard.Run, MaxPause: gossip.Profile(cfg.Profile).MaxPause(),
+		ReportBacklog: n.stats.ReportBacklog, ReportShards: n.stats.ReportShards, Guard: n.guard.Run, Fail: n.fail,
+		MaxPause: gossip.Profile(cfg.Profile).MaxPause(),
 	}
 	builtin.Register(n.ctx, builtin.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,
 		Stats: n.stats, Metrics: extension.Of(n).Metrics, Counters: n.Stats, Stop: n.Stop, Log: ratelog.Limit(n.log, 1000),
-		Versions: admin.Versions{Version: version.String(), AppVersion: cfg.AppVersion},
+		Versions: admin.Versions{Version: version.String(), AppVersion: cfg.AppVersion, Supports: extension.Of(n).Hooks.NewestVersion()},
 		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
 		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall, Announcer: n.announcer, Problem: n.problem, OverMemory: n.isOverMemory,
 		Warnings: n.warnings,

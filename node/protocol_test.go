@@ -1,31 +1,22 @@
 package node
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"os"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
-	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
-	"github.com/meshnode/meshnode/node/internal/handoff"
-	"github.com/meshnode/meshnode/node/internal/join"
-	"github.com/meshnode/meshnode/node/internal/planner"
-	"github.com/meshnode/meshnode/node/internal/registers"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// TestProtocolIsPinned fails if a change makes this build incompatible with earlier builds of the
-// same Protocol. Every line of the golden file must still hold. New lines, such as a new optional
-// field, are compatible. There is no -update flag on purpose.
+// Gossip metadata, hashing and placement never change. internal/checks/archtest pins the methods and the stored types.
 func TestProtocolIsPinned(t *testing.T) {
 	t.Parallel()
 	n, err := New(Config{Name: "a"})
@@ -33,15 +24,15 @@ func TestProtocolIsPinned(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	facts := slices.Concat(placementFacts(t, n), methodFacts(n))
+	facts := placementFacts(t, n)
 	file := fmt.Sprintf("testdata/protocol-%d.txt", Protocol)
 	golden, err := os.ReadFile(file)
 	if err != nil {
-		t.Fatalf("%v\nFor a new version, replace the old file with this one:\n%s", err, strings.Join(facts, "\n"))
+		t.Fatal(err)
 	}
 	for line := range strings.Lines(string(golden)) {
 		if line = strings.TrimSpace(line); !slices.Contains(facts, line) {
-			t.Errorf("incompatible with protocol %d: %q no longer holds. Undo the change, or raise node.Protocol; do not edit %s",
+			t.Errorf("incompatible with protocol %d: %q no longer holds. Undo the change, and do not edit %s",
 				Protocol, line, file)
 		}
 	}
@@ -104,42 +95,4 @@ func pinnedRecords() []placement.Record {
 		{Kind: placement.KindRollout, Service: "planned", Counter: 2, Author: "node-0", Rollout: placement.Rollout{Version: "v2", Percent: 30}},
 		{Kind: placement.KindPause, Counter: 3, Author: "node-0", Paused: true},
 	}
-}
-
-// methodFacts describes the built-in methods, and the messages that members send each other.
-func methodFacts(n *Node) (facts []string) {
-	for _, name := range coreOf(n).server.Methods() {
-		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, coreOf(n).server.Spec(name).IsStream()))
-	}
-	var describe func(path string, typ reflect.Type)
-	describe = func(path string, typ reflect.Type) {
-		switch typ.Kind() {
-		case reflect.Pointer:
-			describe(path, typ.Elem())
-		case reflect.Slice, reflect.Map:
-			describe(path+"[]", typ.Elem())
-		case reflect.Struct:
-			for f := range typ.Fields() {
-				name, _, _ := strings.Cut(cmp.Or(f.Tag.Get("msgpack"), f.Tag.Get("json")), ",")
-				describe(path+"."+cmp.Or(name, f.Name), f.Type)
-			}
-		default:
-			facts = append(facts, fmt.Sprintf("field %s %v", path, typ.Kind()))
-		}
-	}
-	for name, messages := range map[string][2]any{
-		adminrpc.Ping.Name():       {adminrpc.PingRequest{}, adminrpc.PingReply{}},
-		adminrpc.App.Name():        {struct{}{}, adminrpc.AppReply{}},
-		join.Reach.Name():          {join.ReachRequest{}, join.ReachReply{}},
-		handoff.Confirm.Name():     {handoff.ConfirmRequest{}, handoff.ConfirmReply{}},
-		handoff.Push.Spec().Name(): {handoff.PushRequest{}, handoff.PushReply{}},
-		planner.Exchange.Name():    {planner.Records{}, planner.Records{}},
-		registers.Pull.Name():      {registers.PullRequest{}, registers.PullReply{}},
-		planner.Measure.Name():     {planner.MeasureRequest{}, map[string]rebalance.Report{}},
-	} {
-		describe(name+" request", reflect.TypeOf(messages[0]))
-		describe(name+" reply", reflect.TypeOf(messages[1]))
-	}
-	slices.Sort(facts)
-	return facts
 }

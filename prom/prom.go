@@ -29,9 +29,12 @@ import (
 //
 // If several nodes or clients share a registry, give each a label with
 // prometheus.WrapRegistererWith.
-func Collector(src extension.Extensible) prometheus.Collector {
+func Collector(src Source) prometheus.Collector {
 	return collector{extension.Of(src).Metrics}
 }
+
+// Source is a *node.Node or a *client.Client.
+type Source interface{ extension.Extensible }
 
 type collector struct{ registry *metrics.Registry }
 

@@ -50,6 +50,10 @@ func Concurrency(handlers int) MethodOption {
 // it for calls that are meant to, such as long polls.
 func Unlimited() MethodOption { return func(s *Spec) { s.unlimited = true } }
 
+// Strict makes a request fail with InvalidArgument if it has a field that its type lacks, unless the value is nil, false,
+// the integer 0, or empty. Use it if an old handler must not ignore a new caller's option, such as a dry run.
+func Strict() MethodOption { return func(s *Spec) { s.request = *s.request.Strict() } }
+
 // Method is a typed method. Declare it once as a value, and use it for callers and handlers alike.
 type Method[Req, Reply any] struct{ spec *Spec }
 

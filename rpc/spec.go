@@ -143,6 +143,15 @@ func (c *Codec) encode(dst []byte, v any, bounds pack.Bounds) ([]byte, error) {
 // input.
 func (c *Codec) Decode(b []byte) (any, error) { return c.decode(b) }
 
+// Strict returns a codec that rejects unknown fields, as with the option Strict.
+func (c *Codec) Strict() *Codec {
+	strict := *c
+	if typed, ok := c.format.(*typedFormat); ok {
+		strict.format = &typedFormat{goType: typed.goType, strict: true}
+	}
+	return &strict
+}
+
 // orZero returns pointer, or if that is nil, a pointer to a new value of the codec's type.
 func (c *Codec) orZero(pointer any) any {
 	if pointer == nil || pointer == c.nilPointer {

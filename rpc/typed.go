@@ -32,6 +32,7 @@ func (t goType) isBytes() bool {
 
 // typedFormat encodes one type as MessagePack.
 type typedFormat struct {
+	strict bool // see Strict
 	goType
 	cached atomic.Pointer[pack.Codec]
 }
@@ -75,6 +76,9 @@ func (t *typedFormat) decode(b []byte) (any, error) {
 	c, err := t.codec()
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", reflect.TypeOf(t.nilPointer).Elem(), err)
+	}
+	if t.strict {
+		c = c.Strict()
 	}
 	v, err := c.Decode(b)
 	if err != nil {

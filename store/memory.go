@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/google/btree"
+
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 )
 
 // Memory is a Store that keeps its records in the process, for tests and development. It
@@ -22,6 +24,8 @@ import (
 // Invariant: the effect and the result of a method depend only on the records, now and the
 // arguments. Each method first deletes the expired records.
 type Memory struct {
+	clusterVersion int // 0 means clusterversion.Newest
+
 	mu       sync.Mutex
 	id       uint64
 	created  time.Time     // the origin of the clock, with a monotonic reading
@@ -109,8 +113,15 @@ func (s *Memory) do(ctx context.Context, f func()) error {
 
 // Info implements Store.
 func (s *Memory) Info(ctx context.Context) (info Info, err error) {
-	err = s.do(ctx, func() { info = Info{ID: s.id, Now: s.now} })
+	err = s.do(ctx, func() {
+		info = Info{ID: s.id, Now: s.now, ClusterVersion: max(s.clusterVersion, clusterversion.Newest)}
+	})
 	return info, err
+}
+
+// Finalize implements Store. Its users share one process, so it has no older release to refuse.
+func (s *Memory) Finalize(ctx context.Context, version int) error {
+	return s.do(ctx, func() { s.clusterVersion = max(s.clusterVersion, version) })
 }
 
 // Advance implements Store.

@@ -12,8 +12,8 @@
 // Each record belongs to one entity, so a store can be sharded by entity. Nothing here needs a counter
 // for the whole store, or a record that every commit writes.
 //
-// Apps only open a store and pass it to entity.WithStore. The rest of this package is meant for those
-// who implement one, and is not yet stable: any minor version may add methods to Store or change its types.
+// Apps only open a store and pass it to entity.WithStore. The names Store and NewMemory stay, and the rest is meant for those
+// who implement one. This package is unstable: any minor version may add methods to Store or change its types.
 package store
 
 import (
@@ -71,6 +71,9 @@ type Store interface {
 	// Advance durably moves the store's clock forward to t, unless it has passed t. In either case, it
 	// clears Info.Resumed.
 	Advance(ctx context.Context, t time.Time) error
+	// Finalize durably raises Info.ClusterVersion, unless it has reached version. Before Info reports that, the store
+	// refuses the commits and claims of all releases that do not support it, with ErrIncompatible. It can be repeated.
+	Finalize(ctx context.Context, version int) error
 }
 
 // MaxErased limits the results of Store.EraseResults.
@@ -95,6 +98,8 @@ type Sharded interface {
 type Info struct {
 	ID  uint64 // random, and not 0
 	Now time.Time
+	// ClusterVersion says which formats the nodes may use. It is at least 1, and never falls.
+	ClusterVersion int
 	// Resumed means that no process has kept the store's time for a while, and that the clock has resumed
 	// where it had stopped. The nodes find out how long that was, and call Advance.
 	Resumed bool

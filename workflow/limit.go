@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/meshnode/meshnode/internal/entities/workflows/engine"
 	"github.com/meshnode/meshnode/internal/entities/workflows/limiter/limit"
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -24,7 +23,7 @@ type Limits struct {
 // Limit keeps new runs "queued" until their key has room, across the cluster. key returns up to 256 bytes, and depends
 // only on the input. If it is nil, all runs share one key. See docs/how-to/limit-workflows.md.
 func Limit[In any](key func(input In) string, limits Limits) Option {
-	return func(c *engine.Config) (err error) {
+	return func(c *config) (err error) {
 		c.Limit, err = limit.New(limits.Concurrency, limits.Rate, limits.Backlog)
 		if err != nil || key == nil {
 			return err

@@ -11,7 +11,6 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/workflows/engine"
 	"github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/rpc"
@@ -165,7 +164,7 @@ func TestChangedLimitAppliesToQueuedRuns(t *testing.T) {
 		h.staysQueued("last")
 		restart("removed", workflow.Expire(time.Hour))
 		h.awaitStatus("last", "waiting", "")
-	}, func(c *engine.Config) error { return option(c) })
+	}, current(&option))
 }
 
 func TestLimitBoundsTheBacklogOfEachKey(t *testing.T) {
@@ -286,3 +285,6 @@ func TestCronSkipsTicksUnlessRunsMayOverlap(t *testing.T) {
 		}, workflow.Cron("* * * * *", ""), option)
 	}
 }
+
+// current returns an option that applies whatever option holds by then.
+func current[C any, O ~func(C) error](option *O) O { return func(c C) error { return (*option)(c) } }

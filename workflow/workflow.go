@@ -58,17 +58,19 @@ func New[In, Out any](name string) Workflow[In, Out] {
 }
 
 // Option configures how a host serves a workflow. Give all hosts the same.
-type Option func(*engine.Config) error
+type Option func(*config) error
+
+type config engine.Config
 
 // Expire deletes a run d after it has ended, and so frees its id. The default is 7 days.
 func Expire(d time.Duration) Option {
-	return func(c *engine.Config) error { c.Expire = d; return positive("Expire", d) }
+	return func(c *config) error { c.Expire = d; return positive("Expire", d) }
 }
 
 // Concurrency limits the workflow's running steps on each node. The default is 1,000. Below that limit, a node runs as
 // many steps of each name as raise their throughput.
 func Concurrency(steps int) Option {
-	return func(c *engine.Config) error { c.Concurrency = steps; return positive("Concurrency", steps) }
+	return func(c *config) error { c.Concurrency = steps; return positive("Concurrency", steps) }
 }
 
 func positive[T int | time.Duration](option string, value T) error {
@@ -81,18 +83,18 @@ func positive[T int | time.Duration](option string, value T) error {
 // Cron starts a run with a zero input at each tick of an entity.Cron schedule. Its id is the tick's time in UTC, such as
 // "2027-01-01T03:00:00Z". A tick is skipped while the previous tick's run is open, unless you pass Overlap.
 func Cron(expression, zone string) Option {
-	return func(c *engine.Config) (err error) {
+	return func(c *config) (err error) {
 		c.Cron, err = schedule.CheckedCron(expression, zone)
 		return err
 	}
 }
 
 // Overlap lets Cron start a run while the previous one is open.
-func Overlap() Option { return func(c *engine.Config) error { c.Overlap = true; return nil } }
+func Overlap() Option { return func(c *config) error { c.Overlap = true; return nil } }
 
 // Replay runs the function again from its start after every step. Use it in tests, where it pauses a run whose
 // operations are not deterministic. Package sim skips the waits.
-func Replay() Option { return func(c *engine.Config) error { c.Replay = true; return nil } }
+func Replay() Option { return func(c *config) error { c.Replay = true; return nil } }
 
 // Handle makes h serve the workflow with fn. A run fails if fn panics, or returns an error other than the ErrCanceled
 // of a canceled run. While a run waits for long, its goroutines exit through runtime.Goexit: deferred functions then run,
@@ -109,7 +111,7 @@ func serve(h *entity.Host, name string, cfg engine.Config, types *rpc.Spec, opts
 	cfg.ResultSchema = entityrpc.SchemaOf(types.Reply())
 	var err error
 	for _, o := range opts {
-		err = cmp.Or(err, o(&cfg))
+		err = cmp.Or(err, o((*config)(&cfg)))
 	}
 	if err == nil {
 		_, err = engine.Serve(entities.HostOf(h), name, cfg)

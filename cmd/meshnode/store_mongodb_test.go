@@ -227,7 +227,7 @@ func TestMongoWithTLSAndTheDocumentedPrivileges(t *testing.T) {
 	expect("store backup --force "+file, 0, "3 messages")
 	expect("store restore --force "+file, 0, "10 entities, 10 rows")
 	wantFilled(expect)
-	expect("store status", 0, strings.TrimSpace(string(must(os.ReadFile(filepath.Join(data, "store-id"))))))
+	expect("store status", 0, string(must(os.ReadFile(filepath.Join(data, "store-id")))[:16]))
 
 	// What looks like a frozen node locks all records. The server alone would release them after a minute.
 	frozen := must(mongo.Connect(options.Client().ApplyURI(strings.Replace(url, "wrong-secret", "replace-me", 1)).SetAppName("meshnode/meshnode")))

@@ -13,6 +13,7 @@ package entities
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"sync"
 	"time"
@@ -133,7 +134,8 @@ func (h *Host) serveStore(client *storeclient.Client, cfg HostConfig) {
 	})
 	pauses.Serve(n, pauses.Gate{Store: client}, env.Metrics)
 	h.usage.Serve(n, env.Metrics)
-	backup.Serve(n, cfg.Store, cfg.MaxDowntime, n.Logger())
+	sharedVersion := func(ctx context.Context) (int, error) { return monitor.SharedVersion(ctx, n) }
+	backup.Serve(n, cfg.Store, sharedVersion, cfg.MaxDowntime, n.Logger())
 	stored.Serve(n, cfg.Store, client)
 }
 

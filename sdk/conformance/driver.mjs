@@ -24,7 +24,7 @@ async function run(step, result) {
     const connect = (token) =>
       new Client({
         addresses: step.addresses,
-        token,
+        ...(token && { token }),
         retryFor: step.retry_ms,
         socket: step.socket,
       });

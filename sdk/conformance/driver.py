@@ -27,9 +27,9 @@ def run(step, result):
         clients = {
             name: Client(
                 step["addresses"],
-                token=token,
                 retry_for=step["retry_ms"] / 1000,
                 socket=step.get("socket", True),
+                **({"token": token} if token else {}),
             )
             for name, token in tokens.items()
         }

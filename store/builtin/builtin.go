@@ -128,13 +128,13 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 		mesh:    mesh{caller: dispatch.IsolatedCaller{Caller: n}, maxBody: inside.MaxBody, timeout: cfg.ElectionTimeout},
 		log:     n.Logger(),
 		wake:    make(chan struct{}, 1),
-		format:  state.Format,
+		format:  state.FormatOffset + inside.Hooks.NewestVersion(),
 
 		salvageLock:   make(chan struct{}, 1),
 		scrubInterval: replica.ScrubInterval,
 	}
 	if inside.Hooks != nil {
-		s.format = cmp.Or(inside.Hooks.StoreFormat, s.format)
+
 		s.scrubInterval = cmp.Or(inside.Hooks.ScrubInterval, s.scrubInterval)
 	}
 	s.ctx, s.cancel = context.WithCancel(inside.Lifetime)
@@ -143,7 +143,7 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 	s.mesh.caller.Go = workers.Go
 	s.locator = newLocator(s.search, cfg.ElectionTimeout)
 	if cfg.Dir != "" {
-		if err := s.openDirectory(inside.Hooks, inside.Memory.Account(membudget.Store)); err != nil {
+		if err := s.openDirectory(inside.Hooks, inside.Memory.Account(membudget.Store), inside.Fail); err != nil {
 			s.cancel()
 			return nil, fmt.Errorf("opening the store's directory: %w", err)
 		}
@@ -163,7 +163,7 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-func (s *Store) openDirectory(hooks *simhook.Hooks, memory *membudget.Account) error {
+func (s *Store) openDirectory(hooks *simhook.Hooks, memory *membudget.Account, fail func(error)) error {
 	dir, group, err := openDirectory(&replica.Config{
 		FS: hooks.FileSystem(), Dir: s.cfg.Dir, Node: s.node.Name(), Zone: s.zone, Network: s.mesh,
 		Replicas: s.cfg.Replicas, ElectionTimeout: s.cfg.ElectionTimeout, Changed: s.replicaChanged,
@@ -175,7 +175,7 @@ func (s *Store) openDirectory(hooks *simhook.Hooks, memory *membudget.Account) e
 	}
 	s.dir = dir
 	s.locator.pin(group)
-	s.workers.Go(func() { dir.supervise(s.ctx) })
+	s.workers.Go(func() { dir.supervise(s.ctx, fail) })
 	return nil
 }
 

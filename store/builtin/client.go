@@ -159,7 +159,7 @@ func (s *Store) Info(ctx context.Context) (store.Info, error) {
 		return store.Info{ID: known.Store}, err
 	}
 	s.clock.Observe(reply.Now.UnixMicro(), !reply.Resumed)
-	return store.Info{ID: known.Store, Now: reply.Now, Resumed: reply.Resumed, Degraded: s.whyBehind(ctx)}, nil
+	return store.Info{ID: known.Store, Now: reply.Now, Resumed: reply.Resumed, Degraded: s.whyBehind(ctx), ClusterVersion: reply.Format - state.FormatOffset}, nil
 }
 
 // Timeline implements store.Forked. It changes with each forced recovery.
@@ -224,7 +224,7 @@ func (s *Store) call(ctx context.Context, req *state.Request) (state.Reply, erro
 	var reply []byte
 	request := req.Encode()
 	err := s.retry(ctx, req.Op.IsRepeatable(), func(ctx context.Context, to target, _ func()) (err error) {
-		reply, err = s.send(ctx, to, request)
+		reply, err = s.send(ctx, to, request, s.format)
 		return err
 	})
 	if err != nil {
@@ -233,12 +233,13 @@ func (s *Store) call(ctx context.Context, req *state.Request) (state.Reply, erro
 	return state.DecodeReply(reply)
 }
 
-// send executes a request at the target, without retries.
-func (s *Store) send(ctx context.Context, to target, request []byte) ([]byte, error) {
+// send executes a request at the target, without retries. format is that of the node that has made it.
+func (s *Store) send(ctx context.Context, to target, request []byte, format int) ([]byte, error) {
 	if to.Leader == s.node.Name() {
-		return s.execute(ctx, to.Group, request, replica.Witness{})
+		return s.execute(ctx, to.Group, request, replica.Sender{Format: format})
 	}
 	frame := s.newFrame(to, request)
+	frame[formatOffset] = byte(format)
 	// A read is repeated on a stream if its reply is too large. A claim cannot be, so it starts on one.
 	useStream := state.OpOf(request) == state.Claim
 	reply, err := decodeReply(s.mesh.call(ctx, to.node(), frame, useStream))
@@ -275,7 +276,7 @@ func (s *Store) retry(ctx context.Context, repeatable bool, f attemptFunc) error
 			err := s.attempt(ctx, to, f)
 			if reason, refused := errors.AsType[refusal](err); refused {
 				return fmt.Errorf("%w: %s", store.ErrUnavailable, reason)
-			} else if err == nil || errors.Is(err, replica.ErrFull) || errors.Is(err, replica.ErrSplit) || errors.Is(err, replica.ErrDamaged) {
+			} else if err == nil || errors.Is(err, replica.ErrFull) || errors.Is(err, replica.ErrSplit) || errors.Is(err, replica.ErrDamaged) || errors.Is(err, replica.ErrTooOld) {
 				s.locator.confirm(to)
 				return err
 			}

@@ -15,7 +15,6 @@ import (
 	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/storage/disk"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
@@ -96,8 +95,8 @@ func openDirectory(cfg *replica.Config) (*directory, replica.Group, error) {
 	return &directory{cfg: cfg, lock: lock, condition: opening, next: newID(), interrupt: func() {}}, group, nil
 }
 
-// supervise runs replicas until ctx is done, and then unlocks the directory.
-func (d *directory) supervise(ctx context.Context) {
+// supervise runs replicas until ctx is done, and then unlocks the directory. It calls fail if they need a newer release.
+func (d *directory) supervise(ctx context.Context, fail func(error)) {
 	defer d.lock.Close()
 	defer func() {
 		if remains := d.salvaged.Load(); remains != nil {
@@ -113,6 +112,9 @@ func (d *directory) supervise(ctx context.Context) {
 		d.mu.Unlock()
 		began := time.Now()
 		status, err := d.run(attempt, prepare)
+		if errors.Is(err, state.ErrUnreadable) {
+			fail(err)
+		}
 		if time.Since(began) > failureWindow {
 			retry = minRetry
 		}
@@ -322,7 +324,7 @@ func (d *directory) setInitializing(initializing bool) (changed bool) {
 
 // bootstrap makes the directory the only voter of a new group. It must hold the replica with the id
 // source, or be empty if source is 0. bootstrap returns when the replica runs or has failed.
-func (d *directory) bootstrap(ctx context.Context, group replica.Group, source uint64, first ...store.Txn) error {
+func (d *directory) bootstrap(ctx context.Context, group replica.Group, source uint64, first ...state.Request) error {
 	d.mu.Lock()
 	status := d.statusLocked()
 	if source == 0 && d.condition != empty || source != 0 && (status == nil || status.ID != source) {

@@ -59,8 +59,8 @@ type cluster struct {
 	stores map[string]*builtin.Store
 	acked  map[string]store.Version
 
-	skews   sync.Map // node name → how far its wall clock is ahead
-	formats sync.Map // node name → the newest format that its next process supports
+	skews    sync.Map // node name → how far its wall clock is ahead
+	versions sync.Map // node name → the newest cluster version that its next process supports
 }
 
 // scenario runs f in virtual time, on a cluster without nodes.
@@ -93,8 +93,8 @@ func (c *cluster) nodeConfig(h testcluster.Host) node.Config {
 		skew, _ := c.skews.LoadOrStore(h.Name, time.Duration(0))
 		return skew.(time.Duration)
 	}}
-	if format, ok := c.formats.Load(h.Name); ok {
-		network.Hooks.StoreFormat = format.(int)
+	if version, ok := c.versions.Load(h.Name); ok {
+		network.Hooks.ClusterVersion = version.(int)
 	}
 	_, zone, _ := strings.Cut(h.Name, "-")
 	return node.Config{

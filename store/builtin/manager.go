@@ -90,7 +90,7 @@ func (s *Store) manageOnce(r *replica.Replica, nextFull *time.Time) (wait time.D
 		return busyRound
 	}
 	if situation.IsSettled() && !v.any((*report).isDamaged) {
-		s.upgradeFormat(r, v, leader)
+
 		return min(settledInterval, time.Until(*nextFull))
 	}
 	if soon := time.Now().Add(idleRound); soon.Before(*nextFull) {
@@ -102,25 +102,11 @@ func (s *Store) manageOnce(r *replica.Replica, nextFull *time.Time) (wait time.D
 	return idleRound
 }
 
-// upgradeFormat raises the format of the store to the newest that all its replicas support.
-func (s *Store) upgradeFormat(r *replica.Replica, v *survey, leader *replica.Status) {
-	format := s.format
-	for _, m := range leader.Config.Members {
-		if v.reports[m.Node] == nil {
-			return
-		}
-		format = min(format, v.reports[m.Node].Format)
-	}
-	if format > leader.Format && s.propose(r, &state.Request{Op: state.Upgrade, Format: format}) == nil {
-		s.log.Info().Int("format", format).Msg("upgraded the format of the store; older versions can no longer hold a copy")
-	}
-}
-
 // propose executes a request of the manager on its replica. After a failure, the next round tries again.
 func (s *Store) propose(r *replica.Replica, req *state.Request) error {
 	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ElectionTimeout)
 	defer cancel()
-	_, err := r.Execute(ctx, req.Encode(), replica.Witness{})
+	_, err := r.Execute(ctx, req.Encode(), replica.Sender{})
 	return err
 }
 

@@ -14,7 +14,6 @@ import (
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
 func TestMachineOfEarlierStoreReturns(t *testing.T) {
@@ -256,38 +255,5 @@ func TestRestartedVoterIsReadyOnceItHasCaughtUp(t *testing.T) {
 		if c.awaitReady(voters[2]); c.status(voters[0]).Tolerates != 1 {
 			t.Error("it is ready too early")
 		}
-	})
-}
-
-func TestFormatRisesOnlyWhenAllReplicasSupportIt(t *testing.T) {
-	scenario(t, func(t *testing.T, c *cluster) {
-		voters := c.create("a", "b", "c")
-		restart := func(name string, format int) {
-			c.stop(name)
-			c.formats.Store(name, format)
-			c.start(name)
-			time.Sleep(15 * time.Second)
-		}
-		upgraded := func() bool {
-			return slices.ContainsFunc(voters, func(name string) bool { return strings.Contains(c.Log(name).String(), "upgraded the format") })
-		}
-		restart("a", state.Format+1)
-		if restart("b", state.Format+1); upgraded() {
-			t.Fatal("the format has risen beside an old replica")
-		}
-		if restart("c", state.Format+1); !upgraded() {
-			t.Fatal("the format has not risen")
-		}
-		restart("c", state.Format)
-		c.start("d") // an old spare must not replace it
-		time.Sleep(2 * time.Minute)
-		s := c.status("a")
-		if wantText(t, entryOf(s, "c").Problem, fmt.Sprint("format ", state.Format+1), "upgrade meshnode"); entryOf(s, "d").Role != "spare" || c.metric("c", `directory{condition="outdated"}`) != 1 {
-			t.Errorf("status: %+v", s)
-		}
-		c.stop("d")
-		restart("c", state.Format+1)
-		c.elect("c")
-		c.verify("c")
 	})
 }

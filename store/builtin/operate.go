@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"github.com/meshnode/meshnode/store/builtin/internal/state"
 	"slices"
 	"strings"
 	"time"
@@ -78,14 +79,18 @@ func (s *Store) tryInit(ctx context.Context, forRestore bool) (again bool, err e
 		return false, err
 	}
 	method := admin.StoreInit
-	var first []store.Txn
-	if forRestore {
+	version, err := monitor.SharedVersion(ctx, s.node)
+	if err != nil {
+		return true, err
+	}
+	first := state.Request{Op: state.Upgrade, Format: state.FormatOffset + version}
+	if forRestore { // That raises the version to its backup's.
 		method = adminrpc.StoreInitForRestore
-		first = append(first, sysrecord.RestoreMarker.Put(0, nil))
+		first = state.Request{Op: state.Commit, Txns: []store.Txn{sysrecord.RestoreMarker.Put(0, nil)}}
 	}
 	if s.dir != nil {
 		s.clock.Observe(v.medianWall(), true)
-		return false, s.dir.bootstrap(ctx, replica.Group{Store: newID()}, 0, first...)
+		return false, s.dir.bootstrap(ctx, replica.Group{Store: newID()}, 0, first)
 	}
 	candidates := v.nodes(func(r *report) bool { return r.Condition == empty })
 	if len(candidates) == 0 {
@@ -114,4 +119,18 @@ func (s *Store) serveInit(ctx context.Context, forRestore bool) (*admin.StoreSta
 		return nil, err
 	}
 	return s.serveStatus(ctx, nil)
+}
+
+// Finalize implements store.Store. Call admin.UpgradeFinalize instead, which first checks the members.
+func (s *Store) Finalize(ctx context.Context, version int) error {
+	_, err := s.call(ctx, &state.Request{Op: state.Upgrade, Format: state.FormatOffset + version})
+	return err
+}
+
+// Replicas returns the nodes that hold a copy, including those that are down. It is unstable: only an upgrade needs it.
+func (s *Store) Replicas(ctx context.Context) (nodes []string) {
+	for _, m := range s.survey(ctx).config.Members {
+		nodes = append(nodes, m.Node)
+	}
+	return nodes
 }

@@ -209,7 +209,7 @@ func (s *Store) awaitSettled(ctx context.Context) *survey {
 	}
 }
 
-// Capacity returns about how many bytes of data fit on each voter, or 0 if that is unknown. A restore asks for it first.
+// Capacity returns about how many bytes of data fit on each voter, or 0 if that is unknown. It is unstable: only a restore needs it.
 func (s *Store) Capacity(ctx context.Context) (bytes int64, err error) {
 	v := s.survey(ctx)
 	for _, m := range v.config.Members {

@@ -184,11 +184,12 @@ func (s *Store) collectRemains(ctx context.Context, v *survey, missing func(stri
 // salvaged is the source of a salvage's backup.
 type salvaged struct {
 	*state.Salvage
-	id uint64
+	id      uint64
+	version int // the cluster version
 }
 
 func (s salvaged) Info(context.Context) (store.Info, error) {
-	return store.Info{ID: s.id, Now: time.UnixMicro(s.Now)}, nil
+	return store.Info{ID: s.id, Now: time.UnixMicro(s.Now), ClusterVersion: s.version}, nil
 }
 
 func (s salvaged) Export(_ context.Context, _ store.ExportQuery, yield func(store.Item) error) error {
@@ -253,5 +254,5 @@ func (s *Store) salvage(ctx context.Context, w io.Writer, missing func(string)) 
 	if err := merged.Merge(); err != nil {
 		return err
 	}
-	return backup.Write(ctx, salvaged{merged, newest.Store}, w)
+	return backup.Write(ctx, salvaged{merged, newest.Store, newest.Format - state.FormatOffset}, w)
 }

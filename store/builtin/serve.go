@@ -12,13 +12,15 @@ import (
 )
 
 // The frame of a call is: u64 store, u64 epoch, a byte that is 1 if the receiver should relay the
-// call to the leader, u64 replica.Clock.Stamp, u64 id and u64 term of a replica.Witness, and the state.Request.
+// call to the leader, u64 replica.Clock.Stamp, u64 id and u64 term of a replica.Witness, a byte with
+// replica.Sender.Format, and the state.Request.
 const (
 	epochOffset   = 8
 	relayOffset   = 16
 	stampOffset   = 17
 	witnessOffset = 25
-	frameHeader   = 41
+	formatOffset  = 41
+	frameHeader   = 42
 )
 
 func (s *Store) newFrame(to target, request []byte) []byte {
@@ -65,6 +67,7 @@ const (
 	replyFull             // nothing
 	replySplit            // nothing
 	replyDamaged          // nothing
+	replyTooOld           // nothing
 )
 
 var errTooLarge = errors.New("the reply needs a stream")
@@ -87,6 +90,8 @@ func encodeReply(reply []byte, err error) ([]byte, error) {
 		return []byte{replySplit}, nil
 	case errors.Is(err, replica.ErrDamaged):
 		return []byte{replyDamaged}, nil
+	case errors.Is(err, replica.ErrTooOld):
+		return []byte{replyTooOld}, nil
 	case err != nil:
 		return nil, err
 	}
@@ -111,6 +116,8 @@ func decodeReply(reply []byte, err error) ([]byte, error) {
 			return nil, replica.ErrSplit
 		case replyDamaged:
 			return nil, replica.ErrDamaged
+		case replyTooOld:
+			return nil, replica.ErrTooOld
 		case replyTooLarge:
 			return nil, errTooLarge
 		}
@@ -119,7 +126,7 @@ func decodeReply(reply []byte, err error) ([]byte, error) {
 }
 
 // execute executes a request on this node's replica.
-func (s *Store) execute(ctx context.Context, group replica.Group, request []byte, w replica.Witness) ([]byte, error) {
+func (s *Store) execute(ctx context.Context, group replica.Group, request []byte, from replica.Sender) ([]byte, error) {
 	r := s.dir.current()
 	if r == nil || r.Status().Group != group {
 		return nil, replica.ErrNotLeader
@@ -127,7 +134,7 @@ func (s *Store) execute(ctx context.Context, group replica.Group, request []byte
 	if s.isSplitBrain() {
 		return nil, errSplitBrain
 	}
-	reply, err := r.Execute(ctx, request, w)
+	reply, err := r.Execute(ctx, request, from)
 	if errors.Is(err, replica.ErrDamaged) && !s.quorumNeedsDamaged.Load() {
 		return nil, replica.ErrNotLeader // A whole voter is about to lead.
 	}
@@ -152,13 +159,13 @@ func (s *Store) executeFrame(ctx context.Context, frame []byte) ([]byte, error) 
 		return nil, state.ErrMalformed
 	}
 	if !relay {
-		return encodeReply(s.execute(ctx, group, request, witnessOf(frame)))
+		return encodeReply(s.execute(ctx, group, request, replica.Sender{Witness: witnessOf(frame), Format: int(frame[formatOffset])}))
 	}
 	to := target{route: s.locator.current()}
 	if to.Group != group || to.Leader == "" {
 		return encodeReply(nil, replica.ErrNotLeader)
 	}
-	reply, err := s.send(ctx, to, request)
+	reply, err := s.send(ctx, to, request, int(frame[formatOffset]))
 	if rpc.NotExecuted(err) {
 		err = replica.ErrNotLeader
 	}

@@ -7,6 +7,7 @@ import (
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/internal/clock"
 )
@@ -110,6 +111,7 @@ func (s *Store) readClock(ctx context.Context) (r clock.Reading, err error) {
 		return r, err
 	}
 	s.skip.Store(&meta.Skip)
+	s.active.Store(meta.Active)
 	found.sharded = sharded
 	s.identity.CompareAndSwap(nil, &found)
 
@@ -216,6 +218,7 @@ func (s *Store) Info(ctx context.Context) (info store.Info, err error) {
 		}
 		now, _ := s.now() // 0 for another store, which the id reveals
 		info = store.Info{ID: r.ID, Now: timeOf(max(now, r.Now())), Resumed: r.Resumed, Wall: timeOf(r.Server)}
+		info.ClusterVersion = max(int(s.active.Load()), clusterversion.Oldest)
 		if s.readOnly.Load() {
 			info.Degraded = "its MongoDB user may not write"
 		} else if err := s.health.Load().checkAll(); err != nil {

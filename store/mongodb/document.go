@@ -76,6 +76,7 @@ type document struct {
 	ID      docID  `bson:"_id"`
 	Type    string `bson:"t"`
 	Expires int64  `bson:"x,omitempty"`
+	Needs   int64  `bson:"z,omitempty"` // the cluster version that was active at its last write
 	Data    blob   `bson:"d,omitempty"` // a state, a value or a body
 	Meta    blob   `bson:"a,omitempty"` // of a head, or a message's header
 

@@ -86,6 +86,8 @@ type Store struct {
 	reading atomic.Pointer[clock.Reading]
 	// skip is that of the latest reading.
 	skip atomic.Pointer[skip]
+	// active is the metadata.Active of the latest reading.
+	active atomic.Int64
 	// lastNow is the greatest result of now.
 	lastNow atomic.Int64
 	// readOnly means that the last write of the clock was denied.

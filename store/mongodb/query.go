@@ -87,7 +87,8 @@ func (s *Store) each(ctx context.Context, q query, visit func(*document) error) 
 	defer func() { _ = cursor.Close(ctx) }()
 	for cursor.Next(ctx) {
 		d := new(document)
-		if err := cmp.Or(ctx.Err(), cursor.Decode(d)); err != nil {
+		undecodable := cursor.Decode(d)
+		if err := cmp.Or(ctx.Err(), checkVersion(d.Needs), undecodable); err != nil {
 			return err
 		}
 		incomplete := (d.Type == typeMessage && d.Message == nil) || (d.Type == typeGarbage && d.Garbage == nil)

@@ -10,6 +10,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -40,7 +41,8 @@ const (
 // metadata is the only document of the collection "store". The last three fields are those of clock.Row.
 type metadata struct {
 	ID         int64
-	Format     int64
+	Format     int64 // see formatOf
+	Active     int64 // the cluster version; 0 in a store of release 0.3
 	Skip       skip
 	Correction int64
 	Confirmed  int64
@@ -86,17 +88,15 @@ func indexes() []mongo.IndexModel {
 
 // Init creates the store unless it exists, and shards it if the URL leads to routers. Call it once in the life of a
 // cluster, and not at every start: a mistyped database would then be an empty store instead of an error.
-func (s *Store) Init(ctx context.Context) error {
-	return s.run(ctx, func(ctx context.Context) error { return s.create(ctx, nil) })
+func (s *Store) Init(ctx context.Context) error { return s.InitWith(ctx, clusterversion.Newest) }
+
+// InitWith is Init for a store that has a cluster version, and empty entities from its first instant. It is unstable: only
+// a node needs it.
+func (s *Store) InitWith(ctx context.Context, version int, first ...store.EntityID) error {
+	return s.run(ctx, func(ctx context.Context) error { return s.create(ctx, version, first) })
 }
 
-// InitWith is Init for a store that has one empty entity from its first instant. It is unstable: only a restore needs it.
-func (s *Store) InitWith(ctx context.Context, id store.EntityID) error {
-	head := &document{ID: headID(id), Type: typeHead, Version: 1, Last: 1, Coverage: entityKey(id.Kind, "")}
-	return s.run(ctx, func(ctx context.Context) error { return s.create(ctx, head) })
-}
-
-func (s *Store) create(ctx context.Context, first *document) error {
+func (s *Store) create(ctx context.Context, version int, first []store.EntityID) error {
 	sharded, err := s.checkServers(ctx)
 	if err != nil {
 		return err
@@ -132,13 +132,17 @@ func (s *Store) create(ctx context.Context, first *document) error {
 	if err != nil {
 		return err
 	}
-	if isNew && first != nil {
-		if _, err := s.records.InsertOne(ctx, first); err != nil && !mongo.IsDuplicateKeyError(err) {
+	if !isNew {
+		return nil
+	}
+	for _, id := range first {
+		head := &document{ID: headID(id), Type: typeHead, Version: 1, Last: 1, Coverage: entityKey(id.Kind, "")}
+		if _, err := s.records.InsertOne(ctx, head); err != nil && !mongo.IsDuplicateKeyError(err) {
 			return err
 		}
 	}
 	// This comes last, so that an interrupted Init leaves no store.
-	insert := bson.M{"$setOnInsert": metadata{ID: random(1 << 62), Format: format, Confirmed: now}}
+	insert := bson.M{"$setOnInsert": metadata{ID: random(1 << 62), Format: formatOf(version), Active: int64(version), Confirmed: now}}
 	_, err = s.meta.UpdateByID(ctx, metaID, insert, options.UpdateOne().SetUpsert(true))
 	return err
 }
@@ -203,13 +207,11 @@ func (s *Store) identify(ctx context.Context) (found identity, meta metadata, er
 			store.ErrNotInitialized, s.db.Name())
 	case err != nil:
 		return found, meta, err
-	case meta.Format < format:
+	case meta.Format < formatOf(clusterversion.Oldest):
 		return found, meta, fmt.Errorf("%w: the store is from meshnode 0.2; first run version 0.3 on it, until that logs the upgrade of its format", ErrUnsupported)
-	case meta.Format > format:
-		return found, meta, fmt.Errorf("%w: the store has format %d, but this release supports %d; upgrade meshnode",
-			ErrUnsupported, meta.Format, format)
+	case meta.Format > formatOf(clusterversion.Newest):
+		return found, meta, checkVersion(meta.Format - formatOf(0))
 	}
-
 	uuid := *specs[0].UUID
 	id := uint64(meta.ID) ^ binary.BigEndian.Uint64(uuid.Data)
 	return identity{id: id | idMarker, uuid: uuid}, meta, nil

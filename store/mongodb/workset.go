@@ -89,6 +89,9 @@ func (w *workset) flush(ctx context.Context, s *Store) error {
 	compare := func(a, b docID) int { return cmp.Or(cmp.Compare(a.Entity, b.Entity), cmp.Compare(a.Key, b.Key)) }
 	for _, id := range slices.SortedFunc(maps.Keys(w.dirty), compare) {
 		d := w.docs[id]
+		if d != nil {
+			d.Needs = s.active.Load()
+		}
 		if d != nil && d.Message != nil {
 			d.Message.Kind = kindOf(id.Entity) // also for a message of release 0.2
 		}

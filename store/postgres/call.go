@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -190,7 +191,7 @@ func classify(err error) error {
 	case err == nil, errors.Is(err, store.ErrReadOnly):
 		return err
 	case hasCode(err, codeNewerVersion):
-		return fmt.Errorf("%w: %w; upgrade meshnode: %w", store.ErrIncompatible, ErrNewerSchema, err)
+		return fmt.Errorf("%w: %w: %w; upgrade meshnode: %w", store.ErrIncompatible, clusterversion.ErrTooOld, ErrNewerSchema, err)
 	case hasCode(err, codeOlderVersion):
 		return fmt.Errorf("%w: the tables are from meshnode 0.1 or 0.2; run version 0.3 on them first: %w", store.ErrIncompatible, err)
 	case hasCode(err, codeNoStore):

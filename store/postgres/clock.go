@@ -164,6 +164,11 @@ func (s *Store) Info(ctx context.Context) (store.Info, error) {
 	if err != nil {
 		return info, err
 	}
+	var active int
+	if err := s.run(ctx, "SELECT", "active_version", newArgs(), scanRow(&active)); err != nil {
+		return info, err
+	}
+	info.ClusterVersion = active - firstVersion
 	err = s.run(ctx, "SELECT", "why_degraded", newArgs(), scanRow(&info.Degraded))
 	return info, err
 }

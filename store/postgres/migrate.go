@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"embed"
 	"fmt"
@@ -8,30 +9,20 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/store"
 )
 
 //go:embed migrations routines
 var sqlFiles embed.FS
 
-// migration is a schema version. Its file in migrations/ changes the tables and types, and then all of routines/ is
-// installed again. Any change to the tables or routines of a release needs one.
-//
-// It must add before it removes: the previous release keeps running, so a routine or column that it
-// uses may be dropped only by the migration after, which then raises oldestClient.
-type migration struct {
-	oldestClient int // the oldest schema version whose release can use the result
-}
-
-var migrations = [...]migration{
-	{oldestClient: firstVersion},
-	{oldestClient: 5}, // Release 0.3 cannot run beside 0.4.
-}
-
+// Each cluster version has a schema version. The first node that supports it runs its file in migrations/, if there is
+// one, and installs all of routines/ again. That may only add, because the previous release keeps running. Finalize then
+// raises migrations.oldest_client, by which each routine refuses that release.
 const (
-	// firstVersion is that of migrations[0], which creates the store. Older ones must be upgraded by release 0.3.
+	// firstVersion creates the store. It is that of release 0.3, which must upgrade older ones.
 	firstVersion  = 4
-	schemaVersion = firstVersion + len(migrations) - 1
+	schemaVersion = firstVersion + clusterversion.Newest
 )
 
 // migrationScript is one transaction in one message, so a client that stalls holds no lock. Its
@@ -64,14 +55,36 @@ END $script$`
 
 // Init creates the store unless it exists. Call it once in the life of a cluster, and not at every start:
 // a mistyped schema would then be an empty store instead of an error.
-func (s *Store) Init(ctx context.Context) error { return classify(s.migrate(ctx, true, "")) }
+func (s *Store) Init(ctx context.Context) error { return s.InitWith(ctx, clusterversion.Newest) }
 
-// InitWith is Init for a store that has one empty entity from its first instant. It is unstable: only a restore needs it.
-func (s *Store) InitWith(ctx context.Context, id store.EntityID) error {
-	const insert = `IF installed = 0 THEN
-    INSERT INTO %s.entities (version, schema, kind, key, state) VALUES (1, 0, decode('%x', 'hex'), decode('%x', 'hex'), '');
-  END IF;`
-	return classify(s.migrate(ctx, true, fmt.Sprintf(insert, s.schema, id.Kind, id.Key)))
+// InitWith is Init for a store that has a cluster version, and empty entities from its first instant. It is unstable: only
+// a node needs it.
+func (s *Store) InitWith(ctx context.Context, version int, first ...store.EntityID) error {
+	const insert = "INSERT INTO %s.entities (version, schema, kind, key, state) VALUES (1, 0, decode('%x', 'hex'), decode('%x', 'hex'), '');"
+	steps := []string{s.raiseStatement(version)}
+	for _, id := range first {
+		steps = append(steps, fmt.Sprintf(insert, s.schema, id.Kind, id.Key))
+	}
+	return classify(s.migrate(ctx, true, "IF installed = 0 THEN "+strings.Join(steps, " ")+" END IF;"))
+}
+
+func (s *Store) raiseStatement(version int) string {
+	return fmt.Sprintf("UPDATE %s.migrations SET oldest_client = greatest(oldest_client, %d);", s.schema, firstVersion+version)
+}
+
+// Finalize implements store.Store. It fails while an export runs.
+func (s *Store) Finalize(ctx context.Context, version int) error {
+	if err := cmp.Or(clusterversion.Check(version, clusterversion.Newest), s.Ping(ctx)); err != nil {
+		return err
+	}
+	// The lock waits for the calls that have passed their check. Its timeout spares those that queue behind it.
+	const codeLockTimeout = "55P03"
+	script := fmt.Sprintf("SET LOCAL lock_timeout = '1s'; LOCK TABLE %s.migrations; %s", s.schema, s.raiseStatement(version))
+	err := s.retry(ctx, func(ctx context.Context, conn *pgx.Conn) error { return conn.PgConn().Exec(ctx, script).Close() })
+	if hasCode(err, codeLockTimeout) {
+		return fmt.Errorf("%w: a backup or another long transaction is running", store.ErrUnavailable)
+	}
+	return classify(err)
 }
 
 // checkName fails if the routines were installed under another name of the schema. They refer to their tables by that
@@ -109,16 +122,19 @@ func (s *Store) migrate(ctx context.Context, create bool, lastStep string) error
 func (s *Store) migrationSteps() string {
 	var steps strings.Builder
 	execute := func(name string) {
-		sql, _ := sqlFiles.ReadFile(name) // The files are embedded, so this cannot fail.
+		sql, err := sqlFiles.ReadFile(name)
+		if err != nil { // This version changes no table.
+			return
+		}
 		qualified := strings.ReplaceAll(string(sql), "meshnode.", s.schema+".")
 		fmt.Fprintf(&steps, "EXECUTE $file$%s$file$;\n", qualified)
 	}
 
-	for i, m := range migrations {
-		version := firstVersion + i
+	for version := firstVersion; version <= schemaVersion; version++ {
 		fmt.Fprintf(&steps, "IF installed < %d THEN\n", version)
 		execute(fmt.Sprintf("migrations/%d.sql", version))
-		fmt.Fprintf(&steps, "INSERT INTO %s.migrations VALUES (%d, %d);\n", s.schema, version, m.oldestClient)
+		fmt.Fprintf(&steps, "INSERT INTO %s.migrations SELECT %d, greatest(max(oldest_client), %d) FROM %[1]s.migrations;\n",
+			s.schema, version, firstVersion+clusterversion.Oldest)
 		if version == schemaVersion {
 			routines, _ := sqlFiles.ReadDir("routines")
 			for _, file := range routines {

@@ -42,6 +42,7 @@ func sequentialCases() []testCase {
 	return []testCase{
 		{"EmptyStore", testEmptyStore},
 		{"Clock", testClock},
+		{"ClusterVersionOnlyRises", testClusterVersion},
 		{"CanceledContext", testCanceledContext},
 		{"State", testState},
 		{"Operations", testOperations},

@@ -2,8 +2,7 @@
 // sides of the handshake, and checks node names in certificates.
 //
 // Package transport has aliases of TLS, Config and Credentials, and the functions that create
-// them. All other names are unstable: they serve the transport, and any minor version may change
-// them.
+// them. This package is unstable in all other names, which serve the transport.
 package mtls
 
 import (

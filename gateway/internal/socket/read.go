@@ -17,6 +17,8 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
+	"github.com/meshnode/meshnode/internal/call/visibility"
+	"github.com/meshnode/meshnode/rpc"
 )
 
 const (
@@ -81,10 +83,23 @@ func (s *socket) handle(text []byte) error {
 		return s.start(&line, len(text))
 	case line.ID > 0 && updates:
 		s.update(&line)
+	case line.ID > 0 && !callsOrSubscribes:
+		s.refuseUnknown(&line)
+	case !callsOrSubscribes && line.Watch == nil && !updates && line.Hello == nil: // It is a newer client's notice.
 	default:
 		return problem.BadRequest("want a line with token, ack or ping, or with a positive id and one of call, subscribe, watch, sync, presence and cancel")
 	}
 	return nil
+}
+
+// refuseUnknown fails an operation of a newer client. If the line is about one that is open, it ignores the line.
+func (s *socket) refuseUnknown(line *clientLine) {
+	op := &operation{id: line.ID}
+	op.ctx, op.cancel = context.WithCancel(s.ctx)
+	defer op.cancel()
+	if s.register(op) == nil {
+		s.end(op, nil, visibility.Errorf(rpc.Unimplemented, "unknown operation; this node has call, subscribe and watch, and may need an upgrade"))
+	}
 }
 
 // readLine returns the next line, which may be empty. Messages are never buffered, so only lines have a limit.

@@ -2,18 +2,20 @@ package archtest
 
 import (
 	"fmt"
+	"go/ast"
 	"go/importer"
 	"go/token"
 	"go/types"
 	"io"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
 
-const apiHeader = "# The exported API. Regenerate with: go test ./internal/checks/archtest -update\n"
+const apiHeader = "# The stable API. Regenerate with: go test ./internal/checks/archtest -update\n"
 
 // TestAPIListing keeps api.txt current, so that every change to the public API shows in review.
 func TestAPIListing(t *testing.T) {
@@ -36,7 +38,11 @@ func apiListing(t *testing.T) string {
 		return cachedListing
 	}
 	var public []string
+	unstable := map[string]bool{}
 	for _, p := range productPackages(t) {
+		if p.isPublic() {
+			p.addUnstable(t, unstable)
+		}
 		if p.isPublic() && !p.isUnstable(t) {
 			public = append(public, p.ImportPath)
 		}
@@ -47,14 +53,15 @@ func apiListing(t *testing.T) string {
 	}
 	listing := apiHeader
 	for _, path := range public {
-		pkg, err := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
+		fset := token.NewFileSet()
+		pkg, err := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
 			return os.Open(exportFile[path])
 		}).Import(path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		listing += "\n"
-		for _, line := range (api{pkg}).lines() {
+		for _, line := range (api{pkg, fset, unstable}).lines() {
 			listing += strings.TrimPrefix(path, module) + ": " + line + "\n"
 		}
 	}
@@ -62,13 +69,53 @@ func apiListing(t *testing.T) string {
 	return listing
 }
 
-// api formats the exported names of a package.
-type api struct{ pkg *types.Package }
+func placeOf(pkg string, at token.Position) string {
+	return fmt.Sprint(pkg, "/", filepath.Base(at.Filename), ":", at.Line)
+}
+
+var marksUnstable = regexp.MustCompile(`(?i)\bunstable:|implements store\.`)
+
+// addUnstable adds the places of the declarations whose comments mark them. A field's mark also covers the later fields.
+func (p listedPackage) addUnstable(t *testing.T, places map[string]bool) {
+	fset := token.NewFileSet()
+	mark := func(n ast.Node, doc *ast.CommentGroup) {
+		if marksUnstable.MatchString(doc.Text()) {
+			places[placeOf(p.ImportPath, fset.Position(n.Pos()))] = true
+		}
+	}
+	for _, file := range p.parse(t, fset) {
+		for n := range ast.Preorder(file) {
+			switch n := n.(type) {
+			case *ast.FuncDecl:
+				mark(n, n.Doc)
+			case *ast.GenDecl:
+				mark(n, n.Doc)
+			case *ast.StructType:
+				for i, marked := range n.Fields.List {
+					for _, field := range n.Fields.List[i:] {
+						mark(field, marked.Doc)
+					}
+				}
+			}
+		}
+	}
+}
+
+// api formats the stable names of a package.
+type api struct {
+	pkg      *types.Package
+	fset     *token.FileSet
+	unstable map[string]bool // by placeOf
+}
+
+func (a api) isStable(obj types.Object) bool {
+	return obj.Exported() && (obj.Pkg() == nil || !a.unstable[placeOf(obj.Pkg().Path(), a.fset.Position(obj.Pos()))])
+}
 
 // lines returns one line per exported name, field and method.
 func (a api) lines() (lines []string) {
 	for _, name := range a.pkg.Scope().Names() {
-		if !token.IsExported(name) {
+		if !a.isStable(a.pkg.Scope().Lookup(name)) {
 			continue
 		}
 		switch obj := a.pkg.Scope().Lookup(name).(type) {
@@ -111,7 +158,7 @@ func (a api) fields(owner string, typ types.Type) (lines []string) {
 		return nil
 	}
 	for f := range s.Fields() {
-		if f.Exported() {
+		if a.isStable(f) {
 			lines = append(lines, fmt.Sprintf("field %s.%s %s", owner, f.Name(), a.format(f.Type())))
 		} else if f.Embedded() {
 			lines = append(lines, a.fields(owner, f.Type())...)
@@ -128,7 +175,7 @@ func (a api) methods(owner string, typ types.Type) (lines []string) {
 		all = types.NewMethodSet(types.NewPointer(typ))
 	}
 	for m := range all.Methods() {
-		if !m.Obj().Exported() {
+		if !a.isStable(m.Obj()) {
 			continue
 		}
 		receiver := owner
@@ -157,9 +204,9 @@ func (a api) format(typ types.Type) string {
 	})
 }
 
-// Such an alias hides the type's documentation.
-func TestNoPublicTypeIsAnAliasOfAnInternalOne(t *testing.T) {
-	for _, line := range regexp.MustCompile(`(?m)^\S+ type .* = .*\binternal/.*`).FindAllString(apiListing(t), -1) {
+// Other modules cannot name such a type, or read its documentation.
+func TestNoStableSignatureNamesAnInternalType(t *testing.T) {
+	for _, line := range regexp.MustCompile(`(?m)^\S+: .*\binternal/.*`).FindAllString(apiListing(t), -1) {
 		t.Error(line)
 	}
 }

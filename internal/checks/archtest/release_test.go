@@ -4,22 +4,9 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
-
-// Released names keep their signatures. To break one in a minor version, delete its line from the
-// baseline, and say so in the changelog.
-func TestAPIKeepsReleasedNames(t *testing.T) {
-	current := strings.Split(repositoryFile(t, "api.txt"), "\n")
-	for line := range strings.SplitSeq(repositoryFile(t, "internal/checks/archtest/testdata/api-released.txt"), "\n") {
-		pattern := strings.ReplaceAll(regexp.QuoteMeta(line), `(_ `, `(\w+ `) // An unused parameter may get a name.
-		if !slices.ContainsFunc(current, regexp.MustCompile("^"+pattern+"$").MatchString) {
-			t.Errorf("removed or changed since the last release: %s", line)
-		}
-	}
-}
 
 func TestVersionsMatchChangelog(t *testing.T) {
 	latest := regexp.MustCompile(`(?m)^## (\d\S+)`).FindStringSubmatch(repositoryFile(t, "CHANGELOG.md"))

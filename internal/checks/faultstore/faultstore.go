@@ -183,6 +183,11 @@ func (s *Store) Advance(ctx context.Context, t time.Time) error {
 	return err
 }
 
+func (s *Store) Finalize(ctx context.Context, version int) error {
+	_, err := roundTrip(ctx, s, true, func(Faults) (any, error) { return nil, s.inner.Finalize(ctx, version) })
+	return err
+}
+
 func (s *Store) EraseResults(ctx context.Context, results []store.ResultID) error {
 	_, err := roundTrip(ctx, s, true, func(Faults) (any, error) { return nil, s.inner.EraseResults(ctx, results) })
 	return err

@@ -141,14 +141,15 @@ func (r *reader) structure(n *node, p unsafe.Pointer) error {
 	}
 	next := 0 // senders mostly write the fields in order, so the one after the last is tried first
 	for range count {
-		i := next
+		i, start := next, r.pos
+
 		if i < len(n.fields) && n.fields[i].head.matches(r.buf[r.pos:]) {
 			r.pos += len(n.fields[i].head.text)
 		} else if i, err = r.name(n); err != nil {
 			return err
 		}
 		if i < 0 {
-			err = r.skip()
+			err = r.skipField(start)
 		} else {
 			err = r.field(&n.fields[i], p)
 			next = i + 1

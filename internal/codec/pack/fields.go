@@ -2,6 +2,7 @@ package pack
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -268,4 +269,18 @@ func (n *node) find(name []byte) int {
 		}
 	}
 	return -1
+}
+
+// ErrUnknownField is wrapped by the errors of a strict codec.
+var ErrUnknownField = errors.New("unknown field, which may need a newer release")
+
+// skipField skips the value of an unknown field, whose name is at the position start.
+func (r *reader) skipField(start int) error {
+	const zeros = "\x00\x80\x90\xa0\xc0\xc2" // 0, {}, [], "", nil and false
+	if !r.strict || r.pos == len(r.buf) || strings.IndexByte(zeros, r.buf[r.pos]) >= 0 {
+		return r.skip()
+	}
+	r.pos = start
+	name, _ := r.text() // It was just read.
+	return fmt.Errorf("%.64q: %w", name, ErrUnknownField)
 }

@@ -30,6 +30,7 @@ type reader struct {
 	depth     int
 	maxDepth  int
 	types     *Types
+	strict    bool // see Codec.Strict
 	pending   int
 	budget    int64 // bytes of memory that may still be allocated; negative if the limit is exceeded
 	arena     []byte

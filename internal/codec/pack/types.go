@@ -143,6 +143,14 @@ type Codec struct {
 	types     *Types
 	allocator Allocator
 	pointer   reflect.Type
+	strict    bool
+}
+
+// Strict returns a codec that fails with ErrUnknownField where c would skip a field, unless its value is zero.
+func (c *Codec) Strict() *Codec {
+	strict := *c
+	strict.strict = true
+	return &strict
 }
 
 // Codec returns the codec of the allocator's type, or an error that says why that cannot be encoded.
@@ -194,6 +202,7 @@ func (c *Codec) Decode(b []byte) (any, error) {
 	r.buf = b
 	r.maxDepth = c.types.cfg.MaxDepth
 	r.types = c.types
+	r.strict = c.strict
 	r.budget = allowance(len(b))
 	var v any
 	v, r.arena = c.allocator.allocate(c.root.bytes && len(b) <= inlineArenaInput)

@@ -21,7 +21,7 @@ const Service = "mesh.entity"
 
 // Kinds returns the kinds that one node hosts, sorted by name. Call it with rpc.Peer, on a member of
 // the table of Service. Other nodes answer Unimplemented.
-var Kinds = rpc.NewMethod[struct{}, []Kind](Service+".Kinds", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+var Kinds = rpc.NewMethod[struct{}, []Kind](Service+".Kinds", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 
 // Node is the part of a node that a Catalog uses.
 type Node interface {

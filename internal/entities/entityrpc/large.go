@@ -38,7 +38,7 @@ type part struct {
 }
 
 func newLarge[Req, Reply any](name string) Large[Req, Reply] {
-	return Large[Req, Reply]{rpc.NewMethod[partRequest[Req], part](name, rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))}
+	return Large[Req, Reply]{rpc.NewMethod[partRequest[Req], part](name, rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))}
 }
 
 // Call is like rpc.Method.Call. It starts again if the key moves between two parts.

@@ -15,12 +15,12 @@ import (
 
 // List returns a page of entities.
 func List(kind string) rpc.Method[ListRequest, Page] {
-	return rpc.NewMethod[ListRequest, Page](kind+"."+listName, rpc.Idempotent())
+	return rpc.NewMethod[ListRequest, Page](kind+"."+listName, rpc.Strict(), rpc.Idempotent())
 }
 
 // Find searches an index. It fails with InvalidArgument for an unknown one.
 func Find(kind string) rpc.Method[FindRequest, Matches] {
-	return rpc.NewMethod[FindRequest, Matches](kind+"."+findName, rpc.Idempotent())
+	return rpc.NewMethod[FindRequest, Matches](kind+"."+findName, rpc.Strict(), rpc.Idempotent())
 }
 
 // Inspect describes an entity. It fails with NotFound if that does not exist.
@@ -35,22 +35,22 @@ func InspectRows(kind string) Large[RowsRequest, Rows] {
 
 // Delete deletes an entity without decoding its state.
 func Delete(kind string) rpc.Method[struct{}, struct{}] {
-	return rpc.NewMethod[struct{}, struct{}](kind+"."+deleteName, rpc.Requires(rpc.RoleAdmin))
+	return rpc.NewMethod[struct{}, struct{}](kind+"."+deleteName, rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 }
 
 // DeleteTimer deletes one timer of an entity.
 func DeleteTimer(kind string) rpc.Method[TimerRequest, struct{}] {
-	return rpc.NewMethod[TimerRequest, struct{}](kind+"."+deleteTimerName, rpc.Requires(rpc.RoleAdmin))
+	return rpc.NewMethod[TimerRequest, struct{}](kind+"."+deleteTimerName, rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 }
 
 // Purge erases an entity, and what outlives it. It scans the stored replies once.
 func Purge(kind string) rpc.Method[PurgeRequest, Purged] {
-	return rpc.NewMethod[PurgeRequest, Purged](kind+"."+purgeName, rpc.Requires(rpc.RoleAdmin), rpc.Unlimited(), rpc.MethodTimeout(time.Hour))
+	return rpc.NewMethod[PurgeRequest, Purged](kind+"."+purgeName, rpc.Strict(), rpc.Requires(rpc.RoleAdmin), rpc.Unlimited(), rpc.MethodTimeout(time.Hour))
 }
 
 // Edit changes a stored state. It fails with FailedPrecondition if the version differs.
 func Edit(kind string) rpc.Method[EditRequest, struct{}] {
-	return rpc.NewMethod[EditRequest, struct{}](kind+"."+editName, rpc.Requires(rpc.RoleAdmin))
+	return rpc.NewMethod[EditRequest, struct{}](kind+"."+editName, rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 }
 
 // Watch streams an entity's events; see Subscribe.
@@ -60,12 +60,12 @@ func Watch(kind string) rpc.Stream[WatchRequest, Event] {
 
 // Count counts the entities. It reads all keys, for up to half of the call's timeout.
 func Count(kind string) rpc.Method[CountRequest, Counts] {
-	return rpc.NewMethod[CountRequest, Counts](kind+"."+countName, rpc.Idempotent(), rpc.Requires(rpc.RoleRead), rpc.MethodTimeout(time.Minute))
+	return rpc.NewMethod[CountRequest, Counts](kind+"."+countName, rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead), rpc.MethodTimeout(time.Minute))
 }
 
 // Migrate controls the kind's migration.
 func Migrate(kind string) rpc.Method[MigrateRequest, Migration] {
-	return rpc.NewMethod[MigrateRequest, Migration](kind+"."+migrateName, rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin), rpc.MethodTimeout(time.Minute))
+	return rpc.NewMethod[MigrateRequest, Migration](kind+"."+migrateName, rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin), rpc.MethodTimeout(time.Minute))
 }
 
 // Visit converts or indexes one entity for a background job.

@@ -9,7 +9,7 @@ import (
 )
 
 // Activity returns a node's call counters and its recent events. Poll it to compute rates.
-var Activity = rpc.NewMethod[ActivityRequest, ActivityReply]("mesh.Activity", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+var Activity = rpc.NewMethod[ActivityRequest, ActivityReply]("mesh.Activity", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 
 type (
 	// ActivityRequest selects what to return.

@@ -16,13 +16,13 @@ var (
 	// EchoRequest is returned whole, as Data.
 	Echo = rpc.NewMethod[EchoRequest, EchoReply]("mesh.Echo", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Owner returns the owners of keys by a node's table.
-	Owner = rpc.NewMethod[OwnerRequest, OwnerReply]("mesh.Owner", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	Owner = rpc.NewMethod[OwnerRequest, OwnerReply]("mesh.Owner", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Methods lists the methods that a node serves.
 	Methods = rpc.NewMethod[MethodsRequest, MethodsReply]("mesh.Methods", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Leave makes a node leave gracefully. It answers before the node leaves.
-	Leave = rpc.NewMethod[LeaveRequest, LeaveReply]("mesh.Leave", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
+	Leave = rpc.NewMethod[LeaveRequest, LeaveReply]("mesh.Leave", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 	// Stats returns a node's counters.
-	Stats = rpc.NewMethod[StatsRequest, StatsReply]("mesh.Stats", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	Stats = rpc.NewMethod[StatsRequest, StatsReply]("mesh.Stats", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 )
 
 type (

@@ -8,11 +8,11 @@ import (
 // These methods explain where keys go.
 var (
 	// Explain returns a key's partition, owner and fallback owners by the asked node's table.
-	Explain = rpc.NewMethod[ExplainRequest, ExplainReply]("mesh.Explain", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	Explain = rpc.NewMethod[ExplainRequest, ExplainReply]("mesh.Explain", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Ring returns how a node's table divides the keys, and the latest changes of the table.
-	Ring = rpc.NewMethod[RingRequest, RingReply]("mesh.Ring", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	Ring = rpc.NewMethod[RingRequest, RingReply]("mesh.Ring", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Metrics returns a node's metrics in the Prometheus text format.
-	Metrics = rpc.NewMethod[MetricsRequest, MetricsReply]("mesh.Metrics", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	Metrics = rpc.NewMethod[MetricsRequest, MetricsReply]("mesh.Metrics", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 )
 
 type (

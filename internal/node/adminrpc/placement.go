@@ -13,12 +13,12 @@ const PreviewWindow = 6 * time.Second
 
 var (
 	// Placement returns the plans and rollouts that a node follows.
-	Placement = rpc.NewMethod[struct{}, PlacementReply]("mesh.Placement", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	Placement = rpc.NewMethod[struct{}, PlacementReply]("mesh.Placement", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// App returns what a node's app serves.
 	App = rpc.NewMethod[struct{}, AppReply]("mesh.App", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Preview measures the load and returns, by service, what a round would decide. It changes nothing, and works
 	// without a planner. Call the planner if there is one: only it knows what has moved recently.
-	Preview = rpc.NewMethod[struct{}, map[string]rebalance.Decision]("mesh.PreviewRebalance", rpc.MethodTimeout(5*PreviewWindow), rpc.Requires(rpc.RoleRead))
+	Preview = rpc.NewMethod[struct{}, map[string]rebalance.Decision]("mesh.PreviewRebalance", rpc.Strict(), rpc.MethodTimeout(5*PreviewWindow), rpc.Requires(rpc.RoleRead))
 	// Rebalance takes "pause", "resume", or "reset", which empties all plans. Call any member.
 	Rebalance = rpc.NewMethod[string, struct{}]("mesh.Rebalance", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 )

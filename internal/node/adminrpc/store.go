@@ -12,14 +12,14 @@ var (
 	// StoreRecover restarts the built-in store from its most recent surviving copy, after a majority of its
 	// voters is lost for good. It fails with FailedPrecondition while a majority is reachable, unless an
 	// earlier recovery has left two histories.
-	StoreRecover = rpc.NewMethod[StoreRecoverRequest, StoreRecoverReply]("mesh.StoreRecover", rpc.MethodTimeout(10*time.Minute), rpc.Requires(rpc.RoleAdmin))
+	StoreRecover = rpc.NewMethod[StoreRecoverRequest, StoreRecoverReply]("mesh.StoreRecover", rpc.Strict(), rpc.MethodTimeout(10*time.Minute), rpc.Requires(rpc.RoleAdmin))
 	// StoreCompact makes each replica of the built-in store rewrite its database without the free space.
 	// It returns when all are done. Calls continue meanwhile.
-	StoreCompact = rpc.NewMethod[struct{}, admin.StoreStatusReply]("mesh.StoreCompact", rpc.MethodTimeout(time.Hour), rpc.Requires(rpc.RoleAdmin))
+	StoreCompact = rpc.NewMethod[struct{}, admin.StoreStatusReply]("mesh.StoreCompact", rpc.Strict(), rpc.MethodTimeout(time.Hour), rpc.Requires(rpc.RoleAdmin))
 	// StoreVerify scrubs all replicas of the built-in store, and returns the status afterwards.
-	StoreVerify = rpc.NewMethod[struct{}, admin.StoreStatusReply]("mesh.StoreVerify", rpc.MethodTimeout(12*time.Hour), rpc.Requires(rpc.RoleAdmin))
+	StoreVerify = rpc.NewMethod[struct{}, admin.StoreStatusReply]("mesh.StoreVerify", rpc.Strict(), rpc.MethodTimeout(12*time.Hour), rpc.Requires(rpc.RoleAdmin))
 	// StoreInitForRestore is admin.StoreInit for a store that serves nothing until a backup is restored into it.
-	StoreInitForRestore = rpc.NewMethod[struct{}, admin.StoreStatusReply]("mesh.StoreInitForRestore", rpc.MethodTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
+	StoreInitForRestore = rpc.NewMethod[struct{}, admin.StoreStatusReply]("mesh.StoreInitForRestore", rpc.Strict(), rpc.MethodTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
 )
 
 type (
@@ -40,4 +40,4 @@ type (
 )
 
 // StoreBackups describes the scheduled backups. Only a daemon with --backup-to serves it.
-var StoreBackups = rpc.NewMethod[struct{}, admin.BackupStatus]("mesh.StoreBackups", rpc.Requires(rpc.RoleRead))
+var StoreBackups = rpc.NewMethod[struct{}, admin.BackupStatus]("mesh.StoreBackups", rpc.Strict(), rpc.Requires(rpc.RoleRead))

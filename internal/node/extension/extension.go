@@ -90,6 +90,8 @@ type Node struct {
 	ReportShards func(add func(*adminrpc.ActivityReply))
 	// Guard runs the application's code. It logs and counts a panic or runtime.Goexit, and returns it as an error.
 	Guard func(what string, f func() error) error
+	// Fail closes the node, whose Run or Start then returns the error.
+	Fail func(error)
 	// MaxPause is the shortest time after which the members declare a silent node dead.
 	MaxPause time.Duration
 

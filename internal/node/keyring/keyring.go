@@ -34,7 +34,7 @@ const (
 const MaxKeys = 2
 
 // Method applies a request to one member.
-var Method = rpc.NewMethod[Request, Report]("mesh.Keyring", rpc.Requires(rpc.RoleAdmin))
+var Method = rpc.NewMethod[Request, Report]("mesh.Keyring", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 
 // Request is one phase of a step.
 type Request struct {

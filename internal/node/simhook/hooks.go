@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/transport"
@@ -21,14 +22,22 @@ type Hooks struct {
 	Disk disk.FS
 	// Skew, if not nil, returns how far the node's wall clock is ahead. Monotonic time is not affected.
 	Skew func() time.Duration
-	// StoreFormat, if not 0, is the newest format of the built-in store that the node supports.
-	StoreFormat int
+	// ClusterVersion, if not 0, replaces clusterversion.Newest.
+	ClusterVersion int
 	// StoreRealLimits gives the built-in store the memtable and the log that it has on a real disk.
 	StoreRealLimits bool
 	// ScrubInterval, if not 0, replaces the day between the scrubs of the built-in store.
 	ScrubInterval time.Duration
 	// Faults gives the node's entity hosts the option entity.Faults.
 	Faults bool
+}
+
+// NewestVersion returns the newest cluster version that the node supports.
+func (h *Hooks) NewestVersion() int {
+	if h == nil || h.ClusterVersion == 0 {
+		return clusterversion.Newest
+	}
+	return h.ClusterVersion
 }
 
 // Wall reads the node's wall clock. The result has no monotonic reading.

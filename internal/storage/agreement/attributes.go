@@ -9,17 +9,21 @@ import (
 // Attributes say where a member keeps state. A member publishes a value only once it serves by it. Its durable kinds are
 // its member.Info.Deduplicated.
 type Attributes struct {
-	Store  uint64 // the id of its store, or 0
-	Usable bool   // it can use that store now
-	Slow   bool   // it is Usable, but the store has answered it slowly or not at all in the last seconds
+	Store   uint64 // the id of its store, or 0
+	Version int    // the cluster version of that store
+	Usable  bool   // it can use that store now
+	Slow    bool   // it is Usable, but the store has answered it slowly or not at all in the last seconds
 
 	objectsToStore bool            // others have announced another store
 	inMemory       member.Services // its in-memory kinds
 	objections     member.Services // the kinds that it does not serve, because others have announced another class
 }
 
-// The encoding is a byte of flags, the store's id, the mask of inMemory among the member's services, and the objections.
-const headerBytes = 1 + 8
+// The encoding is a byte of flags, the store's id, a byte with its version, the mask of inMemory among the member's services, and the objections.
+const (
+	versionOffset = 1 + 8
+	headerBytes   = versionOffset + 1
+)
 
 const (
 	usableFlag = 1 << iota
@@ -35,7 +39,8 @@ func Of(m member.Info) Attributes {
 		return Attributes{}
 	}
 	return Attributes{
-		Store:          binary.BigEndian.Uint64([]byte(text[1:headerBytes])),
+		Store:          binary.BigEndian.Uint64([]byte(text[1:versionOffset])),
+		Version:        int(text[versionOffset]),
 		Usable:         text[0]&usableFlag != 0,
 		Slow:           text[0]&slowFlag != 0,
 		objectsToStore: text[0]&objectsFlag != 0,
@@ -60,5 +65,5 @@ func (a Attributes) encode(services member.Services) string {
 		flags |= objectsFlag
 	}
 	header := binary.BigEndian.AppendUint64([]byte{flags}, a.Store)
-	return string(header) + services.Mask(a.inMemory) + string(a.objections)
+	return string(append(header, byte(a.Version))) + services.Mask(a.inMemory) + string(a.objections)
 }

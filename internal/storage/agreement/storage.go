@@ -2,6 +2,7 @@ package agreement
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
@@ -34,6 +36,7 @@ type StoreState struct {
 	Down      string // why the node cannot use the store now; empty if it can
 	Refusal   string // why it must not use the store until an operator acts
 	Slow      bool   // see Attributes.Slow
+	Version   int    // the cluster version; 0 until it is known
 	Restoring bool   // the store holds an incomplete restore
 }
 
@@ -43,16 +46,20 @@ type StoreState struct {
 // Invariant: it never calls announcer under mu, because that calls Review.
 type Storage struct {
 	announcer extension.Announcer
-	log       zerolog.Logger
-	repeats   zerolog.Logger          // rate-limited
-	verdict   atomic.Pointer[verdict] // written under mu; nil: nothing is refused
+	supports  int // the newest cluster version
+	fail      func(error)
+
+	log     zerolog.Logger
+	repeats zerolog.Logger          // rate-limited
+	verdict atomic.Pointer[verdict] // written under mu; nil: nothing is refused
 
 	mu            sync.Mutex
 	state         *StoreState // nil without a store
 	store         Setting
 	kinds         map[uint64]*kind // by wire.ServiceID
-	wasReady      bool             // storage has let the node be ready at least once
-	unusableSince time.Time        // since when others can use the store, and it cannot; zero if that is not so
+	hasJoined     bool
+	wasReady      bool      // storage has let the node be ready at least once
+	unusableSince time.Time // since when others can use the store, and it cannot; zero if that is not so
 }
 
 // kind is a service that keeps state.
@@ -73,6 +80,8 @@ func Attach(n extension.Extensible, log zerolog.Logger) *Storage {
 	return extension.Attach(n, func() *Storage {
 		inside := extension.Of(n)
 		s := &Storage{announcer: inside.Announcer, log: log, repeats: ratelog.Limit(log, 100), kinds: map[uint64]*kind{}}
+		s.supports = inside.Hooks.NewestVersion()
+		s.fail = inside.Fail
 		inside.Announcer.SetLayer(s)
 		inside.Metrics.Add(s.collect)
 		return s
@@ -122,6 +131,13 @@ func (s *Storage) StoreID() uint64 {
 	return s.state.ID
 }
 
+// FailIfTooOld stops the node if a cluster version or an error shows that its release is too old.
+func (s *Storage) FailIfTooOld(active int, err error) {
+	if err = cmp.Or(clusterversion.Check(active, s.supports), err); errors.Is(err, clusterversion.ErrTooOld) {
+		s.fail(err)
+	}
+}
+
 // Problem implements extension.Layer.
 func (s *Storage) Problem() string {
 	s.mu.Lock()
@@ -145,6 +161,12 @@ func (s *Storage) Problem() string {
 func (s *Storage) Review(served []string, members *member.Snapshot) extension.Announcement {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if members != nil && !s.hasJoined && s.state == nil { // Later, a new member with a wrong store could stop all others.
+		s.hasJoined = true
+		for _, m := range members.Members {
+			s.FailIfTooOld(Of(m).Version, nil)
+		}
+	}
 	if s.state == nil && len(s.kinds) == 0 {
 		return extension.Announcement{}
 	}
@@ -180,6 +202,7 @@ func (s *Storage) announcement(served []string, v *verdict, healthy bool) extens
 	}
 	if s.store.Announced {
 		a.Store = s.state.ID
+		a.Version = s.state.Version
 		a.Usable = healthy
 		a.Slow = healthy && s.state.Slow
 	}
@@ -315,6 +338,14 @@ func (s *Storage) logVerdict(old, next *verdict) {
 }
 
 func (s *Storage) collect(sink *metrics.Sink) {
+	s.mu.Lock()
+	active := cmp.Or(s.state, new(StoreState)).Version
+	s.mu.Unlock()
+	sink.Family("meshnode_cluster_version", "The newest cluster version that this node supports, and the active one of its store. They differ until you finalize an upgrade.", "version")
+	sink.Gauge(float64(s.supports), "supported")
+	if active != 0 {
+		sink.Gauge(float64(active), "active")
+	}
 	sink.Family("meshnode_storage_mismatch", "1 while this node refuses kinds, because it lacks a store, or disagrees with other members or its data directory on where they are kept. Alert on 1.")
 	if s.verdict.Load() != nil {
 		sink.Gauge(1)

@@ -102,6 +102,15 @@ func (re *restorer) checkOrigin(ctx context.Context, ancestry Ancestry) error {
 	return err
 }
 
+// raiseVersion gives the store the backup's cluster version, unless it has a higher one.
+func (re *restorer) raiseVersion(ctx context.Context) error {
+	info, err := re.store.Info(ctx)
+	if err != nil || info.ClusterVersion >= re.report.ClusterVersion {
+		return err
+	}
+	return re.store.Finalize(ctx, re.report.ClusterVersion)
+}
+
 // bounded is a store that knows its capacity in bytes, or returns 0.
 type bounded interface {
 	Capacity(context.Context) (int64, error)

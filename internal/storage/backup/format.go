@@ -22,6 +22,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
@@ -53,7 +54,8 @@ type Summary struct {
 	// Taken is the latest store time that had certainly passed, in Unix microseconds.
 	Taken int64 `json:"taken_us"`
 	// Line is the store id in the names of its store's scheduled backups, if that is not Store; see Ancestry.
-	Line string `json:"line,omitempty"`
+	Line           string `json:"line,omitempty"`
+	ClusterVersion int    `json:"cluster_version"`
 	// DataBytes is the size of its records, and Footprint about the space that they need in a B-tree.
 	DataBytes int64 `json:"data_bytes"`
 	Footprint int64 `json:"footprint_bytes"`
@@ -142,11 +144,15 @@ func writeItems(ctx context.Context, s Exporter, w io.Writer) error {
 		return err
 	}
 	origin := &store.Record{Version: store.Version(max(info.Now.UnixMicro(), 1)), State: fmt.Appendf(nil, "%016x", info.ID)}
+	origin.Schema = uint32(info.ClusterVersion)
 	if err := write(store.Item{Entity: sysrecord.Origin.ID, Record: origin}); err != nil {
 		return err
 	}
 	if err := s.Export(ctx, store.ExportQuery{}, write); err != nil {
 		return err
+	}
+	if after, err := s.Info(ctx); err != nil || after.ClusterVersion != info.ClusterVersion {
+		return cmp.Or(err, errors.New("an upgrade was finalized during the backup; repeat it"))
 	}
 	end := []byte{0} // a length of 0
 	sum.Write(end)
@@ -173,6 +179,9 @@ func Read(r io.Reader, yield func(store.Item) error) (Summary, error) {
 		item, more, err := d.next()
 		if err != nil {
 			return Summary{}, cmp.Or(src.err, fmt.Errorf("%w: %w", ErrDamaged, err))
+		}
+		if err := clusterversion.Check(d.summary.ClusterVersion, clusterversion.Newest); err != nil {
+			return Summary{}, fmt.Errorf("cannot read the backup: %w", err)
 		}
 		if !more && !d.hasTime { // Only the checksum tells this from damage.
 			return Summary{}, errTooOld
@@ -269,6 +278,7 @@ func (d *decoder) count(item store.Item, size int) {
 	switch {
 	case item.Record != nil && item.Entity == sysrecord.Origin.ID:
 		d.hasTime = item.Record.Version != 0
+		d.summary.ClusterVersion = max(int(item.Record.Schema), clusterversion.Oldest)
 		d.summary.Store = string(item.Record.State[:min(len(item.Record.State), 16)])
 	case item.Record != nil && item.Entity == sysrecord.Clock.ID:
 		clock := storeclient.ParseClock(item.Record)

@@ -88,7 +88,7 @@ func TestReadsAllFormats(t *testing.T) {
 			t.Errorf("got %+v", got)
 		}
 		lastWrite := items[len(items)-1].Message.Created.UnixMicro()
-		if want := (Summary{1, 1, 1, 2, 1 << 50, summary.Checksum, summary.Store, 0, 0, lastWrite, "", summary.DataBytes, summary.Footprint}); summary != want || len(summary.Checksum) != 64 {
+		if want := (Summary{1, 1, 1, 2, 1 << 50, summary.Checksum, summary.Store, 0, 0, lastWrite, "", 1, summary.DataBytes, summary.Footprint}); summary != want || len(summary.Checksum) != 64 {
 			t.Errorf("got %+v", summary)
 		}
 	}

@@ -90,6 +90,9 @@ func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report,
 	if err := re.begin(ctx); err != nil {
 		return Report{}, err
 	}
+	if err := re.raiseVersion(ctx); err != nil {
+		return Report{}, err
+	}
 	if err := re.pauseAll(ctx); err != nil {
 		return Report{}, err
 	}

@@ -16,9 +16,9 @@ import (
 )
 
 var (
-	backupStream  = rpc.NewStream[struct{}, Chunk]("mesh.StoreBackup", rpc.Requires(rpc.RoleAdmin))
-	restoreStream = rpc.NewStream[Chunk, Report]("mesh.StoreRestore", rpc.Requires(rpc.RoleAdmin))
-	salvageStream = rpc.NewStream[struct{}, Chunk]("mesh.StoreSalvage", rpc.Requires(rpc.RoleAdmin))
+	backupStream  = rpc.NewStream[struct{}, Chunk]("mesh.StoreBackup", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
+	restoreStream = rpc.NewStream[Chunk, Report]("mesh.StoreRestore", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
+	salvageStream = rpc.NewStream[struct{}, Chunk]("mesh.StoreSalvage", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 )
 
 // Chunk is a part of a backup. The first chunk of a restore has no Data.
@@ -33,8 +33,9 @@ type Chunk struct {
 // the smallest limit that the built-in store allows.
 const chunkSize = 7 << 10
 
-// Serve lets admins call Download and Upload for s. At most maxDowntime of a backup's age counts as passed.
-func Serve(r rpc.Registrar, s store.Store, maxDowntime time.Duration, log zerolog.Logger) {
+// Serve lets admins call Download and Upload for s. At most maxDowntime of a backup's age counts as passed. shared
+// returns the newest cluster version that the members support.
+func Serve(r rpc.Registrar, s store.Store, shared func(context.Context) (int, error), maxDowntime time.Duration, log zerolog.Logger) {
 	backupStream.Handle(r, func(ctx context.Context, stream *rpc.ServerStream[struct{}, Chunk]) error {
 		log.Info().Str("caller", Requester(ctx)).Msg("backup requested")
 		return toRPC(Write(ctx, s, ChunkWriter(stream.Send)))
@@ -45,6 +46,10 @@ func Serve(r rpc.Registrar, s store.Store, maxDowntime time.Duration, log zerolo
 			return err
 		}
 		log.Info().Str("caller", Requester(ctx)).Bool("force", first.Options.Replace).Bool("dry_run", first.Options.DryRun).Int("entities", first.Summary.Entities).Msg("restore requested")
+		if version, err := shared(ctx); err != nil || version < first.Summary.ClusterVersion {
+			return cmp.Or[error](err, rpc.Errorf(rpc.FailedPrecondition, "the backup has the cluster version %d, which not all members support; "+
+				"nothing has changed; see 'meshnode upgrade status'", first.Summary.ClusterVersion))
+		}
 		re := &restorer{store: s, Options: first.Options, maxDowntime: maxDowntime}
 		report, err := re.run(ctx, NewChunkReader(stream.Recv), first.Summary)
 		if err != nil {

@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -59,7 +57,7 @@ type monitor struct {
 
 	lock          chan struct{} // guards the fields below; not a mutex, because a check waits for the store
 	state         agreement.StoreState
-	idSaved       bool      // idFile holds state.ID
+	saved         binding   // what idFile holds
 	shared        bool      // a member has confirmed that it uses the same database
 	incompatible  bool      // state.Refusal is a store.ErrIncompatible
 	comparisons   int       // attempts of excludeClone
@@ -79,6 +77,8 @@ type observation struct {
 type Storage interface {
 	// SetStore reports the state of the node's store.
 	SetStore(agreement.StoreState)
+	// FailIfTooOld stops the node if a cluster version or an error shows that its release is too old.
+	FailIfTooOld(active int, err error)
 	// StoreID returns the ID of the latest state.
 	StoreID() uint64
 	// Refusal returns why the node must not serve a kind, or "" if it may. For the kind "" it returns
@@ -125,6 +125,7 @@ func Start(ctx context.Context, n *node.Node, cfg Config) {
 	serveAdmin(n, m.storage, m.client, cfg.Backend)
 	readClockVersion.Handle(n, m.serveClockVersion)
 	admin.StoreConfirmTime.Handle(n, m.confirmTime)
+	m.serveVersion(cfg.Backend)
 	go m.run(ctx)
 	job := &singleton.Job{Node: n, Registers: cfg.Registers, Service: "mesh", Key: "timekeeper", Eligible: canUseStore}
 	go (&timekeeper{monitor: m, job: job, retime: cfg.Retime}).run(ctx)
@@ -134,14 +135,12 @@ func (m *monitor) loadID() {
 	if m.idFile == "" {
 		return
 	}
-	text, err := disk.ReadFile(m.disk, m.idFile)
+	saved, err := readBinding(m.disk, m.idFile)
 	if err == nil {
-		m.state.ID, err = strconv.ParseUint(strings.TrimSpace(string(text)), 16, 64)
-	}
-	if err == nil && m.state.ID == 0 {
-		err = strconv.ErrRange
-	}
-	if m.idSaved = err == nil; err != nil && !errors.Is(err, fs.ErrNotExist) {
+		m.saved = saved
+		m.state.ID = saved.id
+		m.storage.FailIfTooOld(saved.version, nil)
+	} else if !errors.Is(err, fs.ErrNotExist) {
 		m.state.Refusal = fmt.Sprintf("cannot read the id of this node's store from %s: %v; check --store, delete that file, and restart the node", m.idFile, err)
 	}
 }
@@ -214,6 +213,7 @@ func (m *monitor) checkLocked(ctx context.Context) error {
 	if time.Since(began) >= slowCheck {
 		m.slowUntil = time.Now().Add(slowFor)
 	}
+	m.storage.FailIfTooOld(info.ClusterVersion, err)
 	m.refuseIncompatible(err)
 	if m.bind(info.ID); m.state.Refusal != "" {
 		m.gateOpen.Store(false)
@@ -272,7 +272,7 @@ func (m *monitor) bind(id uint64) {
 	case id == 0 || id == s.ID || s.Refusal != "":
 	case s.ID == 0:
 		s.ID = id
-	case m.idSaved:
+	case m.saved.id != 0:
 		s.Refusal = fmt.Sprintf("this node's data directory belongs to the store %016x, but its settings lead to %016x; correct them, "+
 			"or to change stores, delete %s; then restart the node", s.ID, id, m.idFile)
 	default:
@@ -283,16 +283,19 @@ func (m *monitor) bind(id uint64) {
 // saveID writes idFile once the members have accepted this node's store.
 func (m *monitor) saveID() {
 	self, _ := m.node.Members().Find(m.node.Name())
-	if m.idFile == "" || m.idSaved || !agreement.Of(self).Usable {
+	current := binding{m.state.ID, m.state.Version}
+	if m.idFile == "" || m.saved == current || !agreement.Of(self).Usable {
 		return
 	}
-	err := disk.WriteFile(m.disk, m.idFile, fmt.Appendf(nil, "%016x\n", m.state.ID))
-	if m.idSaved = err == nil; err != nil {
+	if err := disk.WriteFile(m.disk, m.idFile, fmt.Appendf(nil, "%016x\n%d\n", current.id, current.version)); err != nil {
 		m.log.Warn().Err(err).Msg("cannot save the id of the store")
+		return
 	}
+	m.saved = current
 }
 
 func (m *monitor) observe(info store.Info, clock storeclient.Clock) {
+	m.state.Version = info.ClusterVersion
 	o := &observation{clock: clock}
 	if !info.Wall.IsZero() && !info.Resumed {
 		o.serverSkew = new(info.Wall.Sub(info.Now.Add(clock.Majority())))

@@ -43,3 +43,5 @@ func TestOperationsAtTheClosedGateShareAFailedCheck(t *testing.T) {
 		}
 	})
 }
+
+func (loneStorage) FailIfTooOld(int, error) {}

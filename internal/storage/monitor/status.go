@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
@@ -32,11 +33,13 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 	describeDowntime(ctx, s, status)
 	var r readings
 	var names []string
+	var supported []int
 	members := n.Members().Members // The ping may cause the removal of a silent one.
 	now := time.Now()
 	for _, reply := range ping(ctx, n) {
 		r = append(r, time.UnixMicro(reply.Time).Sub(now))
 		names = append(names, reply.Node)
+		supported = append(supported, reply.Supports)
 		if reply.Problem != "" && status.Cause != admin.Restoring {
 			status.Warnings = append(status.Warnings, notReady(reply))
 		}
@@ -49,6 +52,7 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 	}
 	if status.Problem == "" || status.Cause == admin.DiskFull {
 		status.Backups = describeBackups(ctx, n, s, names)
+		describeVersion(ctx, s, supported, status)
 	}
 	median, _, ok := r.bounds(0)
 	if !database.IsZero() {
@@ -127,14 +131,21 @@ func HandleInit(r rpc.Registrar, create func(ctx context.Context, forRestore boo
 	adminrpc.StoreInitForRestore.Handle(r, func(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) { return create(ctx, true) })
 }
 
-func initialize(ctx context.Context, s initializer, forRestore bool) error {
-	if !forRestore {
+func initialize(ctx context.Context, n *node.Node, s initializer, forRestore bool) error {
+	seeded, canSeed := s.(interface {
+		InitWith(context.Context, int, ...store.EntityID) error
+	})
+	switch {
+	case canSeed && forRestore: // That raises the version to its backup's.
+		return seeded.InitWith(ctx, clusterversion.Oldest, sysrecord.RestoreMarker.ID)
+	case canSeed:
+		version, err := SharedVersion(ctx, n)
+		if err != nil {
+			return err
+		}
+		return seeded.InitWith(ctx, version)
+	case !forRestore:
 		return s.Init(ctx)
-	}
-	if seeded, ok := s.(interface {
-		InitWith(context.Context, store.EntityID) error
-	}); ok {
-		return seeded.InitWith(ctx, sysrecord.RestoreMarker.ID)
 	}
 	return errors.New("this store cannot be created for a restore; run 'meshnode store init', and then 'meshnode store restore'")
 }
@@ -184,7 +195,7 @@ func serveAdmin(n *node.Node, storage Storage, c *storeclient.Client, backend st
 		if err := CheckUnbound(ctx, n); err != nil {
 			return nil, err
 		}
-		if err := initialize(ctx, s, forRestore); err != nil {
+		if err := initialize(ctx, n, s, forRestore); err != nil {
 			return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
 		}
 		return status(ctx, nil)

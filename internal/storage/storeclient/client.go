@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
@@ -142,7 +143,7 @@ func flatten(err error) error {
 		return errors.New(panics.UnboundedText(err))
 	}
 	cause := causes[causeOf(err)].err
-	for _, detail := range []error{store.ErrNoQuorum, store.ErrIncompatible, store.ErrNotInitialized} {
+	for _, detail := range []error{store.ErrNoQuorum, store.ErrIncompatible, store.ErrNotInitialized, clusterversion.ErrTooOld} {
 		if errors.Is(err, detail) {
 			cause = errors.Join(cause, detail)
 		}

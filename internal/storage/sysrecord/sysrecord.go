@@ -37,7 +37,8 @@ const jobKind = "mesh.job"
 
 // The records with a fixed id. Of must list each.
 var (
-	// Origin exists only in backups. Its state is the id of their store, and its version their store time.
+	// Origin exists only in backups. Its state is the id of their store, its version their store time, and its schema their
+	// cluster version.
 	Origin = Record{store.EntityID{Kind: "mesh.store"}, Include, Keep}
 	// Clock is a storeclient.Clock. A restore adjusts the store's own, so that the backup's delays go on.
 	Clock = Record{store.EntityID{Kind: "mesh.clock"}, Include, Keep}

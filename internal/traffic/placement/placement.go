@@ -103,7 +103,8 @@ func (p Plan) Router(canaries []string, percent int) router.Plan {
 	return plan
 }
 
-// Record is one value of a register. Only the field of its Kind is set. It is immutable.
+// Record is one value of a register. Only the field of its Kind is set. It is immutable. Members pass
+// it on, and would drop an unknown field, so add a kind instead.
 type Record struct {
 	Kind    string `json:"kind"`
 	Service string `json:"service,omitempty"` // empty for KindPause
@@ -178,6 +179,9 @@ func (s Set) Merge(records ...Record) (Set, error) {
 	next := Set{map[register]entry{}, s.digest}
 	maps.Copy(next.entries, s.entries)
 	for _, r := range records {
+		if r.Kind != KindPlan && r.Kind != KindRollout && r.Kind != KindPause { // A newer release has written it.
+			continue
+		}
 		if err := r.check(); err != nil {
 			return s, err
 		}

@@ -3,6 +3,7 @@ package builtin
 
 import (
 	"context"
+	"github.com/meshnode/meshnode/internal/node/upgrade"
 	"slices"
 	"strings"
 	"time"
@@ -71,6 +72,7 @@ func Register(ctx context.Context, cfg Config) {
 	admin.SetWeight.Handle(srv, s.setWeight)
 	admin.Evict.Handle(srv, s.evict)
 	forget.Handle(srv, s.forget)
+	upgrade.Cluster{Caller: cfg.Caller, Self: cfg.Name}.Serve(srv)
 	keyring.Method.Handle(srv, s.stepKeyring)
 	adminrpc.Methods.Handle(srv, func(_ context.Context, req *adminrpc.MethodsRequest) (*adminrpc.MethodsReply, error) {
 		if spec := srv.Spec(req.Describe); spec != nil {

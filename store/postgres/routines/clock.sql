@@ -135,3 +135,10 @@ CREATE OR REPLACE FUNCTION meshnode.wal_position() RETURNS bytea LANGUAGE sql AS
       || pg_lsn_send(pg_current_wal_insert_lsn())
   END
 $$;
+
+-- Returns the schema version of the active cluster version.
+CREATE OR REPLACE FUNCTION meshnode.active_version(client bigint) RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+  PERFORM meshnode.check_call(client);
+  RETURN (SELECT oldest_client FROM meshnode.migrations ORDER BY version DESC LIMIT 1);
+END $$;

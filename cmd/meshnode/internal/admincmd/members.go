@@ -1,5 +1,5 @@
 // Package admincmd implements the commands that maintain a running cluster: drain, uncordon, weight,
-// evict, rollout, rebalance, keys, policy and user.
+// evict, upgrade, rollout, rebalance, keys, policy and user.
 package admincmd
 
 import (
@@ -16,7 +16,7 @@ import (
 )
 
 func Commands(a *cli.App) []*cobra.Command {
-	return []*cobra.Command{newDrain(a), newUncordon(a), newWeight(a), newEvict(a), newRollout(a), newRebalance(a), newKeys(a), newPolicy(a), newUser(a), newPause(a), newResume(a)}
+	return []*cobra.Command{newDrain(a), newUncordon(a), newWeight(a), newEvict(a), newUpgrade(a), newRollout(a), newRebalance(a), newKeys(a), newPolicy(a), newUser(a), newPause(a), newResume(a)}
 }
 
 // memberCommand adds the action and common flags to a command whose first argument names a member.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/node"
 )
@@ -21,6 +22,7 @@ type VersionInfo struct {
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
 	Protocol int    `json:"protocol"`
+	Supports int    `json:"supports"` // the newest cluster version
 }
 
 func newVersion(a *App) *cobra.Command {
@@ -34,7 +36,7 @@ protocol. All nodes of a cluster must use the same protocol version.`,
 		Args: NoArgs,
 		RunE: Action(func(context.Context, *cobra.Command, []string) error {
 			v := Version()
-			return a.Print(v, fmt.Sprintf("meshnode %s (%s, %s), protocol %d", v.Version, v.Go, v.Platform, v.Protocol))
+			return a.Print(v, fmt.Sprintf("meshnode %s (%s, %s), protocol %d, cluster versions up to %d", v.Version, v.Go, v.Platform, v.Protocol, v.Supports))
 		}),
 	}
 	a.OutputFlag(cmd)
@@ -44,7 +46,7 @@ protocol. All nodes of a cluster must use the same protocol version.`,
 func Version() VersionInfo {
 	v := VersionInfo{
 		Version: version.String(), Go: runtime.Version(),
-		Platform: runtime.GOOS + "/" + runtime.GOARCH, Protocol: node.Protocol,
+		Platform: runtime.GOOS + "/" + runtime.GOARCH, Protocol: node.Protocol, Supports: clusterversion.Newest,
 	}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

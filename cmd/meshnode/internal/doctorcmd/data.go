@@ -36,6 +36,9 @@ func (f *facts) checkStore(c *check) {
 	case s.Replicas > 1 && s.Tolerates < 1:
 		c.add(failed, "the store has too few healthy copies to survive another failure", "repair the copies at risk, or add a node with a data-dir")
 	}
+	if s.Unfinalized {
+		c.add(warning, fmt.Sprintf("the upgrade is not finalized: the cluster version is still %d", s.ClusterVersion), "once you will not roll back, run 'meshnode upgrade finalize'")
+	}
 	for _, w := range s.Warnings {
 		if w.Type != admin.MemberSilent { // checkMembers reports that
 			c.add(failed, w.Text, storeFix(w.Type))

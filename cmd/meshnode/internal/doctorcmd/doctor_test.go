@@ -72,6 +72,7 @@ func TestEachProblemIsFoundWithItsFix(t *testing.T) {
 		{"listeners", warning, "http-cert", func(_ *facts, m *member) { m.info.Listeners[0].Encrypted = false }},
 		{"store", failed, "one copy", func(f *facts, _ *member) { f.store.reply.Replicas = 1 }},
 		{"store", failed, "too few", func(f *facts, _ *member) { f.store.reply.Tolerates = 0 }},
+		{"store", warning, "upgrade finalize", func(f *facts, _ *member) { f.store.reply.Unfinalized = true }},
 		{"store", failed, "confirm-time", func(f *facts, _ *member) { f.store.reply.Warnings = []admin.Warning{{Type: admin.ClocksUnconfirmed}} }},
 		{"store", unknown, "timeout", func(f *facts, _ *member) { f.store = answer[admin.StoreStatusReply]{err: timeout} }},
 		{"backups", unknown, "unavailable", func(f *facts, _ *member) { f.store.reply.Problem = "no leader" }},

@@ -10,9 +10,12 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/datadir"
+	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 )
+
+const storeIDFile = "store-id"
 
 type peerStore struct {
 	dir   *datadir.Dir
@@ -28,6 +31,9 @@ func (s *peerStore) String() string { return s.dir.PeersFile() }
 // openDataDir opens --data-dir and sets the node name, cluster name and peer store in cfg from it.
 // clusterSet reports whether --cluster was given. The caller must close the directory.
 func openDataDir(path string, cfg *node.Config, clusterSet bool) (*datadir.Dir, error) {
+	if err := monitor.CheckIDFile(filepath.Join(path, storeIDFile)); err != nil {
+		return nil, fmt.Errorf("data directory %s: %w", path, err)
+	}
 	want := datadir.Config{Path: path, Name: cfg.Name, DefaultCluster: cfg.Cluster, Check: member.CheckNames}
 	if clusterSet {
 		want.Cluster = cfg.Cluster

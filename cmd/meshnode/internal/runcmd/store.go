@@ -121,7 +121,7 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 	var closeBackend func()
 	var idFile string
 	if dataDir != "" {
-		idFile = filepath.Join(dataDir, "store-id")
+		idFile = filepath.Join(dataDir, storeIDFile)
 	}
 	switch f.url {
 	case "":

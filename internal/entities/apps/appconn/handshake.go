@@ -57,9 +57,9 @@ func (c *conn) acceptHello(h *hello) error {
 	c.pool.used.Store(true)
 
 	c.worker = h.Worker
-	if h.Protocol != protocol {
+	if h.Protocol < protocol { // A newer SDK adapts to the protocol in the welcome.
 		return c.violation(unsupportedProtocol,
-			"the app's SDK uses protocol %d, and this node %d; upgrade the older one", h.Protocol, protocol)
+			"the app's SDK uses protocol %d, and this node %d; upgrade the SDK", h.Protocol, protocol)
 	}
 
 	kinds, err := appproto.ParseManifest(fmt.Appendf(nil, `{"kinds":%s}`, h.Kinds))

@@ -119,8 +119,8 @@ func (c *conn) control(text []byte) error {
 	case line.Late != nil:
 		late := line.Late
 		_ = c.violation(lateEffect, "%.128s for key %.128q: %.500s", late.Method, late.Key, late.Detail)
-	default:
-		return c.violation(invalidLine, `%.64q: want a call's "id", a list in "started", "pong", "drain" or "late"`, text)
+	default: // It may be from a newer SDK.
+		_ = c.violation(invalidLine, `%.64q: want a call's "id", a list in "started", "pong", "drain" or "late"`, text)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ import (
 
 // Method returns the built-in method of a kind. Call it with the entity's key.
 func Method(kind string) rpc.Method[Request, Outcome] {
-	return rpc.NewMethod[Request, Outcome](kind+"."+entityrpc.ImportName, rpc.Requires(rpc.RoleAdmin), rpc.MethodTimeout(30*time.Second))
+	return rpc.NewMethod[Request, Outcome](kind+"."+entityrpc.ImportName, rpc.Strict(), rpc.Requires(rpc.RoleAdmin), rpc.MethodTimeout(30*time.Second))
 }
 
 // Request is a part of an entity.

@@ -21,13 +21,13 @@ import (
 // The methods of a node with a store.
 var (
 	// Kinds reads all entities, and returns their number for each kind.
-	Kinds = rpc.NewMethod[struct{}, map[string]int]("mesh.StoreKinds", rpc.Idempotent(), rpc.MethodTimeout(time.Hour), rpc.Requires(rpc.RoleAdmin))
+	Kinds = rpc.NewMethod[struct{}, map[string]int]("mesh.StoreKinds", rpc.Strict(), rpc.Idempotent(), rpc.MethodTimeout(time.Hour), rpc.Requires(rpc.RoleAdmin))
 	// List is entityrpc.List.
-	List = rpc.NewMethod[Selection, entityrpc.Page]("mesh.StoreList", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
+	List = rpc.NewMethod[Selection, entityrpc.Page]("mesh.StoreList", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 	// Drop takes one request, and sends the running totals.
-	Drop = rpc.NewStream[DropRequest, Dropped]("mesh.StoreDropKind", rpc.Requires(rpc.RoleAdmin))
+	Drop = rpc.NewStream[DropRequest, Dropped]("mesh.StoreDropKind", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 
-	exportStream = rpc.NewStream[Selection, backup.Chunk]("mesh.StoreExportKind", rpc.Requires(rpc.RoleAdmin))
+	exportStream = rpc.NewStream[Selection, backup.Chunk]("mesh.StoreExportKind", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 )
 
 // Selection selects entities. Only List uses From and Limit.

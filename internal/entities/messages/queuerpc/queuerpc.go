@@ -42,11 +42,11 @@ func Declare[Message, Query, Page, Status any]() Methods[Message, Query, Page, S
 	return Methods[Message, Query, Page, Status]{
 		Add:    rpc.NewMethod[messages.Message, struct{}](Service+".Add", rpc.Idempotent()),
 		Show:   rpc.NewMethod[messages.Ref, Message](Service+".Show", rpc.Idempotent(), read),
-		List:   rpc.NewMethod[Query, Page](Service+".List", rpc.Idempotent(), read),
+		List:   rpc.NewMethod[Query, Page](Service+".List", rpc.Strict(), rpc.Idempotent(), read),
 		Status: rpc.NewMethod[struct{}, Status](Service+".Status", rpc.Idempotent(), read),
-		Cancel: rpc.NewMethod[messages.Ref, Message](Service+".Cancel", admin),
-		Retry:  rpc.NewMethod[messages.Ref, Message](Service+".Retry", admin),
-		Drop:   rpc.NewMethod[messages.Ref, Message](Service+".Drop", admin),
+		Cancel: rpc.NewMethod[messages.Ref, Message](Service+".Cancel", rpc.Strict(), admin),
+		Retry:  rpc.NewMethod[messages.Ref, Message](Service+".Retry", rpc.Strict(), admin),
+		Drop:   rpc.NewMethod[messages.Ref, Message](Service+".Drop", rpc.Strict(), admin),
 	}
 }
 

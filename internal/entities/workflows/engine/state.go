@@ -2,11 +2,13 @@ package engine
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"strconv"
 
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/codec/record"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
@@ -52,7 +54,11 @@ type state struct {
 	// Ticket is set from when the run is queued until it ends.
 	Ticket        *limiter.Ticket `json:"ticket,omitempty"`
 	AncestorSlots []slot          `json:"ancestor_slots,omitempty"`
+
+	CancelItem int64 `json:"cancel_item,omitempty"` // only release 0.2 has used it
 }
+
+var decodeState = record.Decoder[state]()
 
 // txn is one invocation of a handler on a run's entity. It keeps its first error, which fails the handler.
 type txn struct {
@@ -76,8 +82,13 @@ func (t *txn) begin(r *runtime.Run) error {
 	if limiter.IsSemaphore(r.Key()) {
 		return rpc.Errorf(rpc.InvalidArgument, "the id of a run cannot begin with %s", limiter.KeyPrefix)
 	}
-	if data := r.State().Data; data != nil && (rpc.Decode(data, &t.state) != nil || !t.exists() && t.Cron == "") {
-		return r.StateError(rpc.Errorf(rpc.FailedPrecondition, "is not that of a workflow; give the workflow a name that no kind has had"))
+	if data := r.State().Data; data != nil {
+		err := decodeState(data, &t.state)
+		if isDamaged := err != nil && !errors.Is(err, record.ErrNewer); isDamaged || !t.exists() && t.Cron == "" {
+			return r.StateError(rpc.Errorf(rpc.FailedPrecondition, "is not that of a workflow; give the workflow a name that no kind has had"))
+		} else if err != nil {
+			return err
+		}
 	}
 	t.before = t.state
 	return nil
@@ -123,6 +134,7 @@ func (t *txn) readJournal(cursor string) (entries []wf.Entry, next string) {
 	entries = make([]wf.Entry, len(page))
 	for i, row := range page {
 		t.check(rpc.Decode(row.Value, &entries[i]))
+		t.check(entries[i].CheckFormat())
 	}
 	return entries, next
 }

@@ -2,6 +2,7 @@ package limiter
 
 import (
 	"cmp"
+	"github.com/meshnode/meshnode/internal/codec/record"
 	"math"
 	"slices"
 	"strings"
@@ -59,7 +60,7 @@ func (l *Limiter) open(r *runtime.Run) (*semaphore, error) {
 	s := &semaphore{limiter: l, limit: l.current(), run: r, now: l.kind.Clock().Now().UnixMilli()}
 	s.Checked = s.now
 	if data := r.State().Data; data != nil {
-		return s, rpc.Decode(data, &s.state)
+		return s, decodeState(data, &s.state)
 	}
 	return s, nil
 }
@@ -211,3 +212,5 @@ func (s *semaphore) read(query func(*rows.Txn) ([]rows.Row, error)) (found []row
 func (s *semaphore) set(name, id string, value []byte) {
 	s.check(s.run.WriteRows(func(all *rows.Txn) error { return all.Set(name, id, value) }))
 }
+
+var decodeState = record.Decoder[state]()

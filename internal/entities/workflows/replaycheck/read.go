@@ -91,6 +91,9 @@ func (r *run) journal() (journal []wf.Entry, _ error) {
 		if data := r.entries[position]; len(data) == 0 || rpc.Decode(data, &e) != nil {
 			return nil, fmt.Errorf("entry %d is missing or invalid", position)
 		}
+		if err := e.CheckFormat(); err != nil {
+			return nil, err
+		}
 		journal = append(journal, e)
 	}
 	return journal, nil

@@ -2,6 +2,7 @@ package workflowrpc
 
 import (
 	"fmt"
+	"github.com/meshnode/meshnode/internal/codec/record"
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
@@ -154,4 +155,12 @@ func (f *Failure) Err() *rpc.Error {
 // Permanent reports whether the status says that a retry would fail in the same way.
 func (f *Failure) Permanent() bool {
 	return f.Status >= 400 && f.Status < httpstatus.ClientClosed && f.Status != 408 && f.Status != 421 && f.Status != 429
+}
+
+// CheckFormat fails if the entry starts a journal that this release cannot replay.
+func (e *Entry) CheckFormat() error {
+	if e.Format > Format {
+		return record.Newer(fmt.Sprint("a journal of format ", e.Format))
+	}
+	return nil
 }

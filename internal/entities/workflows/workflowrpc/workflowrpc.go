@@ -52,12 +52,12 @@ func Of(name string) Methods {
 	return Methods{
 		Start:   rpc.NewMethod[[]byte, Status](name+"Start", durable, method),
 		Signal:  rpc.NewMethod[Signal, Status](name+"Signal", durable, method),
-		Cancel:  rpc.NewMethod[Cancel, Status](name+"Cancel", durable, method),
-		Retry:   rpc.NewMethod[Retry, Status](name+"Retry", durable, method, admin),
+		Cancel:  rpc.NewMethod[Cancel, Status](name+"Cancel", rpc.Strict(), durable, method),
+		Retry:   rpc.NewMethod[Retry, Status](name+"Retry", rpc.Strict(), durable, method, admin),
 		Status:  rpc.NewMethod[struct{}, Status](name+"Status", durable, query, rpc.Unlimited()),
 		Result:  rpc.NewMethod[struct{}, []byte](name+"Result", durable, query, rpc.Unlimited(), rpc.MethodTimeout(30*time.Second)),
-		Journal: rpc.NewMethod[JournalRequest, []Entry](name+"Journal", durable, query, rpc.Unlimited(), admin),
-		Inbox:   rpc.NewMethod[InboxRequest, Inbox](name+"Inbox", durable, query, rpc.Unlimited(), admin),
+		Journal: rpc.NewMethod[JournalRequest, []Entry](name+"Journal", rpc.Strict(), durable, query, rpc.Unlimited(), admin),
+		Inbox:   rpc.NewMethod[InboxRequest, Inbox](name+"Inbox", rpc.Strict(), durable, query, rpc.Unlimited(), admin),
 	}
 }
 

@@ -50,6 +50,12 @@ export function Store() {
           {problem}
         </p>
       )}
+      {status?.unfinalized && (
+        <p class="problem" role="status">
+          The upgrade is not finalized. Once you will not roll back, run{" "}
+          <code>meshnode upgrade finalize</code>.
+        </p>
+      )}
       {status?.warnings?.map((w) => (
         <p key={w.text} class="problem" role="alert" data-store-warning>
           {w.text}

@@ -215,6 +215,7 @@ export interface StoreStatus {
   leader?: string;
   term: number;
   problem?: string;
+  unfinalized?: boolean;
   warnings?: { type: string; node?: string; text: string }[];
   skew_seconds: number;
   skew_of?: string;

@@ -1,9 +1,9 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,24 +11,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
-)
-
-// Errors of Execute and Snapshot. The exported ones prove that the request had no effect.
-var (
-	// ErrNotLeader means that the replica does not lead the group, or has dropped the request. Retry
-	// at the leader.
-	ErrNotLeader = errors.New("the replica is not the leader")
-	// ErrTooFewVoters means that Config.Replicas voters have not existed yet.
-	ErrTooFewVoters = errors.New("the store has too few voters")
-	// ErrFull means that a transaction of the request would grow a store whose disks are nearly full.
-	ErrFull = fmt.Errorf("%w: the disks of its voters are nearly full; delete entities, or grow the volumes",
-		store.ErrFull)
-	// ErrSplit means that the disks are too full for so many transactions in one entry. Send fewer at once.
-	ErrSplit       = errors.New("the batch is too large for a full store")
-	errInterrupted = errors.New("the replica stopped following the log before the outcome was known")
 )
 
 // A proposal's entry holds: u64 number of the call, u64 time, the request. A call is identified by
@@ -70,6 +54,7 @@ type call struct {
 	// snapshot replaces data in a call of Snapshot. It runs on the replica's goroutine.
 	snapshot func() error
 	witness  Witness // of a read
+	format   int     // the newest that its sender supports
 	grows    bool    // see state.Grows
 	bulk     int     // about the bytes that it writes, if it is part of a large write or of reclaiming; otherwise 0
 
@@ -100,6 +85,8 @@ type calls struct {
 	proposed []*call
 	// reads wait for their read index, and then until that is applied.
 	reads []*call
+	// upgrade is the format of the latest Upgrade that this replica has proposed as the current leader.
+	upgrade int
 	// number is the latest that was assigned.
 	number uint64
 }
@@ -125,11 +112,14 @@ func (c *calls) dropCanceled() {
 
 // Execute executes an encoded state.Request linearizably, and returns the encoded reply. It does not
 // retain request.
-func (r *Replica) Execute(ctx context.Context, request []byte, w Witness) ([]byte, error) {
-	c := &call{ctx: ctx}
+func (r *Replica) Execute(ctx context.Context, request []byte, from Sender) ([]byte, error) {
+	c := &call{ctx: ctx, format: cmp.Or(from.Format, r.cfg.Format)}
+	if state.UpgradeOf(request) > r.cfg.Format { // Applying it would stop this replica.
+		return nil, state.ErrMalformed
+	}
 	op := state.OpOf(request)
 	if op.IsRead() {
-		c.witness = w
+		c.witness = from.Witness
 	}
 	if !op.IsRead() || op == state.Check {
 		var err error
@@ -159,7 +149,7 @@ func (r *Replica) Execute(ctx context.Context, request []byte, w Witness) ([]byt
 const maxEntry = 3 * state.PieceBytes
 
 func (r *Replica) call(ctx context.Context, req *state.Request) (state.Reply, error) {
-	reply, err := r.Execute(ctx, req.Encode(), Witness{})
+	reply, err := r.Execute(ctx, req.Encode(), Sender{})
 	if err != nil {
 		return state.Reply{}, err
 	}
@@ -170,7 +160,7 @@ func (r *Replica) call(ctx context.Context, req *state.Request) (state.Reply, er
 // the caller must ensure.
 func (r *Replica) Snapshot(ctx context.Context) (*kv.Snapshot, error) {
 	var snapshot *kv.Snapshot
-	_, err := r.await(&call{ctx: ctx, snapshot: func() (err error) {
+	_, err := r.await(&call{ctx: ctx, format: r.cfg.Format, snapshot: func() (err error) {
 		snapshot, err = r.machine.DB.Snapshot(r.now())
 		if err == nil {
 			context.AfterFunc(ctx, snapshot.Close)
@@ -232,6 +222,10 @@ func (r *Replica) dispatch() {
 		r.calls.queued = r.calls.queued[1:]
 		switch {
 		case c.ctx.Err() != nil: // the caller no longer waits
+		case c.format < r.machine.Format:
+			c.finish(nil, ErrTooOld)
+		case c.format < r.calls.upgrade: // Its retry learns the outcome.
+			c.finish(nil, ErrNotLeader)
 		case err != nil:
 			c.finish(nil, err)
 		case !writes && allApplied && r.formsMajority(c.witness, status.GetTerm()):
@@ -260,6 +254,7 @@ func (r *Replica) dispatch() {
 // stamp adds a write to proposed, gives it its number and its time, and returns its entry.
 func (c *calls) stamp(write *call, term uint64, now int64) *raftpb.Entry {
 	c.number++
+	c.upgrade = max(c.upgrade, state.UpgradeOf(write.request()))
 	write.term = term
 	write.number = c.number
 	binary.LittleEndian.PutUint64(write.data, write.number)
@@ -337,7 +332,7 @@ func (r *Replica) read(c *call) {
 	case c.snapshot != nil:
 		c.finish(nil, c.snapshot())
 	case state.OpOf(c.request()) == state.Info:
-		c.finish((&state.Reply{Now: time.UnixMicro(now), Resumed: !exact}).Encode(), nil)
+		c.finish((&state.Reply{Now: time.UnixMicro(now), Resumed: !exact, Format: max(r.machine.Format, state.BaseFormat)}).Encode(), nil)
 	case err != nil:
 		c.finish(nil, err)
 	case writes: // A message has become deliverable meanwhile, so the call must be proposed after all.

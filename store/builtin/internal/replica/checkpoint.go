@@ -229,7 +229,7 @@ func (r *Replica) entries(lo, hi uint64) []*raftpb.Entry {
 // truncateLog replaces the log by one without the saved entries.
 func (r *Replica) truncateLog() error {
 	_ = r.log.Close() // it is synced, and Windows cannot replace an open file
-	log, err := createLog(r.cfg, logHead{Identity: r.id, Base: r.saved}, r.hard, r.entries(r.saved+1, r.lastIndex()))
+	log, err := createLog(r.cfg, logHead{Identity: r.id, Base: r.saved, Format: r.machine.Format}, r.hard, r.entries(r.saved+1, r.lastIndex()))
 	if err == nil {
 		r.log = log
 	}

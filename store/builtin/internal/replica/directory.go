@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/meshnode/meshnode/internal/storage/disk"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 	"github.com/meshnode/meshnode/store/builtin/internal/redo"
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
@@ -63,6 +62,8 @@ type logHead struct {
 	Node string `json:"node"`
 	// Base is the index that precedes the entries. The state must have applied it.
 	Base uint64 `json:"base"`
+	// Format is state.Counters.Format, for Peek.
+	Format int `json:"format,omitempty"`
 	// Bootstrapping is set by Bootstrap: Open must make this replica the only voter before it runs.
 	Bootstrapping bool `json:"bootstrapping,omitempty"`
 }
@@ -147,7 +148,7 @@ func Retire(cfg *Config, by Group) error {
 }
 
 // Peek returns the latest group that the directory knows, without verifying its state. The group is zero
-// if the directory is empty or the log is unreadable. It fails only with redo.ErrFormat.
+// if the directory is empty or the log is unreadable. It fails only with redo.ErrFormat or state.ErrUnreadable.
 func Peek(cfg *Config) (Group, error) {
 	group, err := peekLog(cfg)
 	if text, missing := disk.ReadFile(cfg.FS, cfg.path(retiredFile)); missing == nil {
@@ -162,8 +163,13 @@ func peekLog(cfg *Config) (Group, error) {
 		return Group{}, err
 	}
 	var c contents
-	_ = c.parse(log.Records[:min(len(log.Records), 1)]) // Open reports any damage
-	return c.head.Group, nil
+	_ = c.parse(log.Records) // Open reports any damage
+	needs := state.Counters{Format: c.head.Format}
+	for _, e := range c.entries {
+		p, _ := parseProposal(e)
+		needs.Format = max(needs.Format, state.UpgradeOf(p.request))
+	}
+	return c.head.Group, needs.CheckFormat(cfg.Format)
 }
 
 func (c *contents) parse(records [][]byte) error {
@@ -254,16 +260,16 @@ func Join(cfg *Config, id Identity) error {
 // Bootstrap atomically assigns the directory to the only voter of a new group. The group starts with
 // the directory's data, including entries not known to be committed, which may have been acknowledged.
 // An empty directory starts with the transactions in first.
-func Bootstrap(cfg *Config, id Identity, first ...store.Txn) error {
+func Bootstrap(cfg *Config, id Identity, first ...state.Request) error {
 	c, err := load(cfg)
 	switch {
 	case errors.Is(err, ErrEmpty):
 		c = &contents{hard: new(raftpb.HardState)}
-		if len(first) > 0 {
+		for i, req := range first {
 			now, _ := cfg.Clock.Now()
-			write := &call{data: append(make([]byte, proposalHeader), (&state.Request{Op: state.Commit, Txns: first}).Encode()...)}
+			write := &call{data: append(make([]byte, proposalHeader), req.Encode()...)}
 			c.entries = append(c.entries, new(calls).stamp(write, 0, now))
-			c.entries[0].Index = new(uint64(1))
+			c.entries[i].Index = new(uint64(i + 1))
 		}
 	case c == nil:
 		return err

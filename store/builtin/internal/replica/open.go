@@ -98,6 +98,7 @@ func start(cfg *Config, c *contents) (r *Replica, err error) {
 	if err != nil {
 		return nil, err
 	}
+	c.head.Format = c.applied.Format
 	r.log, err = createLog(cfg, c.head, c.hard, c.entries)
 	return r, err
 }

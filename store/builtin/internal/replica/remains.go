@@ -28,6 +28,7 @@ type Position struct {
 	Last      uint64 // the last entry in the log, which exceeds Applied if an entry needs a damaged item
 	LogLost   bool   // the log is damaged, so there may have been later entries
 	Now       int64  // store time at Applied
+	Format    int    // see state.Counters
 	Unlocated bool   // see kv.ErrDigest
 	Unproven  bool   // see kv.Damage
 }
@@ -74,5 +75,6 @@ func OpenRemains(cfg *Config) (*Remains, error) {
 	}
 	p.Committed = p.Applied <= c.hard.GetCommit()
 	p.Now = machine.Now
+	p.Format = max(machine.Format, c.head.Format, state.BaseFormat)
 	return &Remains{DB: db, Position: p}, nil
 }

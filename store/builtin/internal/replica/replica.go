@@ -286,6 +286,7 @@ func (r *Replica) setLeading(leading bool) {
 	case !leading && r.isLeading():
 		r.cancelLeader()
 		r.cancelLeader = nil
+		r.calls.upgrade = 0
 		finishAll(&r.calls.reads, ErrNotLeader)
 		r.cfg.Log.Info().Msg("this node no longer leads the store")
 	}

@@ -22,7 +22,7 @@ type rotation struct {
 
 // newRotation returns the rotation for a checkpoint that begins now.
 func (r *Replica) newRotation() *rotation {
-	head := logHead{Identity: r.id, Node: r.cfg.Node, Base: r.applied.Applied}
+	head := logHead{Identity: r.id, Node: r.cfg.Node, Base: r.applied.Applied, Format: r.machine.Format}
 	return &rotation{pending: [][]byte{mustMarshal(head), logRecord(r.hard, r.entries(head.Base+1, r.lastIndex()))}}
 }
 

@@ -1,5 +1,11 @@
 package replica
 
+// Sender describes the node that has made a request. The zero value is this replica's own.
+type Sender struct {
+	Witness
+	Format int // the newest that it supports
+}
+
 // Witness says that a replica was still in a term after a read had begun. The zero value says nothing.
 //
 // Before a leader answers a read, it must know that no later leader has committed anything. Raft asks a majority with

@@ -1,11 +1,11 @@
 package state
 
 import (
-	"errors"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -53,30 +53,42 @@ func (op Op) format() int {
 
 // Format is the newest format of log entries and records that this version reads.
 //
-// To change a layout or the effect of an operation, raise Format, and use the change only where
-// Counters.Format has reached it. The leader raises that once all replicas support it. Its Upgrade entry
+// Each cluster version has one. Use a new layout or effect only where Counters.Format has reached it. The Upgrade entry
 // precedes all that need the new format, so an older replica stops there.
-const Format = formatKinds
+const Format = FormatOffset + clusterversion.Newest
 
-// BaseFormat is the format that all members with this node.Protocol support. It needs no Upgrade entry, and
-// so does not wait for a replica that is down: the first Commit or Claim raises the store to it.
+// FormatOffset is how far a format is above its cluster version.
+const FormatOffset = BaseFormat - clusterversion.Oldest
+
+// BaseFormat needs no Upgrade entry: the first Commit or Claim raises the store to it.
 const BaseFormat = formatKinds
 
-// ErrUnreadable means that a log entry or a snapshot needs a newer version of meshnode.
-var ErrUnreadable = errors.New("the store has data that this version cannot read")
+// ErrUnreadable means that the store, a log entry or a snapshot needs a newer version of meshnode.
+var ErrUnreadable = clusterversion.ErrTooOld
+
+// UpgradeOf returns the format of an encoded Upgrade, and 0 for other requests.
+func UpgradeOf(request []byte) int {
+	if OpOf(request) != Upgrade {
+		return 0
+	}
+	req, _ := decode(request, (*coder).request)
+	return req.Format
+}
 
 // IsRead reports whether the operation never changes the state.
 func (op Op) IsRead() bool {
-	return op != Commit && op != Claim && op != WritePiece && op != EraseResults && !op.IsInternal()
+	return op != Commit && op != Claim && op != WritePiece && op != EraseResults && op != Upgrade && !op.IsInternal()
 }
 
 // IsRepeatable reports whether a request may be sent again when its outcome is unknown.
-func (op Op) IsRepeatable() bool { return op.IsRead() || op == WritePiece || op == EraseResults }
+func (op Op) IsRepeatable() bool {
+	return op.IsRead() || op == WritePiece || op == EraseResults || op == Upgrade
+}
 
 // IsInternal reports whether the leader must reject the operation from another node.
 func (op Op) IsInternal() bool {
 	outdated := op == commitFormat1 || op == commitFormat2 || op == claimFormat2
-	return op == Upgrade || op == Reclaim || op == CommitUpload || outdated
+	return op == Reclaim || op == CommitUpload || outdated
 }
 
 // OpOf returns the operation of an encoded request, or 0 if it is empty.
@@ -209,6 +221,7 @@ type Reply struct {
 	Cursor   string          // Claim
 	Backlog  store.Backlog   // without Now
 	Resumed  bool            // Info
+	Format   int             // Info
 	Matches  store.Matches
 	More     bool       // Reclaim: garbage remains
 	States   []StateRef // Load: the states that exceed PieceBytes
@@ -240,6 +253,7 @@ func (c *coder) reply(r *Reply) {
 	text(c, &r.Cursor)
 	c.backlog(&r.Backlog)
 	c.bool(&r.Resumed)
+	number(c, &r.Format)
 	list(c, &r.Matches.Page, (*coder).match)
 	c.bool(&r.Matches.Incomplete)
 	c.bool(&r.More)

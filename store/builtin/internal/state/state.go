@@ -30,6 +30,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 )
@@ -125,11 +126,7 @@ func (m *Machine) Try(request []byte, now int64, avoid []kv.Gap) error {
 
 // CheckFormat fails with ErrUnreadable if the state needs a newer format than the supported one.
 func (c *Counters) CheckFormat(supported int) error {
-	if c.Format > supported {
-		return fmt.Errorf("%w: it has format %d, but this node supports %d; upgrade meshnode",
-			ErrUnreadable, c.Format, supported)
-	}
-	return nil
+	return clusterversion.Check(c.Format-FormatOffset, supported-FormatOffset)
 }
 
 // Query executes a request without changing anything. A Claim returns no messages.

@@ -320,7 +320,9 @@ func decodeOutcome(b []byte) (outcome backend.Outcome, ok bool) {
 		err := rpc.Decode(body, &stored)
 		return backend.Outcome{Err: failure.Failure(stored).RPCError()}, err == nil
 	}
-	return backend.Outcome{}, false
+	// Unlike damage, this can be retried, on a node with a newer release.
+	return backend.Outcome{Err: rpc.Errorf(rpc.Unavailable, "the call was executed before, but its stored result has the format %d, "+
+		"which needs a newer release of meshnode", b[0]).After(time.Second)}, true
 }
 
 func damagedResult(c *backend.Call) backend.Outcome {

@@ -32,15 +32,16 @@ func (b *Backend) export(partition uint32, w io.Writer) (err error) {
 	if sh.takeovers > 0 {
 		return errBusy
 	}
-	var buf []byte
+	buf := []byte{exportFormat} // An empty partition has no bytes.
 	for _, e := range sh.entities {
 		e.exported = e.pins > 0 // only after the drain timeout
 		if e.state.Data == nil {
 			continue
 		}
-		if buf, err = e.shareLocked().writeTo(w, buf[:0]); err != nil {
+		if buf, err = e.shareLocked().writeTo(w, buf); err != nil {
 			return err
 		}
+		buf = buf[:0]
 	}
 	return nil
 }
@@ -124,6 +125,10 @@ func (b *Backend) importPartition(a *node.Arrival) error {
 	return nil
 }
 
+// exportFormat precedes the records of a partition. A node refuses another, so that the sender keeps the state. A release
+// may write a new one only once the previous release reads it.
+const exportFormat = 1
+
 // record is an entity in a handoff. An exported partition is a sequence of records. Numbers are
 // varints, and the other fields are length-prefixed.
 //
@@ -174,7 +179,11 @@ func appendBytes[T string | []byte](b []byte, field T) []byte {
 
 // readRecords parses the output of export.
 func readRecords(export io.Reader) (records []record, err error) {
-	for in := (recordReader{from: bufio.NewReader(export)}); in.more(); {
+	in := recordReader{from: bufio.NewReader(export)}
+	if format, err := in.from.ReadByte(); err == nil && format != exportFormat {
+		return nil, fmt.Errorf("the entities have the format %d, which needs a newer release of meshnode", format)
+	}
+	for in.more() {
 		r := record{key: string(in.bytes()), state: backend.State{Data: in.bytes()}}
 		if encoded := in.bytes(); encoded != nil {
 			var ticks []tick

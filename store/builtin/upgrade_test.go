@@ -1,0 +1,110 @@
+package builtin_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/store/builtin"
+)
+
+const oldRelease, newRelease = clusterversion.Oldest, clusterversion.Oldest + 1
+
+// createOld creates a store among old nodes, and the new node "a".
+func (c *cluster) createOld(old ...string) {
+	c.serve = func(n *node.Node, s store.Store) {
+		entity.NewHost(n, entity.WithStore(s), entity.RememberStore(idFile))
+	}
+	c.versions.Store("a", newRelease)
+	for _, name := range old {
+		c.versions.Store(name, oldRelease)
+	}
+	c.create(append([]string{"a"}, old...)...)
+}
+
+func (c *cluster) install(release int, names ...string) {
+	for _, name := range names {
+		c.stop(name)
+		c.versions.Store(name, release)
+		c.start(name)
+		c.awaitHealthy()
+		c.verify(name)
+	}
+}
+
+func (c *cluster) finalize() error {
+	_, err := admin.UpgradeFinalize.Call(c.t.Context(), c.Node("a"), nil, rpc.Peer("a"))
+	return err
+}
+
+func TestVersionRisesOnlyOnFinalize(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		c.createOld("b", "c")
+		wantText(t, fmt.Sprint(c.finalize()), "version 2: b, c;")
+		c.install(newRelease, "b", "c")
+		time.Sleep(time.Minute)
+		if s := c.status("a"); s.ClusterVersion != oldRelease || !s.Unfinalized {
+			t.Fatalf("status: %+v", s)
+		}
+		c.install(oldRelease, "c")
+		c.install(newRelease, "c")
+		c.stop("c") // It is no member, but still a replica.
+		wantText(t, fmt.Sprint(c.finalize()), "version 2: c;")
+		c.start("c")
+		c.awaitHealthy()
+		if err, s := errors.Join(c.finalize(), c.finalize()), c.status("b"); err != nil || s.ClusterVersion != newRelease || s.Unfinalized {
+			t.Fatalf("%v; status: %+v", err, s)
+		}
+		for range 2 { // The version is first in an entry of the log, and then in its head.
+			c.stop("c")
+			before := c.copyOf("c")
+			c.versions.Store("c", oldRelease)
+			n, _ := node.New(c.Config("c"))
+			_, err := builtin.Open(n, c.cfg)
+			n.Close()
+			if !errors.Is(err, clusterversion.ErrTooOld) || !bytes.Equal(before.Get(logFile), c.disk("c").Get(logFile)) {
+				t.Errorf("an old release has changed the log, or opens it with: %v", err)
+			}
+			c.versions.Store("c", newRelease)
+			c.start("c")
+			saveAll()
+			c.install(newRelease, "c")
+		}
+	})
+}
+
+func TestStoreRefusesAnOldNodeThatWasCutOff(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		c.createOld("b", "c", "x")
+		c.install(newRelease, "b", "c")
+		c.serve = nil // So nothing stops it, and only the store can refuse it.
+		c.versions.Store("x2", oldRelease)
+		c.start("x2")
+		old := c.Node("x")
+		c.partition([]string{"x", "x2"}, []string{"a", "b", "c"})
+		time.Sleep(time.Minute)
+		wantText(t, fmt.Sprint(c.finalize()), "version 2: x, x2;")
+		for _, name := range []string{"x", "x2"} {
+			_, _ = admin.Evict.Call(t.Context(), c.Node("a"), &name)
+		}
+		if err := c.finalize(); err != nil {
+			t.Fatal(err)
+		}
+		c.Heal()
+		time.Sleep(2 * time.Minute)
+		_, claimErr := c.store("x2").Claim(t.Context(), store.ClaimRequest{Limit: 1})
+		for _, err := range []error{c.put("x2", "late", 0), claimErr, old.Run(t.Context())} {
+			if !errors.Is(err, clusterversion.ErrTooOld) {
+				t.Errorf("an old node gets: %v", err)
+			}
+		}
+	})
+}
