@@ -44,6 +44,9 @@ step mongodb            -     yes  'network mongodb'                    'entitie
 step mistakes           -     yes  'network postgres mongodb'           'wrong stores, wrong clocks, replaced machines and full disks'
 step backups            -     yes  seaweedfs                            'a restore from S3 after the loss of all nodes'
 step recovery           -     yes  network                              'the runbooks for a lost cluster or majority, full disks and damage'
+step rolling            -     yes  'node python network databases'      'upgrades from the baseline, rollbacks and finalization, under load'
+step api                -     yes  ''                                   'apidiff: the stable Go API is compatible with the baseline'
+step vulnerabilities    -     yes  ''                                   'govulncheck, which needs access to its database'
 step growth             -     yes  'node postgres mongodb'              'what operations read beside 100 times more data; watches and migrations'
 step metrics            -     yes  prometheus                           'the alerts and the dashboard against Prometheus'
 step traces             -     yes  ''                                   'export to the OpenTelemetry Collector'
@@ -123,6 +126,8 @@ run_mesh() { process_test -count "$(size 1 10)" ./tests/mesh; }
 run_chaos() { process_test -count "$(size 1 2)" ./tests/chaos; }
 run_linearizable() { process_test -parallel "$(size 2 1)" ./tests/linearizable; }
 run_joining() { process_test -parallel 4 ./tests/joining; }
+run_rolling() { process_test -parallel 1 ./tests/rolling; }
+run_vulnerabilities() { "$(go -C tools tool -n govulncheck)" ./...; }
 run_growth() { process_test -parallel 3 ./tests/growth; }
 run_endurance() { process_test -v -timeout 0 ./tests/endurance; }
 

@@ -38,6 +38,10 @@ const (
 	Salvaged WarningType = "salvaged"
 	// ScrubOverdue means that a copy has not been verified for two days, or could not be on request.
 	ScrubOverdue WarningType = "scrub_overdue"
+	// ReplicasDiverged means that copies of the built-in store have different contents after the same log entry.
+	ReplicasDiverged WarningType = "replicas_diverged"
+	// NotCompared means that some copy has missed the comparisons of two days, or one on request.
+	NotCompared WarningType = "not_compared"
 	// DiskFull means that a voter or the database lacks space.
 	DiskFull WarningType = "disk_full"
 	// ReadOnly means that the database rejects writes, as a standby does.

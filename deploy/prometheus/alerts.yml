@@ -221,6 +221,14 @@ groups:
           summary: 'The store directory of {{ $labels.instance }} is {{ $labels.condition }}.'
           description: 'The store lacks this copy until its disk works and it is rebuilt.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorereplicabroken
+      - alert: MeshnodeStoreComparisonFailed
+        expr: meshnode_raft_comparison_failed == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The copies of the store have diverged, or cannot be compared.'
+          description: '{{ $labels.detail }}'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorecomparisonfailed
       - alert: MeshnodeStoreScrubOverdue
         expr: meshnode_raft_scrub_age_seconds > 2 * 86400
         labels:

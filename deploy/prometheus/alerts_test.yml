@@ -575,3 +575,16 @@ tests:
               summary: 'The last good backup is 2h 10m 0s old.'
               description: 'A restore would lose all changes since then.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodebackupoverdue
+  - interval: 1m
+    input_series:
+      - series: 'meshnode_raft_comparison_failed{job="meshnode",instance="a",reason="replicas_diverged",detail="a, b against c"}'
+        values: '1x10'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: MeshnodeStoreComparisonFailed
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: a, severity: critical, reason: replicas_diverged, detail: 'a, b against c'}
+            exp_annotations:
+              summary: 'The copies of the store have diverged, or cannot be compared.'
+              description: 'a, b against c'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorecomparisonfailed

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -66,7 +67,30 @@ func (r *run) storeStatus() (status *admin.StoreStatusReply) {
 	return status
 }
 
+// compareReplicas ends a run that has a store. Only a voter that is down may miss the comparison.
+func (r *run) compareReplicas(ctx context.Context) {
+	if !r.hasStore || ctx.Err() != nil {
+		return
+	}
+	r.operate("compare the replicas", func(n *node.Node, here rpc.CallOption) error {
+		status, err := adminrpc.StoreVerify.Call(ctx, n, nil, here)
+		if err != nil {
+			return err
+		}
+		allHealthy := status.Problem == "" && !slices.ContainsFunc(status.Warnings, func(w admin.Warning) bool { return w.Type == admin.ReplicaAtRisk })
+		for _, w := range status.Warnings {
+			if w.Type == admin.ReplicasDiverged {
+				r.check.fail(invState, "%s", w.Text)
+			} else if w.Type == admin.NotCompared && allHealthy {
+				return errors.New(w.Text)
+			}
+		}
+		return nil
+	})
+}
+
 func (r *run) initStore() {
+	r.hasStore = true
 	r.operate("create the store", func(n *node.Node, here rpc.CallOption) error {
 		_, err := admin.StoreInit.Call(context.Background(), n, nil, here)
 		return err

@@ -58,6 +58,7 @@ func Run(s *scenario.Scenario, opts Options) (*scenario.Result, error) {
 }
 
 type run struct {
+	hasStore bool
 	scenario *scenario.Scenario
 	opts     *Options
 	plan     scenario.Plan
@@ -211,6 +212,7 @@ func (r *run) play(ctx context.Context) error {
 	if r.work.entities != nil {
 		r.work.entities.audit(ctx)
 	}
+	r.compareReplicas(ctx)
 	stopSampling()
 	r.virtual = r.now()
 	r.finalChecks()

@@ -159,6 +159,7 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 		inside.OnStop(s.leave)
 		inside.OnCordon(s.giveUpCopy)
 		s.workers.Go(s.manage)
+		s.workers.Go(s.compareDaily)
 	}
 	return s, nil
 }
@@ -194,6 +195,7 @@ func (s *Store) register() {
 	handleStreamForMembers(s, snapshotStream, s.serveSnapshot)
 	handleStreamForMembers(s, exportStream, s.serveExport)
 	handleStreamForMembers(s, walkStream, s.serveWalk)
+	handleStreamForMembers(s, digestStream, s.serveDigest)
 	admin.StoreStatus.Handle(s.node, s.serveStatus)
 	monitor.HandleInit(s.node, s.serveInit)
 	adminrpc.StoreVerify.Handle(s.node, s.serveVerify)

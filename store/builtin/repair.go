@@ -153,7 +153,13 @@ func (s *Store) onReplica(task func(*replica.Replica, context.Context) error) fu
 func (s *Store) serveVerify(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
 	v := s.surveyAll(ctx)
 	failed := s.scrub(ctx, v.config.Members)
+	compared := s.compareNow(ctx)
 	status, err := s.serveStatus(ctx, nil)
+	for _, w := range compared {
+		if !slices.Contains(status.Warnings, w) {
+			status.Warnings = append(status.Warnings, w)
+		}
+	}
 	for _, node := range slices.Sorted(maps.Keys(failed)) {
 		text := fmt.Sprintf("the copy on %s was not verified: %s", node, rpc.AsError(failed[node]).Message)
 		status.Warnings = append(status.Warnings, admin.Warning{Type: admin.ScrubOverdue, Node: node, Text: text})

@@ -63,6 +63,9 @@ func (s *Store) serveStatus(ctx context.Context, _ *struct{}) (*admin.StoreStatu
 		}
 		reply.Nodes = append(reply.Nodes, spare)
 	}
+	if v.leader() != nil {
+		reply.Warnings = append(reply.Warnings, s.savedWarnings(ctx)...)
+	}
 	monitor.Describe(ctx, s.node, s.storage, s, reply, time.Time{})
 	return reply, nil
 }

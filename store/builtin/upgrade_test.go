@@ -10,10 +10,12 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
+	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin"
+	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 )
 
 const oldRelease, newRelease = clusterversion.Oldest, clusterversion.Oldest + 1
@@ -105,6 +107,39 @@ func TestStoreRefusesAnOldNodeThatWasCutOff(t *testing.T) {
 			if !errors.Is(err, clusterversion.ErrTooOld) {
 				t.Errorf("an old node gets: %v", err)
 			}
+		}
+	})
+}
+
+func TestComparisonNamesADivergedReplicaUntilItIsReplaced(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		c.day = time.Minute
+		c.create("a", "b", "c", "x")
+		for i := range 40 { // several ranges
+			_ = c.put("x", fmt.Sprint("big-", i), 30<<10)
+		}
+		saveAll()
+		c.stop("c")
+		db, meta, err := kv.Open(c.disk("c"), stateFile)
+		if err != nil {
+			t.Fatal(err)
+		}
+		db.Put(kv.Item{Key: "e\x04cartalice", Value: []byte{1, 1, 0}}) // with a valid checksum
+		if err := errors.Join(db.Checkpoint(meta, 0), db.Close()); err != nil {
+			t.Fatal(err)
+		}
+		c.start("c")
+		time.Sleep(2 * c.day)
+		const divergence = `the copies differ in the entity cart "alice" (a, b against c)}`
+		wantText(t, fmt.Sprint(c.status("x").Warnings), divergence)
+
+		c.stop("c")
+		wantText(t, fmt.Sprint(c.scrub("x").Warnings), divergence, "not all copies were compared: c:")
+		c.setDisk("c", faulty.New())
+		c.start("c")
+		c.awaitHealthy()
+		if s := c.scrub("x"); len(s.Warnings) > 0 {
+			t.Errorf("after the replacement: %v", s.Warnings)
 		}
 	})
 }

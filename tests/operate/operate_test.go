@@ -59,16 +59,13 @@ type operated struct {
 	calls, failed, plainCalls, plainRuns, increments atomic.Int64
 }
 
-// previousCommit is an early one with the same node.Protocol. Move it forward whenever you raise that.
-const previousCommit = "327535c9f1c6b5d324c304deaca899f128a88eac"
-
 // A cluster under load gets new keys, certificates, tokens and a new policy. Each member is drained,
-// upgraded from previousCommit, and rolled back. In the short form, one member restarts twice instead.
+// upgraded from fixture.Baseline, and rolled back. In the short form, one member restarts twice instead.
 func TestOperateWithoutDowntime(t *testing.T) {
 	current := fixture.Meshnode(t)
 	previous := current
 	if testkit.Size(false, true) {
-		previous = fixture.Checkout(t, previousCommit) + "/meshnode"
+		previous = fixture.Checkout(t, fixture.Baseline) + "/meshnode"
 	}
 	o := startOperated(t, previous)
 	stop, began := o.load(testkit.Size(500, 2000)), time.Now()

@@ -14,7 +14,10 @@ const (
 	// Oldest is that of data from release 0.3.
 	Oldest = 1
 
-	Newest = Oldest
+	// ReplicaComparison lets the replicas of the built-in store compare their contents.
+	ReplicaComparison = 2
+
+	Newest = ReplicaComparison
 )
 
 // ErrTooOld means that this release does not support the active version. A node exits with it.

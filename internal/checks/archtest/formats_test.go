@@ -20,8 +20,8 @@ import (
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
 )
 
-// releasedVersion is the newest cluster version of the latest release. Only a release raises it.
-const releasedVersion = 0
+// releasedVersion is the newest cluster version of fixture.Baseline. Only a release raises it.
+const releasedVersion = 1
 
 // storesRecords matches the packages in which whatever is decoded counts as stored.
 var storesRecords = regexp.MustCompile(`/(store/(builtin|mongodb)|internal/storage|entities/(kernel|messages|workflows|maintenance/(job|transfer))|node/internal|autobackup|datadir)\b`)

@@ -52,6 +52,8 @@ var (
 	BackupFiles = Record{store.EntityID{Kind: jobKind, Key: "mesh.backup.files"}, Omit, Keep}
 	// BackupWriter says which cluster has written those files, because a copy of a database has the same records.
 	BackupWriter = Record{store.EntityID{Kind: jobKind, Key: "mesh.backup.writer"}, Omit, Keep}
+	// Comparison is the result of comparing the replicas of the built-in store. It needs clusterversion.ReplicaComparison.
+	Comparison = Record{store.EntityID{Kind: jobKind, Key: "mesh.comparison"}, Omit, Keep}
 	// Ancestry is a backup.Ancestry. Each restore writes it.
 	Ancestry = Record{store.EntityID{Kind: jobKind, Key: "mesh.ancestry"}, Include, Keep}
 )
@@ -63,7 +65,7 @@ func Migration(kind string) Record {
 
 // Of returns the record with an id, or false if the id is one of the application's.
 func Of(id store.EntityID) (Record, bool) {
-	for _, r := range []Record{Origin, Clock, RestoreMarker, Pauses, LastBackup, BackupFiles, BackupWriter, Ancestry} {
+	for _, r := range []Record{Origin, Clock, RestoreMarker, Pauses, LastBackup, BackupFiles, BackupWriter, Comparison, Ancestry} {
 		if r.ID == id {
 			return r, true
 		}

@@ -40,7 +40,8 @@ var FirstRelease = shop.Release{Number: 1, Schema: 1}
 // languages. The gateway and the outside world are in the test's process.
 type Deployment struct {
 	*fixture.Cluster
-	shops sync.Map // of *shop.Shop, by seed
+	commit string   // of the nodes' first binary, and of the SDKs; empty for this tree
+	shops  sync.Map // of *shop.Shop, by seed
 
 	mu     sync.Mutex
 	checks map[string]int
@@ -49,7 +50,12 @@ type Deployment struct {
 
 // Start starts the nodes and the gateway.
 func Start(t *testing.T, network *fixture.Network, store fixture.Store, flags ...string) *Deployment {
-	c := &Deployment{checks: map[string]int{}, failed: map[string]int{}}
+	return StartAt(t, "", network, store, flags...)
+}
+
+// StartAt is Start with the binary and the SDKs of a commit. Those nodes create the store, unless it exists.
+func StartAt(t *testing.T, commit string, network *fixture.Network, store fixture.Store, flags ...string) *Deployment {
+	c := &Deployment{commit: commit, checks: map[string]int{}, failed: map[string]int{}}
 	listener, err := net.Listen("tcp", fixture.TestIP+":0")
 	fixture.Must(t, err)
 	outside := &http.Server{Handler: http.HandlerFunc(c.perform), ReadHeaderTimeout: time.Minute}
@@ -66,12 +72,17 @@ func Start(t *testing.T, network *fixture.Network, store fixture.Store, flags ..
 		Flags:   append([]string{"--profile", "lan", "--insecure-http", "--policy", policy, "--rebalance"}, flags...),
 		Env:     []string{"GOMAXPROCS=", "SERVICE=http://" + listener.Addr().String()},
 	})
+	if commit != "" {
+		c.Binary = fixture.Checkout(t, commit) + "/meshnode"
+	}
 	for range size {
 		c.Add(FirstRelease)
 	}
 	c.AwaitConverged()
 	if store.IsBuiltin() {
 		c.InitStore()
+	} else if commit != "" {
+		c.Node(0).Await("store init", 0)
 	}
 	c.StartLocal(node.Config{Observer: true}, func() { fixture.Must(t, c.Local.SetPolicy(rule)) })
 	c.AwaitOwners("wallet")
@@ -165,7 +176,7 @@ func (c *Deployment) Servers() (names []string) {
 
 // Add implements shop.Cluster.
 func (c *Deployment) Add(r shop.Release) (name string, remove func()) {
-	app := fixture.SDKs[len(c.Nodes())%len(fixture.SDKs)].Command(c.T, "wallets/shop")
+	app := c.Command(fixture.SDKs[len(c.Nodes())%len(fixture.SDKs)], "wallets/shop")
 	n := c.AddWith(func(n *fixture.Node) {
 		n.App = app
 		c.setRelease(n, r)
@@ -174,6 +185,14 @@ func (c *Deployment) Add(r shop.Release) (name string, remove func()) {
 		leave(n)
 		c.Remove(n)
 	}
+}
+
+// Command is fixture.SDK.Command, with the deployment's version of the SDK.
+func (c *Deployment) Command(s fixture.SDK, program string) []string {
+	if c.commit == "" {
+		return s.Command(c.T, program)
+	}
+	return []string{"env", "PYTHONPATH=" + fixture.Checkout(c.T, c.commit) + "/sdk/python", s.Interpreter, filepath.Join(fixture.AppsAt(c.T, c.commit), program+s.Extension)}
 }
 
 func (c *Deployment) setRelease(n *fixture.Node, r shop.Release) {

@@ -70,7 +70,9 @@ func storeFix(warning admin.WarningType) string {
 		return "keep all data directories, and run 'meshnode store recover --force --to salvaged.backup', which stops the store"
 	case admin.Salvaged:
 		return "once the salvage has written its file, restart all nodes with new data directories, and run 'meshnode store init --nodes N --from FILE --continue-backups'"
-	case admin.ScrubOverdue:
+	case admin.ReplicasDiverged:
+		return "keep all data directories, and choose which copy to replace; see docs/how-to/recover.md"
+	case admin.ScrubOverdue, admin.NotCompared:
 		return "run 'meshnode store verify'"
 	case admin.StoreMismatch:
 		return "correct the settings or the version of that node, and restart it"

@@ -33,7 +33,7 @@ func (f *facts) checkMembers(c *check) {
 		case m.Serving == "cordoned":
 			c.add(warning, m.Name+" is drained, and owns no keys", "stop it, or run 'meshnode uncordon "+name+"'")
 		case !m.ping.Ready:
-			c.add(failed, m.Name+" is not ready: "+m.ping.Why, "wait if it is starting or stopping; otherwise see docs/how-to/fix-join.md")
+			c.add(failed, m.Name+" is not ready: "+m.ping.Why, "wait if it is starting or stopping; otherwise see docs/how-to/fix-mistakes.md")
 		case m.ping.Problem != "":
 			c.add(failed, m.Name+" is not ready: "+m.ping.Problem, "repair the store if that has failed too; otherwise see the node's log")
 		case m.ping.App != nil && !m.ping.App.Healthy:
@@ -184,7 +184,7 @@ func (f *facts) checkSettings(c *check) {
 		}
 		if path := m.info.UnusedKeyFile; path != "" {
 			c.add(failed, m.Name+" does not use the gossip key in "+path+", so a node that starts with it may be cut off",
-				"put the current key into the file; to change the key, see docs/how-to/rotate-keys.md")
+				"put the current key into the file; to change the key, see docs/how-to/secure.md")
 		}
 		if len(m.info.Pending) > 0 {
 			c.add(warning, m.Name+" has not applied its changed settings: "+strings.Join(m.info.Pending, ", "), "restart the nodes, one at a time")

@@ -43,7 +43,8 @@ does not answer or cannot use the store. It is also 1 if a scheduled backup is o
 const verifyLong = `Scrubs each replica of the built-in store now, as it does by itself once a day. Calls continue
 meanwhile. The output and the exit status are those of 'meshnode store status'.
 
-The leader rebuilds a damaged copy while the other voters form a whole majority.`
+The leader rebuilds a damaged copy while the other voters form a whole majority.
+From cluster version 2, the replicas also compare their contents.`
 
 const compactLong = `Rewrites the database of each replica of the built-in store without its free space, one
 after the other. Calls continue meanwhile. A replica without room for a second copy of its data

@@ -1018,3 +1018,34 @@
     - file: store/builtin/internal/state/salvage.go
       old: .Version == e.Version
       new: .Version <= e.Version
+
+- name: entry-without-its-gate
+  why: A new node commits a new kind of entry before the upgrade is finalized.
+  package: tests/rolling
+  test: TestShopUpgradesAndRollsBack
+  tags: process
+  reports: store verify
+  edits:
+    - file: store/builtin/compare.go
+      old: info.ClusterVersion < clusterversion.ReplicaComparison
+      new: info.ClusterVersion < clusterversion.Oldest
+
+- name: store-admits-old-nodes
+  why: The leader ignores which cluster version a sender supports.
+  package: store/builtin
+  test: TestStoreRefusesAnOldNodeThatWasCutOff
+  reports: an old node gets
+  edits:
+    - file: store/builtin/internal/replica/calls.go
+      old: cmp.Or(from.Format, r.cfg.Format)
+      new: cmp.Or(r.cfg.Format, from.Format)
+
+- name: missing-digest-passes
+  why: A comparison without the diverged replica clears the alert.
+  package: store/builtin
+  test: TestComparisonNamesADivergedReplicaUntilItIsReplaced
+  reports: the copies differ
+  edits:
+    - file: store/builtin/compare.go
+      old: len(p.missing) == 0 || len(p.differences) > 0
+      new: len(p.voters) > 0

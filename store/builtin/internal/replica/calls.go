@@ -367,6 +367,9 @@ func (r *Replica) apply(e *raftpb.Entry) error {
 		return fmt.Errorf("log entry %d: %w", e.GetIndex(), err)
 	}
 
+	if state.OpOf(p.request) == state.Compare {
+		reply = r.compare(p)
+	}
 	list := r.calls.proposed
 	proposedHere := len(list) > 0 && list[0].term == e.GetTerm() && list[0].number == p.number
 	if proposedHere {

@@ -252,8 +252,8 @@ func (r *Replica) send(messages []*raftpb.Message, now phase) {
 // wait for the next append or heartbeat.
 func (r *Replica) withoutCommitNotices(rd *raft.Ready) []*raftpb.Message {
 	isOther := func(e *raftpb.Entry) bool {
-		_, isProposal := parseProposal(e)
-		return !isProposal
+		p, isProposal := parseProposal(e)
+		return !isProposal || state.OpOf(p.request) == state.Compare
 	}
 	if !r.isLeading() || len(rd.CommittedEntries) == 0 || slices.ContainsFunc(rd.CommittedEntries, isOther) {
 		return rd.Messages

@@ -99,6 +99,7 @@ type Replica struct {
 	deferred  []*raftpb.Message // appends that have arrived while the memtable was full
 	space     space
 	health    health
+	digests   []digest // the latest
 	memory    memoryUse
 	limits    limits // they follow the space
 	lastWrite int64  // the time of the last entry in the log at Open

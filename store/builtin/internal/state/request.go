@@ -32,6 +32,7 @@ const (
 	Commit       // this and the following need format 3
 	Claim
 	EraseResults
+	Compare // changes nothing; each replica takes a Digest; needs clusterversion.ReplicaComparison
 )
 
 // The formats, by what they have added.
@@ -77,12 +78,13 @@ func UpgradeOf(request []byte) int {
 
 // IsRead reports whether the operation never changes the state.
 func (op Op) IsRead() bool {
-	return op != Commit && op != Claim && op != WritePiece && op != EraseResults && op != Upgrade && !op.IsInternal()
+	return op != Commit && op != Claim && op != WritePiece && op != EraseResults && op != Upgrade && op != Compare && !op.IsInternal()
 }
 
 // IsRepeatable reports whether a request may be sent again when its outcome is unknown.
 func (op Op) IsRepeatable() bool {
-	return op.IsRead() || op == WritePiece || op == EraseResults || op == Upgrade
+	return op.IsRead() || op == WritePiece || op == EraseResults || op == Upgrade || op == Compare
+
 }
 
 // IsInternal reports whether the leader must reject the operation from another node.
@@ -114,6 +116,7 @@ type Request struct {
 	Blob     Blob       // WritePiece, ReadPiece and CommitUpload
 	Piece    []byte     // WritePiece
 	Offset   int        // ReadPiece
+	From     string     // Compare: the first key
 }
 
 // smallTxn is the size in bytes up to which a transaction without a new state, row or message is accepted when
@@ -204,6 +207,8 @@ func (c *coder) request(r *Request) {
 		number(c, &r.Messages.Limit)
 	case Upgrade:
 		number(c, &r.Format)
+	case Compare:
+		text(c, &r.From)
 	case Backlog, Info, Reclaim:
 	default:
 		c.failed = true

@@ -18,12 +18,8 @@ const maxKey = 4096
 
 // Dump passes all items of the database to send, in chunks for Machine.Restore.
 func Dump(snapshot *kv.Snapshot, send func(chunk []byte) error) error {
-	tables := []string{
-		tableBlobs, tableEntities, tableGarbage, tableIndexed, tableIndexSets, tableMessages, tableOldReady, tableOrdered,
-		tableReady, tableResults, tableStatus, tableTargets, tableUploads, tableRows, tableIndex,
-	}
 	noRest := func() {} // The store lacks a copy until this ends.
-	if err := sendChunks(snapshot, tables, noRest, send, func(c *coder, _ *kv.View, it kv.Item) { c.kvItem(&it) }); err != nil {
+	if err := sendChunks(snapshot, allTables(), noRest, send, func(c *coder, _ *kv.View, it kv.Item) { c.kvItem(&it) }); err != nil {
 		return err
 	}
 	return snapshot.Verify()
@@ -230,4 +226,11 @@ func decodeChunk[T any](chunk []byte, layout func(*coder, *T), yield func(T) err
 		}
 	}
 	return nil
+}
+
+func allTables() []string {
+	return []string{
+		tableBlobs, tableEntities, tableGarbage, tableIndexed, tableIndexSets, tableMessages, tableOldReady, tableOrdered,
+		tableReady, tableResults, tableStatus, tableTargets, tableUploads, tableRows, tableIndex,
+	}
 }
