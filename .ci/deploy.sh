@@ -19,6 +19,8 @@ run_deploy() {
   arch=$(go env GOHOSTARCH)
   artifact=$dir/dist/meshnode-linux-$arch
   build_release "$dir/dist" -platforms "linux/$arch"
+  grep -q 'Mozilla Public License, version 2.0' <(dpkg-deb --fsys-tarfile "$artifact.deb" | tar -xO --wildcards '*/THIRD_PARTY_NOTICES.txt')
+  jq -e '[.components[].name] | contains(["github.com/hashicorp/memberlist", "preact"])' "$artifact.cdx.json"
   check_packages
   docker-compose -f deploy/docker/compose.yaml config --quiet
   unpack_image

@@ -4,6 +4,7 @@ FROM ${MESHNODE_IMAGE} AS meshnode
 
 FROM python:3.13-slim
 COPY --from=meshnode /usr/bin/meshnode /usr/bin/meshnode
+COPY --from=meshnode /LICENSE /THIRD_PARTY_NOTICES.txt /usr/share/doc/meshnode/
 RUN install -d -o 65532 -g 65532 -m 0700 /var/lib/meshnode
 COPY sdk/python/meshnode /app/meshnode
 COPY examples/counter/counter.py /app/

@@ -56,6 +56,7 @@ func writeImages(out string, binaries []binary) error {
 func buildImage(b binary) (v1.Image, error) {
 	root, err := archive([]entry{
 		{name: "LICENSE", mode: 0o644, source: "LICENSE"},
+		{name: noticesName, mode: 0o644, source: b.notices()},
 		{name: "usr/", mode: 0o755},
 		{name: "usr/bin/", mode: 0o755},
 		{name: "usr/bin/meshnode", mode: 0o755, source: b.path},

@@ -1,5 +1,5 @@
 // Release builds the binaries, the npm packages, the Python wheels, the deb and rpm packages, the
-// container image and their checksums. It needs Git and npm:
+// container image, their notices, SBOMs and checksums. It needs Git and npm:
 //
 //	go -C tools/release run . [-platforms host] [-out DIR] [-registry]
 //
@@ -70,11 +70,23 @@ func release(out string, platforms []string, registry bool) error {
 	if err != nil {
 		return fmt.Errorf("read the commit's time; build in a Git clone: %w", err)
 	}
+	dir, err := os.MkdirTemp("", "meshnode-console")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	bundled, err := consolePackages(dir)
+	if err != nil {
+		return err
+	}
 	var all, linux []binary
 	for _, platform := range platforms {
 		b, err := compile(out, platform, project.Version, committed)
 		if err != nil {
 			return fmt.Errorf("compile for %s: %w", platform, err)
+		}
+		if err := writeNotices(b, bundled); err != nil {
+			return fmt.Errorf("collect the licenses for %s: %w", platform, err)
 		}
 		all = append(all, b)
 		if err := writeWheel(out, project, b); err != nil {

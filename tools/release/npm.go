@@ -47,7 +47,10 @@ func writeNPM(out string, binaries []binary, registry bool) error {
 			"license": sdk["license"], "repository": sdk["repository"],
 			"os": []string{nodeName(b.os)}, "cpu": []string{nodeName(b.arch)}, "preferUnplugged": true,
 		}
-		if err := writeTarball(out, b, manifest, []entry{{name: "package/bin/meshnode" + b.suffix(), mode: 0o755, source: b.path}}); err != nil {
+		if err := writeTarball(out, b, manifest, []entry{
+			{name: "package/bin/meshnode" + b.suffix(), mode: 0o755, source: b.path},
+			{name: "package/" + noticesName, mode: 0o644, source: b.notices()},
+		}); err != nil {
 			return err
 		}
 	}

@@ -49,6 +49,7 @@ func packageInfo(b binary) *nfpm.Info {
 			Contents: files.Contents{
 				file(b.path, "/usr/bin/meshnode", files.TypeFile, 0o755),
 				file("LICENSE", "/usr/share/doc/meshnode/copyright", files.TypeFile, 0o644),
+				file(b.notices(), "/usr/share/doc/meshnode/"+noticesName, files.TypeFile, 0o644),
 				file(dir+"meshnode.service", "/usr/lib/systemd/system/meshnode.service", files.TypeFile, 0o644),
 				file(dir+"meshnode.yaml", "/etc/meshnode/meshnode.yaml", files.TypeConfigNoReplace, 0o644),
 			},

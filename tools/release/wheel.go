@@ -75,6 +75,7 @@ func writeWheel(out string, p pyproject, b binary) error {
 	files = append(files,
 		entry{name: name + ".data/scripts/meshnode" + b.suffix(), mode: 0o755, source: b.path},
 		entry{name: name + ".dist-info/LICENSE", mode: 0o644, source: "LICENSE"},
+		entry{name: name + ".dist-info/" + noticesName, mode: 0o644, source: b.notices()},
 		entry{name: name + ".dist-info/METADATA", mode: 0o644, data: p.metadata(readme)},
 		entry{name: name + ".dist-info/WHEEL", mode: 0o644, data: wheel})
 	data, err := zipWithRecord(files, name+".dist-info/RECORD", b.committed)
