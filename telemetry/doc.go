@@ -13,7 +13,7 @@
 //	})
 //
 // Each sampled call gets a client span and a server span, both in the trace of the call's context.
-// docs/how-to/trace.md describes the spans and how to export them to a collector.
+// docs/how-to/debug-call.md describes the spans and how to export them to a collector.
 //
 // # Cost
 //

@@ -6,43 +6,32 @@ import { defineConfig } from "vitepress";
 const docs = fileURLToPath(new URL("..", import.meta.url));
 const repository = "https://github.com/meshnode/meshnode";
 
+// A reader's page in start/ lists their guides.
+function guidesOf(title, reader) {
+  const page = readFileSync(path.join(docs, "start", `${reader}.md`), "utf8");
+  return [title, "how-to", page.match(/(?<=how-to\/)[\w-]+/g).join(" ")];
+}
+
 // The sidebar, in reading order. Titles come from the pages.
 const sections = [
+  ["Start here", "start", "mesh apps operate"],
   [
     "Tutorials",
     "tutorials",
-    "entity-typescript entity-python entity-go workflow mesh-go shard-http-app simulator",
+    "mesh-go simulator shard-http-app entity-typescript entity-python entity-go workflow",
   ],
   [
     "Concepts",
     "concepts",
     "how-it-works entities which state guarantees limits comparison decisions",
   ],
-  [
-    "How to build",
-    "how-to",
-    "install test use-collections find-entities use-transactions set-timers send-messages " +
-      "run-workflows workflow-branches workflow-signals limit-workflows " +
-      "change-workflows retry-workflows " +
-      "call-from-backend call-as-user watch-queries subscribe serve-browsers stream migrate-state write-go-service tune-calls " +
-      "shard-work from-memberlist-grpc " +
-      "state-handoff",
-  ],
-  [
-    "How to operate",
-    "how-to",
-    "three-machines deploy choose-store run-builtin-store use-postgres use-mongodb back-up recover export-import " +
-      "secure restrict-access authorize-users rotate-keys upgrade drain balance-load overload pause fix-mistakes erase-data",
-  ],
-  [
-    "How to troubleshoot",
-    "how-to",
-    "monitor use-console trace respond-to-alerts fix-join debug-call",
-  ],
+  guidesOf("For Go engineers", "mesh"),
+  guidesOf("For app developers", "apps"),
+  guidesOf("For operators", "operate"),
   [
     "Reference",
     "reference",
-    "configuration commands http connect sdks app-protocol app-connection harness-protocol " +
+    "compatibility configuration tuning commands http connect sdks app-protocol app-connection harness-protocol " +
       "proxy errors types scenarios metrics logs protocol msgpack-rpc glossary",
   ],
 ];
@@ -144,7 +133,7 @@ export default defineConfig({
     nav: [
       { text: "Tutorials", link: "/tutorials/entity-typescript", activeMatch: "/tutorials/" },
       { text: "Concepts", link: "/concepts/how-it-works", activeMatch: "/concepts/" },
-      { text: "How-to", link: "/how-to/three-machines", activeMatch: "/how-to/" },
+      { text: "Guides", items: sidebar[0].items, activeMatch: "/(start|how-to)/" },
       { text: "Reference", link: "/reference/configuration", activeMatch: "/reference/" },
       {
         text: "API",

@@ -17,7 +17,6 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
-	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/realtime/live"
 	"github.com/meshnode/meshnode/node"
@@ -40,9 +39,7 @@ func onEachStore(t *testing.T, test func(*site)) {
 		"builtin": func(*testing.T) fixture.Store { return fixture.Builtin }, "postgres": fixture.Postgres, "mongodb": fixture.MongoDB,
 	} {
 		t.Run(name, func(t *testing.T) {
-			if !testkit.EnforcesTargets() {
-				t.Parallel()
-			}
+			t.Parallel()
 			app := []string{"node", filepath.Join(fixture.Apps(t), "notes/notes.mjs")}
 			s := &site{Cluster: fixture.StartCluster(t, 3, fixture.Config{Store: start(t), App: app, HTTP: true})}
 			s.StartLocal(node.Config{Observer: true}, nil)
@@ -66,7 +63,7 @@ func (s *site) get(paths ...string) {
 
 func (s *site) run(id string) {
 	s.call("job.Start", id)
-	s.call("job.Result", id)
+	fixture.QueryApp[any](s.T, s.Node(0).URL, "job.Result", id)
 }
 
 // watch follows a page until ctx is done, and returns after its first result.

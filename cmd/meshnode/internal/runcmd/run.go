@@ -49,7 +49,7 @@ the app serves plain methods instead, and --proxy shards HTTP requests across un
 
 Documentation:
   docs/how-to/three-machines.md     a first cluster with TLS and the built-in store
-  docs/how-to/fix-join.md           nodes that do not join
+  docs/how-to/fix-mistakes.md           nodes that do not join
   docs/reference/configuration.md   the configuration file
   docs/reference/http.md            the HTTP API
   docs/reference/app-protocol.md    apps
