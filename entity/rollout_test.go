@@ -177,7 +177,7 @@ func TestHostileRecords(t *testing.T) {
 			return err
 		}
 		for name, edit := range map[string]func(*placement.Record){
-			"kind":    func(r *placement.Record) { r.Kind = "other" },
+			"author":  func(r *placement.Record) { r.Author = "" },
 			"counter": func(r *placement.Record) { r.Counter = math.MaxUint64 },
 			"weight":  func(r *placement.Record) { r.Plan.Weights = map[string]int{"a": -1} },
 			"percent": func(r *placement.Record) { r.Rollout.Percent = 101 },

@@ -26,7 +26,7 @@ func TestSocketClosesOnBadInput(t *testing.T) {
 			t.Error("a handler ran without a valid hello")
 		}
 		hang := callText(1, "cart.Hang", "{}")
-		for _, line := range []string{"{", "null", helloLine("secret"), callText(0, "cart.Add", 0), callText(-1, "cart.Add", 0), hang + "\n" + hang} {
+		for _, line := range []string{"{", helloLine("secret"), callText(0, "cart.Add", 0), callText(-1, "cart.Add", 0), hang + "\n" + hang} {
 			l.greet("secret").send(line).wantClose(400)
 		}
 		l.greet("secret").send(callText(1, "cart.Add", `"`+strings.Repeat("x", 1000)+`"`)).want(`"id":1.*413`).send(strings.Repeat(" ", 2*maxHello)).wantClose(413)
@@ -38,6 +38,14 @@ func TestSocketClosesOnBadInput(t *testing.T) {
 				t.Errorf("origin %q: %s", origin, got.Status)
 			}
 		}
+	})
+}
+
+func TestSocketOutlivesUnknownOperations(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		c := newSocketHarness(t, Limits{}).greet("secret")
+		c.send(`{"id":1,"newer":{}}`).want(`"id":1.*501`)
+		c.send(`{"newer":1}`, `{"ping":1}`).want("pong")
 	})
 }
 

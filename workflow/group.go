@@ -125,21 +125,21 @@ func Race[T any](run *Run, branches Branches[T]) (Winner[T], error) {
 	}
 	in.await(c, func() bool { return !slices.ContainsFunc(futures, (*Future[T]).isOpen) })
 
-	first := in.winnerOf(settled)
-	c.branch.use(first)
+	winning := in.winnerOf(settled)
+	c.branch.use(winning)
 	winner := Winner[T]{Losers: map[string]Loser[T]{}}
 	for i, f := range futures {
-		if f.branch == first {
+		if f.branch == winning {
 			winner.Name = names[i]
 			winner.Value = f.value
 			continue
 		}
 		winner.Losers[names[i]] = Loser[T]{Value: f.value, Err: f.branch.err, Signals: f.branch.signals}
-		if first.err == nil { // The function gets those signals here, so they must not return to the inbox too.
+		if winning.err == nil { // The function gets those signals here, so they must not return to the inbox too.
 			maps.DeleteFunc(in.unread, func(b *branch, _ bool) bool { return f.branch.contains(b) })
 		}
 	}
-	return winner, withOutcomes(c.branch, first.err, futures, func(i int) string { return names[i] })
+	return winner, withOutcomes(c.branch, winning.err, futures, func(i int) string { return names[i] })
 }
 
 func (f *Future[T]) isOpen() bool { return !f.branch.ended }

@@ -113,6 +113,9 @@ func (s *Store) compare(ctx context.Context, c *comparison, rest func()) {
 			p.voters = append(p.voters, m)
 		}
 	}
+	if len(p.voters) == 0 {
+		p.missing = []string{"no voter has answered"}
+	}
 	for from := p.step(ctx, ""); from != ""; from = p.step(ctx, from) {
 		rest()
 	}
@@ -127,11 +130,22 @@ func (s *Store) compare(ctx context.Context, c *comparison, rest func()) {
 	if len(p.differences) > 0 {
 		s.log.Error().Strs("differences", p.differences).Msg("the replicas of the store have diverged")
 	}
+	s.saveComparison(ctx, c)
+}
+
+// saveComparison gives way to a pass that has ended meanwhile, unless only c has differences. If it fails, the next pass is due.
+func (s *Store) saveComparison(ctx context.Context, c *comparison) {
 	data, _ := json.Marshal(c) // It cannot fail.
 	ctx, cancel := context.WithTimeout(ctx, digestTimeout)
 	defer cancel()
-	// After a failure, the next pass is due. After a conflict, another one has just ended.
-	_, _ = s.Commit(ctx, []store.Txn{sysrecord.Comparison.Put(c.version, data)})
+	for version := c.version; ; {
+		_, _ = s.Commit(ctx, []store.Txn{sysrecord.Comparison.Put(version, data)})
+		saved, _ := s.loadComparison(ctx)
+		if saved == nil || saved.version == version || len(saved.Differences) > 0 || len(c.Differences) == 0 {
+			return
+		}
+		version = saved.version
+	}
 }
 
 // pass is a comparison in progress.

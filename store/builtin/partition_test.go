@@ -116,7 +116,7 @@ func TestFrozenLeaderServesNoStaleRead(t *testing.T) {
 		read := state.Request{Op: state.Load, Reads: []store.Read{{Entity: entityID("new")}}}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		if _, err := c.store(old).Replica().Execute(ctx, read.Encode(), witness); err == nil {
+		if _, err := c.store(old).Replica().Execute(ctx, read.Encode(), replica.Sender{Witness: witness}); err == nil {
 			t.Error("the old leader has answered a read with a witness of a later term")
 		}
 		if values, err := c.load(old, "new"); err == nil {
@@ -138,7 +138,7 @@ func TestOnlyAMajorityWithItsWitnessSavesTheLeaderItsHeartbeats(t *testing.T) {
 		read := state.Request{Op: state.Load, Reads: []store.Read{{Entity: entityID("key1")}}}
 		for _, witness := range []replica.Witness{follower, leader.Witness(), stranger, {}} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-			if _, err := leader.Execute(ctx, read.Encode(), witness); (err == nil) != (witness == follower) {
+			if _, err := leader.Execute(ctx, read.Encode(), replica.Sender{Witness: witness}); (err == nil) != (witness == follower) {
 				t.Errorf("with %+v: %v", witness, err)
 			}
 			cancel()

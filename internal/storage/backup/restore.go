@@ -87,10 +87,10 @@ func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report,
 	if err := re.check(ctx); err != nil || re.DryRun {
 		return re.report, err
 	}
-	if err := re.begin(ctx); err != nil {
+	if err := re.raiseVersion(ctx); err != nil {
 		return Report{}, err
 	}
-	if err := re.raiseVersion(ctx); err != nil {
+	if err := re.begin(ctx); err != nil {
 		return Report{}, err
 	}
 	if err := re.pauseAll(ctx); err != nil {

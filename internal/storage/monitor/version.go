@@ -17,7 +17,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// SharedVersion returns the newest cluster version that all members support which answer.
+// SharedVersion returns the newest cluster version that is supported by all members that answer.
 func SharedVersion(ctx context.Context, n *node.Node) (int, error) {
 	return upgrade.Cluster{Caller: dispatch.IsolatedCaller{Caller: n}, Self: n.Name()}.Shared(ctx)
 }
@@ -72,7 +72,7 @@ func (m *monitor) serveVersion(backend store.Store) {
 	})
 }
 
-// describeVersion takes the newest version that each member supports.
+// describeVersion adds the cluster version to status. supported has the newest version of each member.
 func describeVersion(ctx context.Context, s store.Store, supported []int, status *admin.StoreStatusReply) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()

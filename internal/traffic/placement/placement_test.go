@@ -39,7 +39,7 @@ func TestMergeIsBounded(t *testing.T) {
 	}
 	for i, records := range [][]Record{
 		many,
-		{many[0], {Kind: "other", Service: "s", Author: "a"}},
+		{many[0], {Kind: KindPlan, Service: "s"}},
 		{{Kind: KindPause, Author: "a", Counter: math.MaxUint64}},
 		{{Kind: KindRollout, Service: "s", Author: "a", Rollout: Rollout{Version: "v", Percent: 101}}},
 		{{Kind: KindPlan, Service: "s", Author: "a", Plan: Plan{Overrides: []Override{{Member: "a", Reason: ReasonHot, Share: math.NaN()}}}}},
@@ -48,5 +48,13 @@ func TestMergeIsBounded(t *testing.T) {
 		if got, err := (Set{}).Merge(records...); err == nil || got.Digest() != 0 {
 			t.Errorf("case %d was merged", i)
 		}
+	}
+}
+
+func TestMergeSkipsUnknownKinds(t *testing.T) {
+	known := Record{Kind: KindPlan, Service: "s", Author: "a"}
+	want, _ := Set{}.Merge(known)
+	if got, err := (Set{}).Merge(Record{Kind: "newer", Service: "s", Author: "a"}, known); err != nil || got.Digest() != want.Digest() {
+		t.Errorf("got %+v, %v", got, err)
 	}
 }

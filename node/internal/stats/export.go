@@ -38,7 +38,7 @@ func (ms *Methods) Collect(s *metrics.Sink) {
 	}
 }
 
-// Activity returns the counters of each method that has had calls, sorted by name. There are at
+// Activity returns the counters of each method that has had calls, sorted by name. There is at
 // most one entry for each method with counters, plus one for all other methods.
 func (m *Methods) Activity() []adminrpc.MethodActivity {
 	list := []adminrpc.MethodActivity{}

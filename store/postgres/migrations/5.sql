@@ -1,3 +1,3 @@
--- Version 5, which is that of release 0.4.
+-- Schema version 5, which is cluster version 1.
 
 DROP FUNCTION IF EXISTS meshnode.backlog(bigint, bigint, bigint[]);

@@ -956,7 +956,7 @@
   reports: is stale for
   edits:
     - file: internal/entities/realtime/live/hub.go
-      old: go t.check(reads)
+      old: go t.check(t.hub.affordable(reads))
       new: go t.check(nil)
 
 - name: pause-of-a-kind-ends-that-of-a-restore

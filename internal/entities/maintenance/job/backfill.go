@@ -170,7 +170,7 @@ func (r *Runner) fill(ctx context.Context, kind *entityrpc.Kind, name string) (s
 			return true
 		},
 		report: func(batch entityrpc.Progress, _ string) bool {
-			filled += selected
+			filled += selected - batch.Failed
 			r.countFilled(name, selected-batch.Failed, batch.Failures, func(left int64) time.Duration { return pace.Remaining(left, filled, began) })
 			selected = 0
 			stuck = stuck || batch.Failed > 0

@@ -81,7 +81,8 @@ func runSlowMigration(t *testing.T, test func(t *testing.T, f *fleet, m *entityr
 	runFleet(t, release{schema: 1}, func(t *testing.T, f *fleet) {
 		f.populate(800)
 		f.deploy(release{schema: 2, slow: true}, "a", "b")
-		m, err := f.control(entityrpc.MigrateStart)
+		start := &entityrpc.MigrateRequest{Action: entityrpc.MigrateStart, Rate: new(45)}
+		m, err := entityrpc.Migrate("person").Call(t.Context(), f.front, start, rpc.Key(""))
 		f.must(err)
 		testkit.Eventually(t, time.Minute, "progress", func() bool {
 			m, _ = f.control(entityrpc.MigrateStatus)

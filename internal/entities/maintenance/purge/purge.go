@@ -32,7 +32,7 @@ const (
 
 // Purge describes the purge of a key or a prefix.
 //
-// Invariant: it erases no message before the deletion of its target has succeeded once, and no reply before all have.
+// Invariant: it erases no message or reply of a key before its deletion has succeeded once.
 type Purge struct {
 	entityrpc.PurgeRequest
 	Kind, Key string
@@ -42,25 +42,43 @@ type Purge struct {
 	List   func(ctx context.Context, from string) ([]entityrpc.Summary, error)
 	Delete func(ctx context.Context, key string) error
 
-	mu     sync.Mutex
-	counts entityrpc.Purged
+	mu      sync.Mutex
+	counts  entityrpc.Purged
+	refused map[string]error // the keys of a prefix that cannot be deleted yet
 }
 
-// Run purges, and counts what it has erased. With DryRun, it only counts.
+// Run purges, and counts what it has erased. With DryRun, it only counts. If keys of a prefix refuse their deletion, it
+// purges the others, and fails with FailedPrecondition.
 func (p *Purge) Run(ctx context.Context) (*entityrpc.Purged, error) {
-	if err := p.purgeExisting(ctx); err != nil || p.Store == nil {
-		return &p.counts, err
-	}
-	if err := p.purgeTargets(ctx); err != nil {
+	p.refused = map[string]error{}
+	if err := p.purgeAll(ctx); err != nil {
 		return nil, err
+	}
+	if len(p.refused) > 0 {
+		key := slices.Min(slices.Collect(maps.Keys(p.refused)))
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "purged all keys but %d, such as %.128q: %s", len(p.refused), key, rpc.AsError(p.refused[key]).Message)
+	}
+	return &p.counts, nil
+}
+
+func (p *Purge) purgeAll(ctx context.Context) error {
+	if err := p.purgeExisting(ctx); err != nil || p.Store == nil {
+		return err
+	}
+	if err := p.purgeKeysWithMessages(ctx); err != nil {
+		return err
 	}
 	// The results of deletions have no data, and the purge has just added some.
 	deletion := entityrpc.Delete(p.Kind).Name()
 	noRequest, _ := rpc.Encode(nil, new(struct{})) // It cannot fail.
 	selects := func(it *store.Item) bool {
-		return (p.Prefix || it.Entity.Key == p.Key) && !durable.IsResultOf(it.Result.Value, deletion, noRequest)
+		isPurged := it.Entity.Key == p.Key
+		if p.Prefix {
+			isPurged = p.refused[it.Entity.Key] == nil
+		}
+		return isPurged && !durable.IsResultOf(it.Result.Value, deletion, noRequest)
 	}
-	return &p.counts, p.Store.EachReply(ctx, p.Kind, p.Key, selects, func(batch []store.ResultID) error {
+	return p.Store.EachReply(ctx, p.Kind, p.Key, selects, func(batch []store.ResultID) error {
 		for _, result := range batch {
 			p.count(&p.counts.Replies, result.Entity.Key)
 		}
@@ -89,8 +107,8 @@ func (p *Purge) purgeExisting(ctx context.Context) error {
 	}
 }
 
-// purgeTargets purges the keys that still have messages, such as those that were deleted earlier.
-func (p *Purge) purgeTargets(ctx context.Context) error {
+// purgeKeysWithMessages purges the keys that still have messages, such as those that were deleted earlier.
+func (p *Purge) purgeKeysWithMessages(ctx context.Context) error {
 	switch {
 	case !p.Prefix && p.DryRun:
 		_, err := p.eraseMessages(ctx, p.Key)
@@ -102,7 +120,7 @@ func (p *Purge) purgeTargets(ctx context.Context) error {
 		targets := map[string]bool{}
 		err := p.Store.Export(ctx, store.ExportQuery{Kind: p.Kind, Prefix: p.Key, NoStates: true, NoResults: true}, func(it store.Item) error {
 			switch {
-			case !hasData(it.Message):
+			case !hasData(it.Message), p.refused[it.Entity.Key] != nil:
 			case p.DryRun:
 				p.countMessage(it.Message)
 			case len(targets) < maxHeld:
@@ -127,7 +145,7 @@ func (p *Purge) purgeKeys(ctx context.Context, keys []string) error {
 	for batch := range slices.Chunk(keys, pacer.Batch()) {
 		var all errgroup.Group
 		for _, key := range batch {
-			all.Go(func() error { return p.purgeKey(ctx, key) })
+			all.Go(func() error { return p.skipIfRefused(key, p.purgeKey(ctx, key)) })
 		}
 		if err := all.Wait(); err != nil {
 			return err
@@ -135,6 +153,17 @@ func (p *Purge) purgeKeys(ctx context.Context, keys []string) error {
 		pacer.Rest(ctx, len(batch), false)
 	}
 	return ctx.Err()
+}
+
+// skipIfRefused returns the error of a key's purge, unless it could add that to p.refused.
+func (p *Purge) skipIfRefused(key string, err error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.Prefix || rpc.CodeOf(err) != rpc.FailedPrecondition || len(p.refused) >= maxHeld {
+		return err
+	}
+	p.refused[key] = err
+	return nil
 }
 
 // purgeKey deletes an entity until it has no messages, because one may recreate it before it is erased.

@@ -22,15 +22,16 @@ func TestBacklogLabelsAreBounded(t *testing.T) {
 	if labels, _ := g.byLabel(backlogOf("cart", "\xfe", "\xff")); !slices.Equal(labels, []string{"cart", otherKinds, "\uFFFD"}) {
 		t.Errorf("the labels are %q", labels)
 	}
+	var invented []string
 	for i := range 2 * maxKindLabels {
-		g.byLabel(backlogOf(fmt.Sprint("kind", i)))
+		invented = append(invented, fmt.Sprint("kind", i))
+	}
+	if labels, kinds := g.byLabel(backlogOf(invented...)); len(labels) != maxKindLabels+1 || kinds[otherKinds].due != 2*(maxKindLabels+2) {
+		t.Errorf("%d labels, and the others have %+v", len(labels), kinds[otherKinds])
 	}
 
-	labels, kinds := g.byLabel(backlogOf("cart", "late", "later"))
-	if len(labels) != maxKindLabels+1 || !slices.Contains(labels, "kind0") {
-		t.Errorf("%d labels: %q", len(labels), labels)
-	}
-	for label, want := range map[string]labelBacklog{"cart": {2, time.Second}, otherKinds: {4, 3 * time.Second}, "kind0": {}} {
+	_, kinds := g.byLabel(backlogOf("cart", "late"))
+	for label, want := range map[string]labelBacklog{"cart": {2, time.Second}, "late": {2, 2 * time.Second}, otherKinds: {}} {
 		if kinds[label] != want {
 			t.Errorf("%s: got %+v, want %+v", label, kinds[label], want)
 		}

@@ -42,12 +42,15 @@ type failedAttempt struct {
 	paused time.Duration
 }
 
+// notAllRefused differs from any number of attempts, also after a restore or a redrive has reset that.
+const notAllRefused = -1
+
 // history is what a pending message keeps of its failures, in store.Progress.Reply.
 type history struct {
 	Since    time.Time `msgpack:"s"`           // the first failure
 	Unserved time.Time `msgpack:"u,omitempty"` // the first of the latest run of Unimplemented
 	Failures int       `msgpack:"f"`           // those that were the handler's fault
-	Refusals int       `msgpack:"r,omitempty"` // those that provably executed nothing
+	Refusals int       `msgpack:"r,omitempty"` // all attempts, while each provably executed nothing; then notAllRefused
 	// Paused is failedAttempt.paused at the latest failure. Since and Unserved move by its growth.
 	Paused time.Duration `msgpack:"p,omitempty"`
 }
@@ -91,8 +94,10 @@ func (f *failedAttempt) history() history {
 		}
 	}
 	h.Paused = f.paused
-	if rpc.NotExecuted(f.err) {
+	if rpc.NotExecuted(f.err) && h.Refusals == f.message.Attempts-1 {
 		h.Refusals++
+	} else {
+		h.Refusals = notAllRefused
 	}
 	if f.isHandlersFault() {
 		h.Failures++

@@ -34,7 +34,7 @@ func Withdraw(ctx context.Context, client *storeclient.Client, id store.MessageI
 		switch mayHaveRun := m.Attempts != h.Refusals; {
 		case m.Status == store.Dead && mayHaveRun:
 			u.To = store.Pending
-			h.Refusals = -1                  // Its attempts count from 0 again, and must stay ahead.
+			h.Refusals = notAllRefused
 			u.Reply, _ = rpc.Encode(nil, &h) // it can be encoded
 		case m.Status == store.Dead:
 			u.Progress = message.Failed(rpc.Canceled, text)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/codec/record"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
@@ -287,10 +288,14 @@ func (t *txn) expire() error {
 
 // checkDelete protects the parents of a run from waiting forever, and the cron schedule from stopping.
 func (w *Workflow) checkDelete(r *runtime.Run) error {
-	switch t := (&txn{w: w}); {
-	case limiter.IsSemaphore(r.Key()):
+	if limiter.IsSemaphore(r.Key()) {
 		return rpc.Errorf(rpc.FailedPrecondition, "%.128q holds the slots of a limit; it is deleted once its runs have ended", r.Key())
-	case t.begin(r) != nil:
+	}
+	t := &txn{w: w}
+	switch err := t.begin(r); {
+	case errors.Is(err, record.ErrNewer):
+		return err
+	case err != nil: // A damaged run can only be deleted.
 	case len(t.Parents) > 0:
 		return rpc.Errorf(rpc.FailedPrecondition, "%s %.128q waits for this run; end it first with 'meshnode workflow cancel --force'", t.Parents[0].Workflow, t.Parents[0].Key)
 	case t.Cron != "":

@@ -38,7 +38,7 @@ func (h *history) checkStart(old *recordedOp, o *operation) error {
 // noteCancel records that the replayed code cancels an operation. h may be nil.
 func (h *history) noteCancel(op wf.Op) {
 	if h != nil && h.begun[op] != nil {
-		h.begun[op].again.branchCanceled = true
+		h.begun[op].replayed.branchCanceled = true
 	}
 }
 
@@ -50,7 +50,7 @@ func (h *history) checkResult(event *Event) error {
 	old := h.begun[event.Op]
 	delete(h.begun, event.Op)
 	wasCanceled := event.Error != nil && event.Error.Canceled
-	isCanceled := old.again.branchCanceled || old.endedCanceled && !old.again.Shield
+	isCanceled := old.replayed.branchCanceled || old.endedCanceled && !old.replayed.Shield
 	switch {
 	case h.complete && wasCanceled && !isCanceled:
 		return notCanceled(event.Op)
@@ -70,7 +70,7 @@ func (h *history) checkPending(pending []*operation) error {
 			continue
 		}
 		awaitsReply := o.Target != nil && !o.isChild()
-		if old.branchCanceled && !old.again.branchCanceled && !awaitsReply {
+		if old.branchCanceled && !old.replayed.branchCanceled && !awaitsReply {
 			return notCanceled(o.Op)
 		}
 		if err := old.checkTimeout(); err != nil {
@@ -85,7 +85,7 @@ func notCanceled(op wf.Op) error {
 }
 
 func (o *recordedOp) checkTimeout() error {
-	if o.isWait() && o.Timeout != nil && o.again.Timeout == nil {
+	if o.isWait() && o.Timeout != nil && o.replayed.Timeout == nil {
 		return mismatch("%s has begun with a timeout, which the code no longer expects", o.Op)
 	}
 	return nil
@@ -97,8 +97,8 @@ func (m *Machine) noteDuration(event *Event, old *recordedOp) {
 	switch {
 	case !old.isWait():
 		return
-	case old.delay() != old.again.delay():
-		text = fmt.Sprintf("%s keeps %s, where the new code has %s", old.Op, describeDelay(old.delay()), describeDelay(old.again.delay()))
+	case old.delay() != old.replayed.delay():
+		text = fmt.Sprintf("%s keeps %s, where the new code has %s", old.Op, describeDelay(old.delay()), describeDelay(old.replayed.delay()))
 	case old.Timeout != nil && old.cause != event.cause() && m.history.complete:
 		text = fmt.Sprintf("%s keeps counting from %s, where the new code counts from %s", old.Op, old.cause, event.cause())
 	default:
@@ -117,15 +117,17 @@ func describeDelay(milliseconds int64) string {
 // KeptDurations describes the pending waits that end at another time than the replayed code says.
 func (m *Machine) KeptDurations() []string { return m.keptDurations }
 
-// addedDraws returns the entry for the values that a replay draws where the run had none, so that the next edit must keep
-// them. It is nil without such values.
+// addedDraws returns the entry for the values that a replay draws, or reads from the clock, where the run had none, so that
+// the next edit must keep them. It is nil without such values.
 func (h *history) addedDraws(event *Event, r *Reaction) *wf.Entry {
 	seen := *cmp.Or(h.seen[event.cause()], &wf.Entry{Type: wf.EntrySeen})
-	if seen.Draws != 0 || r.Draws == 0 || !h.complete {
+	adds := seen.Draws == 0 && r.Draws > 0 || seen.ClockReads == 0 && r.ClockReads > 0
+	if !adds || !h.complete {
 		return nil
 	}
 	seen.Cause = event.cause()
-	seen.Draws = r.Draws
+	seen.Draws = cmp.Or(seen.Draws, r.Draws)
+	seen.ClockReads = cmp.Or(seen.ClockReads, r.ClockReads)
 	return &seen
 }
 

@@ -44,8 +44,8 @@ type recordedOp struct {
 	refused bool
 	// These say whether the run was canceled at its first entry, and at its latest.
 	beganCanceled, endedCanceled bool
-	// again is the operation as the replayed code has begun it.
-	again *operation
+	// replayed is the operation as the replayed code has begun it.
+	replayed *operation
 }
 
 // Replay returns the machine of the run with this id, whose Events are those of its journal. previous is the machine
@@ -175,7 +175,7 @@ func (m *Machine) resume(event *Event, o *operation) (recorded bool, _ error) {
 	}
 	err := cmp.Or(h.checkCall(old, o), h.checkStart(old, o))
 	o.Request = nil // It may be large.
-	old.again = o
+	old.replayed = o
 	h.begun[o.Op] = old
 	if err != nil || old.ended {
 		return true, err

@@ -90,13 +90,13 @@ async def race(parent: Branch, functions: Mapping[str, Function]) -> Winner:
         parent.instance.loop.start_now(branch)
     await join(names)
 
-    first = _winner_of(settled)
-    parent.use(first)
-    if first.outcome.error is not None:
-        raise _with_outcomes(parent, first.outcome.error, names)
-    first.mark_read()
-    losers = {name: _report(branch) for branch, name in names.items() if branch is not first}
-    return Winner(names[first], first.outcome.value, losers)
+    winner = _winner_of(settled)
+    parent.use(winner)
+    if winner.outcome.error is not None:
+        raise _with_outcomes(parent, winner.outcome.error, names)
+    winner.mark_read()
+    losers = {name: _report(branch) for branch, name in names.items() if branch is not winner}
+    return Winner(names[winner], winner.outcome.value, losers)
 
 
 def _winner_of(settled: list[Branch]) -> Branch:

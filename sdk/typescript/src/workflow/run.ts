@@ -168,19 +168,19 @@ export class Run implements WorkflowRun {
     await parent.joinGroup("run.race", Promise.all(branches.map((branch) => branch.ended)));
 
     const winner = winnerOf(settled);
-    const first = branches.indexOf(winner);
+    const winning = branches.indexOf(winner);
     parent.use(winner);
     const { status, value, error } = winner.outcome!;
     if (status !== "completed") throw withOutcomes(parent, error, branches, names);
     const losers = branches
       .map((branch, i) => [names[i], loserOf(branch)])
-      .filter((_, i) => i !== first);
+      .filter((_, i) => i !== winning);
     // The function gets the losers' signals here, so they must not return to the inbox too.
     for (const kept of this.#instance.unread) {
-      const isInLoser = branches.some((branch, i) => i !== first && branch.contains(kept));
+      const isInLoser = branches.some((branch, i) => i !== winning && branch.contains(kept));
       if (isInLoser) this.#instance.unread.delete(kept);
     }
-    return { name: names[first], value, losers: Object.fromEntries(losers) };
+    return { name: names[winning], value, losers: Object.fromEntries(losers) };
   }
 
   async all(

@@ -259,7 +259,7 @@ func Join(cfg *Config, id Identity) error {
 
 // Bootstrap atomically assigns the directory to the only voter of a new group. The group starts with
 // the directory's data, including entries not known to be committed, which may have been acknowledged.
-// An empty directory starts with the transactions in first.
+// An empty directory starts with the requests in first.
 func Bootstrap(cfg *Config, id Identity, first ...state.Request) error {
 	c, err := load(cfg)
 	switch {
