@@ -113,7 +113,8 @@ func TestDamageOnEachVoterFailsOnlyItsItems(t *testing.T) {
 		for _, name := range voters {
 			c.rot(name, "cold-"+name)
 		}
-		if s := c.scrub("x"); len(s.Warnings) != 3 || s.Warnings[0].Type != admin.NoWholeCopy || c.metric("a", `directory{condition="damaged"}`) != 1 {
+		if s := c.scrub("x"); len(s.Warnings) != 4 || s.Warnings[0].Type != admin.NoWholeCopy || s.Warnings[3].Type != admin.NotCompared ||
+			c.metric("a", `directory{condition="damaged"}`) != 1 {
 			t.Errorf("%+v", s)
 		}
 		for range 2 { // also after a restart

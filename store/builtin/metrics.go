@@ -3,6 +3,7 @@ package builtin
 import (
 	"fmt"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
@@ -31,12 +32,16 @@ func (s *Store) collect(out *metrics.Sink) {
 	out.Gauge(gauge(status.Leads() && r.Refusal != ""))
 	collectReplica(out, status)
 	out.Family("meshnode_raft_comparison_failed", "1 if the replicas have diverged, or one has missed the comparisons of two days. Only the leader reports it. Alert on 1.", "reason", "detail")
+	var warnings []admin.Warning
 	if status.Leads() {
-		for _, w := range s.savedWarnings(s.ctx) {
-			out.Gauge(1, string(w.Type), fmt.Sprintf("%.256s", w.Text))
-		}
+		warnings = s.savedWarnings(s.ctx)
 	}
-
+	for _, w := range warnings {
+		out.Gauge(1, string(w.Type), fmt.Sprintf("%.256s", w.Text))
+	}
+	if len(warnings) == 0 {
+		out.Gauge(0, "", "")
+	}
 	out.Family("meshnode_raft_elections_won_total", "Times that this node became the leader. A steady rate means a slow disk, a busy CPU or a lossy network.")
 	out.Counter(s.stats.Elections.Load())
 	out.Family("meshnode_raft_snapshots_total", "Snapshots transferred to a new or lagging replica.", "direction")

@@ -92,11 +92,8 @@ func TestStoreRefusesAnOldNodeThatWasCutOff(t *testing.T) {
 		c.start("x2")
 		old := c.Node("x")
 		c.partition([]string{"x", "x2"}, []string{"a", "b", "c"})
-		time.Sleep(time.Minute)
 		wantText(t, fmt.Sprint(c.finalize()), "version 2: x, x2;")
-		for _, name := range []string{"x", "x2"} {
-			_, _ = admin.Evict.Call(t.Context(), c.Node("a"), &name)
-		}
+		time.Sleep(2 * time.Minute) // The others forget them.
 		if err := c.finalize(); err != nil {
 			t.Fatal(err)
 		}

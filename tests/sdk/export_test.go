@@ -63,7 +63,7 @@ func TestSDKExportAndImportLoseNothing(t *testing.T) {
 // EXPORT_ENTITIES sets the number of entities. One more has five times as many rows.
 func TestSDKExportAndImportNeedLittleMemory(t *testing.T) {
 	count := int(fixture.EnvUint("EXPORT_ENTITIES", 2000))
-	var want []byte
+	want := []byte(`{"export":"begin"}` + "\n")
 	for i := range count {
 		want = fmt.Appendf(want, `{"key":"%09d","schema":1,"state":{"value":"%0100[1]d"}}`+"\n", i)
 	}
@@ -71,6 +71,7 @@ func TestSDKExportAndImportNeedLittleMemory(t *testing.T) {
 	for i := range 5 * count {
 		want = fmt.Appendf(want, `{"key":"large","collection":"log","index":%d,"value":%[1]d}`+"\n", i)
 	}
+	want = append(want, `{"export":"end"}`+"\n"...)
 	file := filepath.Join(t.TempDir(), "input")
 	if err := os.WriteFile(file, want, 0o600); err != nil {
 		t.Fatal(err)

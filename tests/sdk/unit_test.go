@@ -12,7 +12,7 @@ import (
 
 func TestTypeScriptUnitTests(t *testing.T) {
 	t.Parallel()
-	fixture.MustExecute(t, "env", "MESHNODE_BINARY="+fixture.Meshnode(t), "npm", "--prefix", fixture.TypeScriptSDK(t), "test")
+	fixture.MustExecute(t, "env", "DOCS="+fixture.Path("docs"), "MESHNODE_BINARY="+fixture.Meshnode(t), "npm", "--prefix", fixture.TypeScriptSDK(t), "test")
 }
 
 // OLDEST_PYTHON names the interpreter, which needs pydantic 2 and orjson.

@@ -44,7 +44,7 @@ func (c Cluster) Serve(r rpc.Registrar) {
 	admin.UpgradeFinalize.Handle(r, c.finalize)
 }
 
-// members includes the dead ones, which may only be cut off.
+// members includes those that have died recently, which may only be cut off.
 func (c Cluster) members(ctx context.Context) (all []admin.UpgradeMember, _ error) {
 	list, err := admin.Members.Call(ctx, c.Caller, nil, rpc.Peer(c.Self))
 	if err != nil {
@@ -65,7 +65,7 @@ func (c Cluster) members(ctx context.Context) (all []admin.UpgradeMember, _ erro
 	return all, nil
 }
 
-// Shared returns the newest version that all members support which answer.
+// Shared returns the newest version that is supported by all members that answer.
 func (c Cluster) Shared(ctx context.Context) (version int, _ error) {
 	members, err := c.members(ctx)
 	for _, m := range members {

@@ -28,7 +28,7 @@ class LimitTest(RunTest):
         self.assertEqual(runs["a2"].status()["status"], "queued")
         runs["a1"].signal("go")
         self.assertEqual(runs["a2"].result(), 2)
-        self.assertRaisesRegex(CallError, "has no key", mesh.workflow("job", "bad").start, {})
+        self.assertRaisesRegex(CallError, "tenant: required", mesh.workflow("job", "bad").start, {})
 
     def test_retry_after_uses_no_attempt_unless_its_call_may_have_run(self) -> None:
         errors = [

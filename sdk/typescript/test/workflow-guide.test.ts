@@ -6,7 +6,8 @@ import { type Entity, entity, workflow } from "meshnode";
 
 import { captureErrors, start } from "./mesh.js";
 
-const guide = readFileSync("../../docs/how-to/workflow-branches.md", "utf8");
+const docs = process.env.DOCS ?? "../../docs";
+const guide = readFileSync(`${docs}/how-to/workflow-branches.md`, "utf8");
 const annotations = /: (string|any|\{ id: string.*?\})(\[\])?/g;
 const inputs: Record<string, unknown> = {
   payroll: [

@@ -118,9 +118,15 @@ test("an acknowledged start has a valid input and a place, and the harness reach
     limit: { concurrency: 1, backlog: 10 },
   });
   const mesh = await start(t, [nap], { faults: false });
+  const headers = { "content-type": "application/json" };
   const post = async (id: number, body: string) =>
-    (await fetch(`${mesh.addresses[0]}/v1/entities/nap/${id}/Start`, { method: "POST", body }))
-      .status;
+    (
+      await fetch(`${mesh.addresses[0]}/v1/call/nap.Start?key=${id}`, {
+        method: "POST",
+        body,
+        headers,
+      })
+    ).status;
   assert.equal(await post(0, `"text"`), 400);
   assert.equal(await post(0, "1"), 200);
   const statuses = await Promise.all(range(100).map((id) => post(id, "1")));

@@ -20,7 +20,7 @@ import (
 )
 
 const topLong = `Shows a live view of the cluster in the terminal: members and their load, calls by
-method, hot keys, and recent events. It has the same data as the console (docs/how-to/monitor.md#use-the-console).
+method, hot keys, and recent events. It has the same data as the console (docs/how-to/monitor.md).
 
 It gets the member list from the node at --addr and polls each member. CALLS/S is the
 rate of calls that a member serves, excluding built-in methods. RUNNING is the number of

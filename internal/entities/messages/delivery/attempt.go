@@ -159,6 +159,9 @@ func (a *attempt) deliver(header *message.Header) (rejection *rpc.Error) {
 		return nil
 	}
 	answered := call.Peer != "" && !rpc.NotExecuted(err)
+	if errors.Is(err, rpc.Unimplemented) && a.policies.isUndeclared(a.calls, m.Method) { // An app answers that by itself.
+		err = dispatch.MarkNotExecuted(rpc.AsError(err), true)
+	}
 	timedOut := errors.Is(err, rpc.DeadlineExceeded) && outbound.Reached(call) && !a.loss.Disconnected.Load()
 	a.fail(&failedAttempt{
 		message: m,

@@ -60,3 +60,10 @@ func (p *policies) of(ctx context.Context, method, key string) (m entityrpc.Meth
 	p.plain[method] = cached
 	return cached.Method, true
 }
+
+// isUndeclared reports whether a kind lists its methods, and lacks this one.
+func (p *policies) isUndeclared(ctx context.Context, method string) bool {
+	kind := p.catalog.KindOf(ctx, method)
+	_, found := kind.Find(method)
+	return !found && kind != nil && len(kind.Methods) > 0
+}

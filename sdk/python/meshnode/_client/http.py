@@ -105,6 +105,14 @@ async def send(
         session.detach()
 
 
+async def read_some(response: Response) -> bytes:
+    """Like readany, which however drops what has arrived before a connection broke."""
+    content = response.content
+    if content.exception() and hasattr(content, "_read_nowait"):
+        return content._read_nowait(-1) or await content.readany()
+    return await content.readany()
+
+
 async def upgrade(
     url: str, tls: ssl.SSLContext | None
 ) -> tuple[WebSocket, aiohttp.connector.Connection]:

@@ -191,7 +191,7 @@ class Endpoint:
                 is_stream = response.status < 300 and response.content_type in _STREAM_TYPES
                 rest = bytearray()
                 while not response.content.at_eof():
-                    rest += await self._limited(response.content.readany(), timeout(), watched)
+                    rest += await self._limited(http.read_some(response), timeout(), watched)
                     if len(rest) > MAX_BODY:
                         raise ValueError("the response is too large")
                     if is_stream:
