@@ -42,6 +42,7 @@ func (r *restateComparison) measureQueued(ctx context.Context, o options, runs i
 		}
 		return g.Wait()
 	})
+	burst.Go(func() error { return r.profileNodes(ctx, "queued", s.urls, o.window) })
 	report("while the busy tenant starts its runs", measure())
 	r.check(burst.Wait())
 	report(fmt.Sprintf("beside %d of %d runs, queued in %.0f s (target: 2x)", started, runs, took.Seconds()), measure())

@@ -62,7 +62,7 @@ func withOutcomes[T any](parent *branch, err error, futures []*Future[T], nameOf
 // winnerOf returns the branch that decides a race, given all in the order in which their functions have returned.
 func (in *instance) winnerOf(settled []*branch) *branch {
 	for _, wins := range []func(*branch) bool{
-		func(b *branch) bool { return isFailure(b.err) && b.interrupted && b.shieldFailed }, // Its compensation has failed.
+		func(b *branch) bool { return isFailure(b.err) && b.shieldFailed }, // Its compensation has failed.
 		func(b *branch) bool { return b.err == nil || b == settled[0] && isFailure(b.err) },
 		func(b *branch) bool { return isFailure(b.err) },
 	} {

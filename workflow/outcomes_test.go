@@ -120,3 +120,18 @@ func TestRetryKnowsTheCauseWhateverItsText(t *testing.T) {
 		}
 	})
 }
+
+func TestCompensationThatFailsAfterTheDeadlineFailsTheRace(t *testing.T) {
+	withAndWithoutReplay(t, func(h *harness) {
+		h.deploy(func(run *workflow.Run, _ int) (string, error) {
+			winner, err := workflow.Race(run, workflow.Branches[string]{
+				"deadline": func(r *workflow.Run) (string, error) { return "", r.Sleep("deadline", time.Second) },
+				"work": func(r *workflow.Run) (string, error) {
+					return h.step(r, "refund", 5*time.Second, rpc.Errorf(rpc.InvalidArgument, "no refund"), workflow.Shield())
+				},
+			})
+			return winner.Name, err
+		}, "k")
+		h.awaitStatus("k", "failed", "")
+	})
+}

@@ -52,6 +52,7 @@ func (d deployment) run(t *testing.T) {
 	t.Run("LargeValues", d.testLargeValues)
 	t.Run("NoScans", d.testNoScans)
 	t.Run("CostOfClaims", d.testCostOfClaims)
+	t.Run("NewerDocument", d.testNewerDocument)
 	t.Run("UpgradeFromFirstFormat", d.testUpgradeFromFirstFormat)
 	t.Run("ExportPastSnapshotWindow", d.testExportPastSnapshotWindow)
 }

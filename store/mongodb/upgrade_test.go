@@ -9,6 +9,7 @@ import (
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -69,4 +70,18 @@ func (d deployment) testUpgradeFromFirstFormat(t *testing.T) {
 	_, err := s.meta.UpdateByID(t.Context(), metaID, bson.M{"$set": bson.M{"format": int64(1)}})
 	wantError(t, err, nil)
 	wantError(t, attach(t, newStore, d.url, s.db.Name()).Ping(t.Context()), store.ErrIncompatible)
+}
+
+// A node that has missed a finalization must keep away from what the others have written since.
+func (d deployment) testNewerDocument(t *testing.T) {
+	s := d.create(t, newStore)
+	version := commit(t, s, put("a", 0)).Version
+	_, err := s.records.UpdateMany(t.Context(), bson.M{}, bson.M{"$set": bson.M{"z": int64(clusterversion.Newest + 1)}})
+	wantError(t, err, nil)
+	other := attach(t, newStore, d.url, s.db.Name())
+	_, err = other.Load(t.Context(), []store.Read{{Entity: entity("a")}})
+	wantError(t, err, clusterversion.ErrTooOld)
+	if results, err := other.Commit(t.Context(), []store.Txn{put("a", version)}); err == nil && results[0].Err == nil {
+		t.Error("it has overwritten the document")
+	}
 }

@@ -75,7 +75,7 @@ func TestOnlyChangesOfStableNamesCount(t *testing.T) {
 		return dir
 	}
 	old := module("type I interface{}; func (*core) M() {}; func (*T) Unstable() {}; func F() {}; func Unstable() {}")
-	if got := breaks(t, old, module("type I interface{ Added() }; func F(int) {}")); len(got) != 3 {
-		t.Errorf("got %q; want I, M and F", got)
+	if got := breaks(t, old, module("type I interface{ Added() }; func F(int) {}")); len(got) != 4 {
+		t.Errorf("got %q; want I, M, F, and that T no longer implements I", got)
 	}
 }

@@ -45,7 +45,7 @@ func DeleteTimer(kind string) rpc.Method[TimerRequest, struct{}] {
 
 // Purge erases an entity, and what outlives it. It scans the stored replies once.
 func Purge(kind string) rpc.Method[PurgeRequest, Purged] {
-	return rpc.NewMethod[PurgeRequest, Purged](kind+"."+purgeName, rpc.Strict(), rpc.Requires(rpc.RoleAdmin), rpc.Unlimited(), rpc.MethodTimeout(time.Hour))
+	return rpc.NewMethod[PurgeRequest, Purged](kind+"."+purgeName, rpc.Strict(), rpc.Requires(rpc.RoleAdmin), rpc.Unlimited(), rpc.MethodTimeout(24*time.Hour))
 }
 
 // Edit changes a stored state. It fails with FailedPrecondition if the version differs.

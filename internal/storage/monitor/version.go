@@ -50,6 +50,9 @@ func CheckIDFile(file string) error {
 // serveVersion serves upgrade.StoreVersion.
 func (m *monitor) serveVersion(backend store.Store) {
 	upgrade.StoreVersion.Handle(m.node, func(ctx context.Context, raise *int) (*upgrade.Store, error) {
+		if err := clusterversion.Check(*raise, clusterversion.Newest); err != nil {
+			return nil, rpc.Errorf(rpc.FailedPrecondition, "%v", err)
+		}
 		err := m.gate(ctx)
 		if err == nil && *raise > 0 {
 			m.log.Info().Int("cluster_version", *raise).Msg("finalizing the upgrade")

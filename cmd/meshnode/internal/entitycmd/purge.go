@@ -8,10 +8,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/migration"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -23,6 +25,11 @@ type purgeReport struct {
 }
 
 func (t *target) purge(ctx context.Context, req entityrpc.PurgeRequest) error {
+	if req.Prefix && t.declared.Workflow {
+		if err := t.requireEndedRuns(ctx); err != nil {
+			return err
+		}
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	var progress sync.WaitGroup
 	progress.Go(func() {
@@ -61,6 +68,25 @@ func (t *target) purge(ctx context.Context, req entityrpc.PurgeRequest) error {
 		fmt.Sprintf("  delivered messages  %d", counts.Done),
 		fmt.Sprintf("  dead letters        %d", counts.Dead),
 		"earlier backups and the store's free space keep the bytes; see docs/how-to/erase-data.md")
+}
+
+// requireEndedRuns fails if a run under the prefix is open, because its deletion would skip its compensations.
+func (t *target) requireEndedRuns(ctx context.Context) error {
+	for _, status := range []string{wf.Queued, wf.Running, wf.Waiting, wf.Paused} {
+		req := entityrpc.FindRequest{Index: wf.StatusIndex, Equals: &status, KeyPrefix: t.key, Limit: 1}
+		for more := true; more; more = req.Cursor != "" {
+			page, err := entityrpc.Find(t.kind).Call(ctx, t.client, &req, rpc.Key(t.key))
+			if err != nil {
+				return err
+			}
+			if len(page.Entities) > 0 {
+				return cli.Failf(rpc.FailedPrecondition, "the run %q is %s, and would not compensate; first end the open runs with: meshnode workflow cancel %s --status open --prefix %s",
+					page.Entities[0].Key, status, t.kind, render.ShellQuote(t.key))
+			}
+			req.Cursor = page.Next
+		}
+	}
+	return nil
 }
 
 func (r *purgeReport) describePrefix() string {

@@ -26,6 +26,7 @@ func TestBadHelloIsNamedAndLeavesOthersRunning(t *testing.T) {
 		for _, c := range []struct{ old, new, want string }{
 			{"right", "wrong", `"wrong-secret"`},
 			{`"protocol": 2`, `"protocol": 1`, `"unsupported-protocol"`},
+			{`"protocol": 2`, `"protocol": 3, "newer": true`, `{"welcome":`},
 			{`{"hello"`, "GET / HTTP/1.1", `"invalid-hello"`},
 			{"right", strings.Repeat("x", 1<<20), `"invalid-hello"`},
 			{`"1m"`, `"soon"`, "kinds[0].methods[0].timeout"},

@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
@@ -136,7 +137,12 @@ func status(ctx context.Context, a *cli.App, c rpc.Caller, method rpc.Method[str
 	if err != nil {
 		return err
 	}
-	if err := a.Print(s, statusLines(s)...); err != nil {
+	lines := statusLines(s)
+	wasCompared := method.Name() == adminrpc.StoreVerify.Name() && s.ClusterVersion >= clusterversion.ReplicaComparison
+	if wasCompared && s.Problem == "" && len(s.Warnings) == 0 {
+		lines = append(lines, "all copies are whole, and have the same contents")
+	}
+	if err := a.Print(s, lines...); err != nil {
 		return err
 	}
 	if s.Problem != "" {

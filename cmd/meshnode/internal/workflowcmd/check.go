@@ -3,6 +3,7 @@ package workflowcmd
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -126,12 +127,15 @@ func showProgress(a *cli.App) func(done, total int) {
 	}
 }
 
+// operationKey finds the key in a name such as step:book:seat-7#1, which differs between the runs that share a cause.
+var operationKey = regexp.MustCompile(`(\w+:[^:\s]+):\S+#`)
+
 // mismatchLines prints each reason once, with its runs.
 func mismatchLines(prefix string, all []replaycheck.Mismatch) (lines []string) {
 	var headings []string
 	runs := map[string][]string{}
 	for _, m := range all {
-		heading := prefix + render.Printable(m.Workflow) + ": " + render.OneLine(m.Reason)
+		heading := prefix + render.Printable(m.Workflow) + ": " + render.OneLine(operationKey.ReplaceAllString(m.Reason, "$1:KEY#"))
 		if runs[heading] == nil {
 			headings = append(headings, heading)
 		}

@@ -3,10 +3,13 @@ package workflowcmd
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/entitycmd"
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/workflow"
 )
@@ -55,5 +58,23 @@ func TestFilterSkipsRunsThatNoLongerMatch(t *testing.T) {
 		if result.Outcome != outcomeSkipped {
 			t.Errorf("%s: %+v; want it skipped", id, result)
 		}
+	}
+}
+
+func TestPrefixPurgeRefusesOpenRuns(t *testing.T) {
+	o := operate(t, func(run *workflow.Run, _ int) (int, error) { return 0, run.Sleep("long", time.Hour) })
+	purge := func() string {
+		r := clitest.With(entitycmd.Commands).Run(t, "", strings.Fields("entity delete job --purge --prefix acme/ --force --addr "+o.node.Addr().String())...)
+		return r.Stdout + r.Stderr
+	}
+	o.expect("start job other", 0, "")
+	o.expect("start job acme/1", 0, "")
+	if out := purge(); !strings.Contains(out, "would not compensate") {
+		t.Error(out)
+	}
+	o.expect("cancel job acme/1", 0, "")
+	o.expect("start job acme/1 --wait", 1, "canceled")
+	if out := purge(); !strings.Contains(out, "deleted 1 entity") {
+		t.Error(out)
 	}
 }

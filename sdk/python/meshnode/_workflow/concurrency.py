@@ -104,7 +104,7 @@ def _winner_of(settled: list[Branch]) -> Branch:
     first = settled[0]
     failed = [branch for branch in settled if branch.outcome.status == "failed"]
     winner, *_ = (
-        *(branch for branch in failed if branch.interrupted and branch.shield_failed),
+        *(branch for branch in failed if branch.shield_failed),
         *(branch for branch in failed if branch is first),
         *(branch for branch in settled if branch.outcome.status == "completed"),
         *failed,

@@ -8,7 +8,7 @@ export function winnerOf(settled: Branch[]): Branch {
   const first = settled[0]!;
   const failed = settled.filter((branch) => branch.outcome!.status === "failed");
   const winner =
-    failed.find((branch) => branch.interrupted && branch.shieldFailed) ?? // its compensation
+    failed.find((branch) => branch.shieldFailed) ?? // its compensation
     failed.find((branch) => branch === first) ??
     settled.find((branch) => branch.outcome!.status === "completed") ??
     failed[0] ??

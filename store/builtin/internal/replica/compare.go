@@ -13,7 +13,7 @@ import (
 )
 
 // keptDigests allows for several comparisons at once.
-const keptDigests = 4
+const keptDigests = 16
 
 // digest is what a replica has computed for the Compare entry with an index.
 type digest struct {
@@ -56,7 +56,7 @@ func (r *Replica) Digest(ctx context.Context, entry []byte) (state.Digest, error
 		case len(found) > 0:
 			return found[0].Digest, found[0].err
 		case applied >= index:
-			return state.Digest{}, errors.New("it has restarted, or received a snapshot")
+			return state.Digest{}, errors.New("it has restarted or received a snapshot, or too many comparisons run at once")
 		}
 		pause.For(ctx, backoff.Delay(attempt, time.Millisecond, r.cfg.ElectionTimeout))
 	}

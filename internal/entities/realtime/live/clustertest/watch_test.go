@@ -4,12 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/entities/realtime/live"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -129,5 +132,35 @@ func TestViewerThatNeverReadsStopsOnlyItsOwnEvaluations(t *testing.T) {
 		if runs := w.runs.Load(); runs > 80 {
 			t.Errorf("%d results of 256 KiB were computed for a client that reads none", runs)
 		}
+	})
+}
+
+func TestWatchesBeyondAUsersBudgetAreMarkedAndCatchUp(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		w := newWorld(t, false)
+		var stale, results atomic.Int64
+		for _, name := range []string{"front", "a", "b", "c"} {
+			want(t, w.Node(name).SetPolicy(node.Rule{Users: true, Methods: []string{"durable.View"}, Keys: []string{"x"}}), nil)
+		}
+		const watches = 200
+		for i := range watches {
+			v := w.hub.Watch(targetOf("durable.View", "x", &question{"large", fmt.Sprint(i)}), rpc.Identity{Name: "alice", Role: rpc.RoleUser}, "alice")
+			defer v.Close()
+			go func() {
+				for u, err := v.Next(t.Context()); err == nil; u, err = v.Next(t.Context()) {
+					if u.Result.Err == nil {
+						results.Add(1)
+					} else {
+						want(t, rpc.CodeOf(u.Result.Err), rpc.ResourceExhausted)
+						stale.Add(1)
+					}
+				}
+			}()
+		}
+		testkit.Eventually(t, time.Minute, "the first results", func() bool { return results.Load() == watches })
+		want(t, stale.Load(), 0)
+		w.add(durable, "x", 1)
+		testkit.Eventually(t, time.Minute, "the updates", func() bool { return results.Load() == 2*watches })
+		want(t, stale.Load() > 0, true)
 	})
 }
