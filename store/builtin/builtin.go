@@ -134,7 +134,6 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 		scrubInterval: replica.ScrubInterval,
 	}
 	if inside.Hooks != nil {
-
 		s.scrubInterval = cmp.Or(inside.Hooks.ScrubInterval, s.scrubInterval)
 	}
 	s.ctx, s.cancel = context.WithCancel(inside.Lifetime)

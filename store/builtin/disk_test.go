@@ -161,7 +161,7 @@ func TestDamagedVoterDoesNotVoteAndIsRebuilt(t *testing.T) {
 				c.wantRefusal("x", "no majority", victim+" (", intact+" (unreachable)")
 			}
 			c.start(intact)
-						c.awaitHealthy()
+			c.awaitHealthy()
 			c.scrub("x") // Nothing may have read the item yet.
 			c.await("x", "the repair", func(s *admin.StoreStatusReply) bool { return len(s.Warnings) == 0 })
 			if c.awaitHealthy(); c.replicaIDs()[victim] == id && !mayGoOn {

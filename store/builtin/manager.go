@@ -90,7 +90,6 @@ func (s *Store) manageOnce(r *replica.Replica, nextFull *time.Time) (wait time.D
 		return busyRound
 	}
 	if situation.IsSettled() && !v.any((*report).isDamaged) {
-
 		return min(settledInterval, time.Until(*nextFull))
 	}
 	if soon := time.Now().Add(idleRound); soon.Before(*nextFull) {

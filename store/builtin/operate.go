@@ -5,10 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"github.com/meshnode/meshnode/store/builtin/internal/state"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/meshnode/meshnode/store/builtin/internal/state"
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/pause"

@@ -105,8 +105,14 @@ func (h *harness) checkSelections() {
 	all := h.export(nil)
 	kind := entity("").Kind
 	for _, q := range []store.ExportQuery{
-		{Kind: "other"}, {Kind: kind[:1]}, {Kind: kind}, {Kind: kind, Prefix: "1"}, {Kind: kind, Prefix: "a\x00\xff"},
-		{Kind: kind, Prefix: "a", NoStates: true}, {Kind: kind, NoResults: true}, {NoMessages: true},
+		{Kind: "other"},
+		{Kind: kind[:1]},
+		{Kind: kind},
+		{Kind: kind, Prefix: "1"},
+		{Kind: kind, Prefix: "a\x00\xff"},
+		{Kind: kind, Prefix: "a", NoStates: true},
+		{Kind: kind, NoResults: true},
+		{NoMessages: true},
 	} {
 		var got []store.Item
 		err := h.s.Export(h.ctx, q, func(item store.Item) error {

@@ -7,6 +7,9 @@ import "testing"
 func TestShopUpgradesAndRollsBackOnPostgres(t *testing.T) {
 	withShop(t, "postgres", upgradeAndRollBack)
 }
-func TestShopUpgradesAndRollsBackOnMongo(t *testing.T)  { withShop(t, "mongodb", upgradeAndRollBack) }
+
+func TestShopUpgradesAndRollsBackOnMongo(t *testing.T) { withShop(t, "mongodb", upgradeAndRollBack) }
+
 func TestFinalizeSurvivesFaultsOnPostgres(t *testing.T) { withShop(t, "postgres", finalizeUnderFaults) }
-func TestFinalizeSurvivesFaultsOnMongo(t *testing.T)    { withShop(t, "mongodb", finalizeUnderFaults) }
+
+func TestFinalizeSurvivesFaultsOnMongo(t *testing.T) { withShop(t, "mongodb", finalizeUnderFaults) }

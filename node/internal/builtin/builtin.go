@@ -3,11 +3,12 @@ package builtin
 
 import (
 	"context"
-	"github.com/meshnode/meshnode/internal/node/upgrade"
 	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/meshnode/meshnode/internal/node/upgrade"
 
 	"github.com/rs/zerolog"
 

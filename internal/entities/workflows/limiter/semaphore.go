@@ -2,11 +2,12 @@ package limiter
 
 import (
 	"cmp"
-	"github.com/meshnode/meshnode/internal/codec/record"
 	"math"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/codec/record"
 
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"

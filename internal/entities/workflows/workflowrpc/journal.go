@@ -2,8 +2,9 @@ package workflowrpc
 
 import (
 	"fmt"
-	"github.com/meshnode/meshnode/internal/codec/record"
 	"strings"
+
+	"github.com/meshnode/meshnode/internal/codec/record"
 
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/call/visibility"

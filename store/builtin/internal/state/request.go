@@ -84,7 +84,6 @@ func (op Op) IsRead() bool {
 // IsRepeatable reports whether a request may be sent again when its outcome is unknown.
 func (op Op) IsRepeatable() bool {
 	return op.IsRead() || op == WritePiece || op == EraseResults || op == Upgrade || op == Compare
-
 }
 
 // IsInternal reports whether the leader must reject the operation from another node.

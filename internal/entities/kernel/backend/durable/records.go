@@ -239,7 +239,6 @@ func fingerprint(method string, request []byte) uint64 {
 
 // IsResultOf reports whether a stored result belongs to a call with this method and request.
 func IsResultOf(result []byte, method string, request []byte) bool {
-
 	return len(result) >= fingerprintSize && binary.BigEndian.Uint64(result) == fingerprint(method, request)
 }
 
