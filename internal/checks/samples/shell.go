@@ -15,8 +15,8 @@ import (
 )
 
 // otherPrograms are those whose arguments are not checked. The list catches a misspelled meshnode.
-const otherPrograms = `. age-keygen break cat cd chmod cp docker dpkg echo go grep head install jq kubectl ls
-	mkdir mv node npm pip printf python3 read rm scp systemctl umask`
+const otherPrograms = `. age-keygen break cat cd chmod cp docker dpkg echo env go grep head install jq kubectl ls
+	mkdir mv node npm pip printf python3 read rm scp systemctl umask unset`
 
 // checkConsole checks the commands of a transcript.
 func (c *checker) checkConsole(s sample) {

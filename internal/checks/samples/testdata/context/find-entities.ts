@@ -1,5 +1,5 @@
 import { type Client, entity } from "meshnode";
-import type { order } from "./find-entities.page.js";
+import type { order, post } from "./find-entities.page.js";
 
 const wallet = entity("wallet", {
   state: { balance: 0 },
@@ -8,4 +8,4 @@ const wallet = entity("wallet", {
   queries: { Balance: (ctx) => ctx.state.balance },
 });
 
-export declare const client: Client<typeof order | typeof wallet>;
+export declare const client: Client<typeof order | typeof post | typeof wallet>;
