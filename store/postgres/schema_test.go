@@ -92,7 +92,7 @@ func testOnlyInitCreatesTheStore(t *testing.T, db *pgtest.Server) {
 
 func testOlderSchema(t *testing.T, db *pgtest.Server) {
 	running := openWithoutPruner(t, db.URL(), "")
-	db.Query("UPDATE meshnode.migrations SET version = 3, oldest_client = 3")
+	db.Query("DELETE FROM meshnode.migrations; INSERT INTO meshnode.migrations VALUES (3, 3)")
 	wantAllFail(t, running, testTimeout, store.ErrIncompatible)
 	wantError(t, running.Init(t.Context()), store.ErrIncompatible)
 }

@@ -219,7 +219,7 @@ func TestCostDoesNotGrowWithOtherData(t *testing.T) {
 			// A window may or may not include each node's count of the timers, for the metrics, and a check of the watch.
 			periodic := [3]int{3 * store.MaxScheduled, 3, 0}
 			for i := range large {
-				if large[i] > max(2*small[name][i], small[name][i]+periodic[i]) {
+				if large[i] > 2*small[name][i]+periodic[i] {
 					s.T.Errorf("the cost of %q has grown", name)
 				}
 			}

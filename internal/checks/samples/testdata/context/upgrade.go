@@ -1,11 +1,6 @@
 package main
 
-import (
-	"context"
-
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
-)
+import "github.com/meshnode/meshnode/admin"
 
 var (
 	ctx context.Context
