@@ -94,6 +94,12 @@ func TestBitsRotForAMonth(t *testing.T) {
 					}
 				}
 			}
+			time.Sleep(3 * c.day)
+			for _, n := range c.status("x").Nodes {
+				if n.Replica != "" && (n.ScrubAge == 0 || n.ScrubAge > 2*c.day.Seconds()) {
+					t.Errorf("the last scrub of %s was %v seconds ago", n.Node, n.ScrubAge)
+				}
+			}
 			if pause, s := stop(), c.scrub("x"); pause > 5*time.Second || len(s.Warnings) > 0 {
 				t.Errorf("writes have paused for %v; the warnings are %v", pause, s.Warnings)
 			}

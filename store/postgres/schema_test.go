@@ -282,7 +282,7 @@ func useEveryStatement(t *testing.T, s *Store, key string) {
 	// Backlog reads up to store.MaxBacklog entries for each count; the limit here is lower.
 	var dueLimits array
 	dueLimits.int(5)
-	wantError(t, s.call(t.Context(), selectAll, "backlog", newArgs().int(5).arrays(dueLimits), nil), nil)
+	wantError(t, s.call(t.Context(), selectAll, "backlog", newArgs().int(5).int(5).arrays(dueLimits), nil), nil)
 	_, err = s.Scan(t.Context(), store.ScanQuery{Kind: "kind", Limit: 5})
 	wantError(t, err, nil)
 	other := entity("other")

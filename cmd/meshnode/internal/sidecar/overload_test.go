@@ -129,6 +129,15 @@ func TestSpikeKeepsItsGoodputAndEnds(t *testing.T) {
 	}
 }
 
+func TestAppStaysHealthyWhileItsChecksWaitBehindCalls(t *testing.T) {
+	forBothApps(t, func(e *entityTest, n *node.Node) {
+		l := &openLoop{e: e, node: n}
+		l.offer(250*time.Millisecond, 10, time.Second) // This builds a queue, which then stays.
+		l.offer(250*time.Millisecond, 4, 30*time.Second)
+		l.calls.Wait()
+	})
+}
+
 func TestBackgroundWorkDoesNotDelayTheCallsOfAnotherKind(t *testing.T) {
 	forBothApps(t, func(e *entityTest, n *node.Node) {
 		if e.store == nil {

@@ -463,9 +463,9 @@
 
 - name: drop-not-counted
   why: A one-way call has no reply, so there seems to be nothing to do.
-  package: entity
-  test: TestDroppedSendsAreCounted
-  reports: of 100 calls
+  package: transport/mux
+  test: TestRefusedOneWayCallsAreCounted
+  reports: oneway_test.go
   edits:
     - file: transport/mux/incoming.go
       old: in.conn.ep.DropOneWay(string(in.Method), string(meta.Message))
@@ -932,7 +932,7 @@
 - name: busy-app-fails-its-health-check
   why: An app that cannot answer a health check within a second is not healthy.
   package: cmd/meshnode/internal/sidecar
-  test: TestSpikeKeepsItsGoodputAndEnds
+  test: TestAppStaysHealthyWhileItsChecksWaitBehindCalls
   reports: the node was unready
   edits:
     - file: cmd/meshnode/internal/sidecar/watch.go
