@@ -11,28 +11,30 @@ from support import NodeTest
 
 
 class BackpressureTest(NodeTest):
-    def test_slow_handlers_fail_no_call(self) -> None:
+    def test_slow_handlers_hold_up_no_call(self) -> None:
         model: Entity[Any] = Entity("model", state={})
+        all_slow = threading.Barrier(50, timeout=100)
+        mixed_slow: set[str] = set()
 
-        @model.method("Slower")
-        def slower(_: Any, seconds: float) -> None:
-            time.sleep(seconds)
+        @model.method("Slower", timeout="2m")
+        def slower(_: Any, is_slow: bool) -> None:
+            if is_slow:
+                all_slow.wait()
 
-        @model.method("Mixed")
-        async def mixed(_: Any, seconds: float) -> None:
-            await asyncio.sleep(seconds)
+        @model.method("Mixed", timeout="2m")
+        async def mixed(ctx: Any, is_slow: bool) -> None:
+            if is_slow:
+                mixed_slow.add(ctx.key)
+            while is_slow and len(mixed_slow) < 72:
+                await asyncio.sleep(0.2)
 
         mesh = self.start(model, faults=False)
         calls = []
         with ThreadPoolExecutor(200) as pool:
             for i in range(240):
-                calls.append(
-                    pool.submit(mesh.call, "model.Mixed", f"m{i}", 0.005 if i % 10 < 7 else 3)
-                )
+                calls.append(pool.submit(mesh.call, "model.Mixed", f"m{i}", i % 10 >= 7))
                 if i % 3 == 0:
-                    calls.append(
-                        pool.submit(mesh.call, "model.Slower", f"s{i}", 0.3 if i < 90 else 3)
-                    )
+                    calls.append(pool.submit(mesh.call, "model.Slower", f"s{i}", i >= 90))
                 time.sleep(1 / 30)
         for call in calls:
             call.result()

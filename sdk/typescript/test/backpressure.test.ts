@@ -7,26 +7,32 @@ import { start } from "./mesh.js";
 const times = <T>(length: number, make: (i: number) => T) =>
   Array.from({ length }, (_, i) => make(i));
 
-test("handlers that become slow, or are slow at times, fail no call", async (t) => {
-  const wait = (_: unknown, ms: number) => sleep(ms);
-  const model = entity("model", { state: {}, methods: { Slower: wait, Mixed: wait } });
+/** Returns a function whose promises resolve once it has been called that often. */
+function barrier(parties: number) {
+  const waiting: (() => void)[] = [];
+  return () =>
+    new Promise<void>((resolve) => {
+      if (waiting.push(resolve) === parties) for (const release of waiting) release();
+    });
+}
+
+test("handlers that become slow, or are slow at times, hold up no call", async (t) => {
+  const meet = barrier(50 + 72); // all slow calls
+  const wait = (_: unknown, isSlow: boolean) => (isSlow ? meet() : sleep(5));
+  const model = entity("model", {
+    state: {},
+    timeouts: { Slower: "2m", Mixed: "2m" },
+    methods: { Slower: wait, Mixed: wait },
+  });
   const mesh = await start(t, [model], { faults: false });
   await Promise.all([
-    ...times(80, (i) =>
-      sleep(100 * i).then(() => mesh.call("model.Slower", `s${i}`, i < 30 ? 300 : 3000)),
-    ),
-    ...times(240, (i) =>
-      sleep(33 * i).then(() => mesh.call("model.Mixed", `m${i}`, i % 10 < 7 ? 5 : 3000)),
-    ),
+    ...times(80, (i) => sleep(100 * i).then(() => mesh.call("model.Slower", `s${i}`, i >= 30))),
+    ...times(240, (i) => sleep(33 * i).then(() => mesh.call("model.Mixed", `m${i}`, i % 10 >= 7))),
   ]);
 });
 
 test("100 slow steps run at once", async (t) => {
-  const waiting: (() => void)[] = [];
-  const meet = () =>
-    new Promise<void>((resolve) => {
-      if (waiting.push(resolve) === 100) for (const release of waiting) release();
-    });
+  const meet = barrier(100);
   const job = workflow("job", (run) => run.step("meet", meet));
   const mesh = await start(t, [job], { faults: false });
   const runs = times(100, (i) => mesh.workflow(job, `r${i}`));

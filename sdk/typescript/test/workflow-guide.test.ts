@@ -49,8 +49,8 @@ for (const [, source, name] of guide.matchAll(/```ts\n(const (\w+) = workflow.*?
       for (let point = 1, reached = 1; point <= reached + 1; point++) {
         const id = `${losesReply}${point}`;
         const handle = mesh.workflow(name!, id);
-        const cancel = () =>
-          fetch(`${mesh.addresses[0]}/v1/entities/${name}/${id}/Cancel`, { method: "POST" });
+        const url = `${mesh.addresses[0]}/v1/call/${name}.Cancel?key=${id}`;
+        const cancel = async () => assert.equal((await fetch(url, { method: "POST" })).status, 200);
         reached = 0;
         reach = async () => {
           if (++reached !== point) return;

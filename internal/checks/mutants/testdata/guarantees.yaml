@@ -461,6 +461,16 @@
       old: len(b.queue) >= limit
       new: len(b.queue) > limit
 
+- name: drop-in-a-mailbox-not-counted
+  why: The transport has delivered the call.
+  package: entity
+  test: TestDroppedSendsAreCounted
+  reports: of 100 calls
+  edits:
+    - file: node/internal/server/mailbox.go
+      old: s.router.Endpoint.DropOneWay(ctx.Info.Method, e.Message)
+      new: ''
+
 - name: drop-not-counted
   why: A one-way call has no reply, so there seems to be nothing to do.
   package: transport/mux
