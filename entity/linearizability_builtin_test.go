@@ -1,6 +1,7 @@
 package entity_test
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
 	"github.com/meshnode/meshnode/node"
@@ -116,7 +118,24 @@ func (s *builtinStores) settle(t *testing.T) (store.Store, error) {
 	s.bootAll(t, rand.Perm(s.sim.cluster.Len())) // the node that has left may be a voter
 	s.sim.awaitCalls(t)
 	_, err := s.awaitHealthy(t, 3*time.Minute)
+	if err == nil {
+		err = s.compareReplicas(t)
+	}
 	return s.machine(0).store, err
+}
+
+func (s *builtinStores) compareReplicas(t *testing.T) error {
+	n := s.sim.cluster.Node(0)
+	status, err := adminrpc.StoreVerify.Call(t.Context(), n, nil, rpc.Peer(n.Name()))
+	if err != nil {
+		return err
+	}
+	for _, w := range status.Warnings {
+		if w.Type == admin.ReplicasDiverged || w.Type == admin.NotCompared {
+			return errors.New(w.Text)
+		}
+	}
+	return nil
 }
 
 // awaitHealthy waits until all voters are healthy, and returns their nodes, the leader first.
