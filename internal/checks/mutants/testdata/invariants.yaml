@@ -202,7 +202,7 @@
   edits:
     - file: store/builtin/internal/replica/calls.go
       old: r.node.ReadIndex(id)
-      new: '_ = r.answerReads([]raft.ReadState{{Index: r.applied.Applied, RequestCtx: id}})'
+      new: 'r.answerReads([]raft.ReadState{{Index: r.applied.Applied, RequestCtx: id}})'
 
 - name: trust-damaged-log
   why: Raft seems to repair a log that has lost its end.
