@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	entities "github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/mongotest"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
@@ -170,5 +171,11 @@ func TestShardOutageSparesOtherShards(t *testing.T) {
 
 	_, err := c.store.meta.UpdateByID(t.Context(), metaID, bson.M{"$inc": bson.M{"format": 1}})
 	wantError(t, err, nil)
-	c.awaitProblem("upgrade meshnode")
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.Timeout)
+	defer cancel()
+	select {
+	case <-c.node.Done():
+	case <-ctx.Done():
+	}
+	wantError(t, c.node.Run(ctx), clusterversion.ErrTooOld)
 }

@@ -110,8 +110,8 @@ func TestMistakeReplacingMachines(t *testing.T) {
 			addMachine()
 			c.Node(i).Signal(syscall.SIGTERM)
 			status := c.Node(i).Wait()
-			if t.Logf("%s has exited with status %d", c.Node(i).Name, status); i == 0 && (status != 1 || !strings.Contains(c.Node(0).Log.String(), "keep its data directory")) {
-				t.Error("it has not reported that it gave up")
+			if t.Logf("%s has exited with status %d", c.Node(i).Name, status); i == 0 && (status != 0 || !strings.Contains(c.Node(0).Log.String(), "keep this data directory")) {
+				t.Error("it has not left the copy to the others, with a warning")
 			}
 		}
 		c.Node(5).Await("store status", 0, "3 of 3")
