@@ -244,9 +244,9 @@ func (s *Situation) wanted() (chosen []Replica) {
 func (s *Situation) compare(a, b Replica) int {
 	rank := func(r Replica) int { // the index of the first condition that holds
 		return slices.Index([]bool{
-			r.ID == s.Leader, isHealthyVoter(r), r.Voter && r.CaughtUp, r.Voter && r.Presence == Present,
-			!r.Voter, // a learner goes on copying after the voter that it replaces has exited
-			r.Voter && r.Presence != Disowned, true,
+			r.ID == s.Leader, isHealthyVoter(r), r.Voter && r.CaughtUp && r.Presence != Absent, r.Voter && r.Presence == Present,
+			!r.Voter, // a learner goes on copying after the voter that it replaces has exited, which at first still seems caught up
+			r.Voter && r.CaughtUp, r.Voter && r.Presence != Disowned, true,
 		}, true)
 	}
 	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Node, b.Node))
