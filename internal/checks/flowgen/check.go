@@ -304,7 +304,8 @@ func (c *checker) checkDrains() {
 	}
 }
 
-// refusesNeededWork ignores the branches that may lose a race, or whose result the function may not want.
+// refusesNeededWork reports whether e records that a cancellation has refused an operation that the function needs.
+// Operations in a race or a background branch do not count, because the function may not use their results.
 func refusesNeededWork(e wf.Entry) bool {
 	return e.Refused && !strings.Contains(e.Branch, "race ") && !strings.Contains(e.Branch, "branch ")
 }

@@ -172,7 +172,7 @@ func (t *target) cancel(ctx context.Context, jobs migration.Client) error {
 	return t.app.Print(outcome{Kind: t.kind, Migration: *job}, line)
 }
 
-// rateFlag adds --rate. zero describes the default.
+// rateFlag adds --rate. zero is the help text for its default, 0.
 func rateFlag(cmd *cobra.Command, rate *int, zero string) {
 	cli.Flag(cmd, rate, "rate", "", "0", "work on up to `n` entities per second; "+zero, cli.ParseCount(0, 1_000_000))
 	cli.IgnoreEnv(cmd, "rate")

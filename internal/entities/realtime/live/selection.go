@@ -27,7 +27,7 @@ func (s *Selection) has(index, key, value string) bool {
 	return s.Index == index && strings.HasPrefix(key, s.KeyPrefix) && slices.ContainsFunc(s.Values, func(r store.Range) bool { return r.Contains(value) })
 }
 
-// anchors returns prefixes, one of which begins the key or the value of each entry in s.
+// anchors returns prefixes that cover s: the key or the value of each selected entry starts with one of them.
 func (s *Selection) anchors() (prefixes []string) {
 	if s.KeyPrefix != "" {
 		return []string{s.KeyPrefix[:min(len(s.KeyPrefix), maxAnchor)]}

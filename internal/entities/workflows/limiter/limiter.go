@@ -45,7 +45,7 @@ type Ticket struct {
 //
 // Invariant: all state is in the entities, except for the reservations, which may be lost.
 type Limiter struct {
-	// The workflow's runs must serve Grant, and answer Reject, which only version 0.3 has sent, with Acquire.
+	// The workflow's runs must serve both. Only version 0.3 sent Reject; a run that still gets one must call Acquire again.
 	Grant, Reject rpc.Method[Ticket, struct{}]
 
 	acquire, release, wake rpc.Method[Ticket, struct{}]
