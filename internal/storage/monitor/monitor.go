@@ -29,8 +29,8 @@ const (
 	// takes them back after they have passed for upAfter.
 	downAfter = 3 * time.Second
 	upAfter   = 2 * time.Second
-	// The store counts as slow for slowFor after a check that has taken slowCheck. That is far below the timeout of a
-	// check, so a store that is equally slow for all nodes does not time out for one while it is fast for another.
+	// The store counts as slow from a check that takes slowCheck, until the checks have been quicker for slowFor. slowCheck is far
+	// below their timeout, so a store that is equally slow for all nodes does not time out for one while it is fast for another.
 	slowCheck = 2 * time.Second
 	slowFor   = 5 * time.Second
 )
@@ -63,7 +63,7 @@ type monitor struct {
 	comparisons   int       // attempts of excludeClone
 	wasUp         bool      // state.Down has been empty
 	changingSince time.Time // since when the checks contradict state.Down; zero if the latest does not
-	slowUntil     time.Time // see slowFor
+	quickSince    time.Time // since when no check is slow; zero if the latest is
 	failure       error     // of the latest check; nil if it has passed
 	resumingSince time.Time // since when the node waits for the clocks of the members; zero if it does not
 }
@@ -210,9 +210,6 @@ func (m *monitor) checkLocked(ctx context.Context) error {
 	before := m.state
 	began := time.Now()
 	info, clock, err := m.client.Inspect(ctx)
-	if time.Since(began) >= slowCheck {
-		m.slowUntil = time.Now().Add(slowFor)
-	}
 	m.storage.FailIfTooOld(info.ClusterVersion, err)
 	m.refuseIncompatible(err)
 	if m.bind(info.ID); m.state.Refusal != "" {
@@ -239,7 +236,7 @@ func (m *monitor) checkLocked(ctx context.Context) error {
 		m.observe(info, clock)
 	}
 	m.setDown(down)
-	m.state.Slow = time.Now().Before(m.slowUntil)
+	m.setSlow(time.Since(began))
 	if m.state != before {
 		m.storage.SetStore(m.state)
 	}
@@ -317,6 +314,15 @@ func (m *monitor) setDown(down string) {
 	m.state.Down = down
 	m.changingSince = time.Time{}
 	m.wasUp = m.wasUp || down == ""
+}
+
+// setSlow updates the state after a check. A single quick one proves nothing, because a slow store has those too.
+func (m *monitor) setSlow(took time.Duration) {
+	if lasted(&m.quickSince, took < slowCheck, slowFor) {
+		m.state.Slow = false
+	} else if took >= slowCheck {
+		m.state.Slow = true
+	}
 }
 
 func (m *monitor) collect(s *metrics.Sink) {

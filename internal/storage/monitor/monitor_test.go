@@ -18,6 +18,7 @@ import (
 type loneStorage struct{}
 
 func (loneStorage) SetStore(agreement.StoreState) {}
+func (loneStorage) FailIfTooOld(int, error)       {}
 func (loneStorage) StoreID() uint64               { return 0 }
 func (loneStorage) Refusal(string) string         { return "" }
 
@@ -44,4 +45,18 @@ func TestOperationsAtTheClosedGateShareAFailedCheck(t *testing.T) {
 	})
 }
 
-func (loneStorage) FailIfTooOld(int, error) {}
+// A member that announces a fast store makes all others unready whose checks time out.
+func TestStoreStaysSlowUntilItsChecksHaveBeenQuickForAWhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &monitor{}
+		for i, check := range []struct {
+			took time.Duration
+			slow bool
+		}{{0, false}, {slowCheck, true}, {0, true}, {slowCheck, true}, {0, true}, {0, false}} {
+			time.Sleep(slowFor)
+			if m.setSlow(check.took); m.state.Slow != check.slow {
+				t.Errorf("after check %d: got Slow=%v", i, m.state.Slow)
+			}
+		}
+	})
+}
