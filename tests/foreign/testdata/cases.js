@@ -58,9 +58,9 @@ function cases(client, other) {
       await alive();
     },
     "an unknown peer": async () => {
-      assert.match((await failure("mesh.Ping", [{}, { peer: "nobody" }]))[1], /^NotFound: /);
+      assert.match((await failure("mesh.Ping", [{}, { peer: "nobody" }]))[1], /^Unavailable: /);
       const error = await failure("mesh.Ping", [{}, { peer: "nobody", errors: "map" }]);
-      assert.strictEqual(error.code, "NotFound");
+      assert.strictEqual(error.code, "Unavailable");
       assert.strictEqual(error.not_executed, true);
     },
     [`${PIPELINED} requests at once`]: async () => {

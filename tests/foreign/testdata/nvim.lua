@@ -48,7 +48,7 @@ local cases = {
     fails('InvalidArgument', 'mesh.Ping', vim.empty_dict(), { color = 'red' })
   end },
   { 'an unknown peer', function()
-    fails('NotFound', 'mesh.Ping', vim.empty_dict(), { peer = 'nobody' })
+    fails('Unavailable', 'mesh.Ping', vim.empty_dict(), { peer = 'nobody' })
   end },
   { '1000 requests one by one', function()
     for i = 1, 1000 do

@@ -79,7 +79,7 @@ CASES = {
     "every byte": every_byte,
     "an unknown method": lambda: fails("Unimplemented", "no.Such"),
     "an unknown option": lambda: fails("InvalidArgument", "mesh.Ping", {}, {"color": "red"}),
-    "an unknown peer": lambda: fails("NotFound", "mesh.Ping", {}, {"peer": "nobody"}),
+    "an unknown peer": lambda: fails("Unavailable", "mesh.Ping", {}, {"peer": "nobody"}),
     f"{PIPELINED} requests at once": pipelined,
     "a notification": notification,
 }
