@@ -107,6 +107,27 @@ class OverloadTest(unittest.TestCase):
 
         self.assertEqual(self.loop.run_until_complete(batch()), [1] * 2000)
 
+    def test_a_batch_outlasts_long_delays_also_within_its_budget(self) -> None:
+        served_at = -math.inf
+
+        def answer(_key: str) -> CallError | None:
+            nonlocal served_at
+            if self.clock.now < served_at + 1:
+                return rejection(5)
+            served_at = self.clock.now
+            return None
+
+        self.answer = answer
+        self.patch(mock.patch("random.uniform", return_value=1.9))  # waits of 9.5 s
+        # The first calls are rejected before the last ones begin.
+        results = self.call_all(AsyncClient("http://a", socket=False), range(8))
+        self.assertEqual(results, [1] * 8)
+
+    def test_other_calls_do_not_keep_a_rejected_one_retrying(self) -> None:
+        self.answer = lambda key: rejection() if key == "0" and self.clock.now < 4 else None
+        results = self.call_all(AsyncClient("http://a", socket=False, retry_for=3), range(60), 0.1)
+        self.assertIsInstance(results[0], CallError)
+
     def test_a_queue_that_keeps_growing_is_bounded(self) -> None:
         async def request(*_: Any) -> AsyncIterator[bytes]:
             await asyncio.sleep(5)

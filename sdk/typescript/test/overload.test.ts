@@ -87,6 +87,31 @@ for (const transport of ["HTTP", "socket"]) {
     assert.equal((await batch).filter((result) => result !== 1).length, 0);
   });
 
+  test(`${transport}: a batch outlasts long delays, also within its budget`, async (t) => {
+    const { node, burst, advance } = setUp(t);
+    t.mock.method(Math, "random", () => 0.9); // waits of 9.5 s
+    let room = 0;
+    node.answer = () => (room-- > 0 ? undefined : { ...rejection, retry_after_ms: 5000 });
+    const batch = burst(4);
+    for (let i = 0; i < 30; i++) {
+      room = 1;
+      await advance(1000);
+    }
+    assert.deepEqual(await batch, [1, 1, 1, 1]);
+  });
+
+  test(`${transport}: other calls do not keep a rejected one retrying`, async (t) => {
+    const { node, call, advance } = setUp(t, { retryFor: 3000 });
+    node.answer = (key) => (key === "hot" ? rejection : undefined);
+    const rejected = call("hot");
+    for (let i = 0; i < 40; i++) {
+      await advance(100);
+      void call();
+    }
+    const result = await Promise.race([rejected, "still retrying"]);
+    assert.equal((result as CallError).status, 429);
+  });
+
   test(`${transport}: a lone call is retried for as long as it may`, async (t) => {
     const { node, call, advance } = setUp(t);
     t.mock.method(Math, "random", () => 0); // the shortest waits

@@ -28,8 +28,9 @@ class Attempts:
         budget: RetryBudget,
         request: Call | Get,
         caller: Caller,
+        start: float,
         deadline: float,
-        retry_until: float,
+        retry_for: float,
     ) -> None:
         self.request = request
         self.caller = caller
@@ -38,7 +39,12 @@ class Attempts:
         self._nodes = nodes
         self._endpoints = nodes.endpoints  # it must not move on to the harness of a later test
         self._index = nodes.current
-        self._retry_until = min(retry_until, deadline)
+        # Time in the client's queue counts only while no node answers. So a long queue keeps its
+        # retries, but fails together in an outage.
+        self._retry_from = max(start, budget.backlog.succeeded_at)
+        self._retry_for = retry_for
+        self._backlog = budget.backlog
+        self._was_rejected = False
         self._retries = Retries(budget, len(self._endpoints))
         self._failures = 0
         self._extended_id = False
@@ -48,17 +54,18 @@ class Attempts:
         if isinstance(request, Call) and not has_own_id:
             self._assign_id(_MAX_METHOD_TIMEOUT if request.stream and deadline == math.inf else 0)
 
+    @property
+    def _retry_until(self) -> float:
+        return min(self._retry_from + self._retry_for, self.deadline)
+
     def next_endpoint(self) -> Endpoint:
         self._index = self._nodes.current
         return self._endpoints[self._index]
 
-    def extend_to(self, retry_until: float) -> None:
-        """Allow retries until a later time, unless an attempt may have been executed."""
-        if self._unknown or min(retry_until, self.deadline) <= self._retry_until:
-            return
-        self._retry_until = min(retry_until, self.deadline)
-        if "call-id" in self.request.params:
-            self._assign_id(self._id_extra)
+    def succeeded(self) -> None:
+        self._backlog.succeeded_at = time.monotonic()
+        if self._was_rejected:
+            self._backlog.advanced_at = self._backlog.succeeded_at
 
     def set_timeout(self) -> None:
         """Tell the node how much time is left."""
@@ -93,12 +100,24 @@ class Attempts:
         is_no_node = error.outcome == "unknown" and not error.code  # such as a proxy's 404
         if transient or is_no_node or error._silent:
             self._nodes.move_on_from(self._index, failed=not is_overload(error))
+        if is_overload(error):
+            self._rejected()
         if transient and not streamed:
             left = self._retry_until - time.monotonic()
             wait = self._retries.wait_after(error, left, unresolved=self._unknown is not None)
             if wait is not None:
                 return wait
         raise self._final_error(error)
+
+    def _rejected(self) -> None:
+        """Restart the retries at the first rejection, and then while rejected calls get through."""
+        waiting_helps = not self._was_rejected or self._backlog.advanced_at >= self._retry_from
+        self._was_rejected = True
+        if not waiting_helps or self._unknown:
+            return
+        self._retry_from = time.monotonic()
+        if "call-id" in self.request.params:
+            self._assign_id(self._id_extra)
 
     def _final_error(self, last: CallError) -> CallError:
         """The outcome of a request is unknown if that of any attempt was."""

@@ -40,7 +40,6 @@ class Requests:
         self._timeout = timeout
         self._retry_for = retry_for
         self._budget = RetryBudget(retry_budget)
-        self._last_answer = 0.0
         self._large_methods: set[str] = set()  # whose last reply would have delayed a socket
 
     def reply(self, request: Call | Get, caller: Caller, timeout: float | None) -> Awaitable[Any]:
@@ -66,10 +65,9 @@ class Requests:
         self, request: Call | Get, caller: Caller, start: float, timeout: float | None
     ) -> Attempts:
         deadline = math.inf if timeout is None else start + timeout
-        # Time in the window's queue counts only while no node answers. So a long queue keeps its
-        # retries, but fails together in an outage.
-        retry_until = max(start, self._last_answer) + self._retry_for
-        return Attempts(self._nodes, self._budget, request, caller, deadline, retry_until)
+        return Attempts(
+            self._nodes, self._budget, request, caller, start, deadline, self._retry_for
+        )
 
     async def _in_window(self, request: Call | Get, caller: Caller, timeout: float | None) -> Any:
         await self._prepare(request)
@@ -95,7 +93,6 @@ class Requests:
         self, attempts: Attempts, bearer: Bearer | None, slots: dict[Endpoint, Slot]
     ) -> Any:
         while True:
-            attempts.extend_to(self._budget.backlog.shrank_at + self._retry_for)
             endpoint = attempts.next_endpoint()
             try:
                 bearer = bearer or await attempts.caller.bearer(
@@ -104,7 +101,9 @@ class Requests:
                 answer = await self._over_socket(attempts, slots.get(endpoint), bearer)
                 if answer is None:
                     answer = [line async for line in _over_http(attempts, endpoint, bearer)][-1]
-                return self._reply_in(answer, attempts.request, endpoint)
+                reply = self._reply_in(answer, attempts.request, endpoint)
+                attempts.succeeded()
+                return reply
             except CallError as failure:
                 error = failure
             bearer = None
@@ -138,7 +137,6 @@ class Requests:
             raise CallError(f"{endpoint.address}: the answer has no reply")
         if isinstance(request, Call) and not answer.get("query"):
             self._nodes.completed_calls += 1
-        self._last_answer = time.monotonic()
         if isinstance(request, Call) and answer["size"] > _LARGE_REPLY:
             self._large_methods.add(request.method)
         elif isinstance(request, Call):

@@ -49,20 +49,17 @@ class Backlog:
 
     def __init__(self) -> None:
         self._calls = 0
+        self.succeeded_at = float("-inf")  # when a call last succeeded
+        self.advanced_at = float("-inf")  # the same for a call that had been rejected
         self._state: Literal["calm", "batch", "overload"] = "calm"
         self._allowed = 0.0  # calls in a batch
-        self._fewest = 0
         self._rejected_at = 0.0
-        self.shrank_at = float("-inf")  # when the calls were last fewer than ever in this batch
 
     def __enter__(self) -> None:
         self._calls += 1
 
-    def __exit__(self, error: object, *_: object) -> None:
+    def __exit__(self, *_: object) -> None:
         self._calls -= 1
-        if self._calls < self._fewest and not error and self._state == "batch":
-            self._fewest = self._calls
-            self.shrank_at = time.monotonic()
         if not self._calls:
             self._state = "calm"
 
@@ -72,7 +69,6 @@ class Backlog:
         if self._state == "calm" or now - self._rejected_at > _OVERLOAD_ENDS:
             self._state = "batch"
             self._allowed = self._calls * _BATCH_SLACK
-            self._fewest = self._calls
         self._rejected_at = now
         if self._calls > self._allowed:
             self._state = "overload"

@@ -16,6 +16,8 @@ const idExpiresEarly = 428;
  */
 export class Attempts {
   #retries: Retries;
+  #retryFrom: number;
+  #wasRejected = false;
   #failures = 0;
   #extendedId = false;
   #idExtra = 0;
@@ -24,16 +26,18 @@ export class Attempts {
 
   constructor(
     private readonly nodes: Nodes,
-    budget: RetryBudget,
+    private readonly budget: RetryBudget,
     readonly request: Call | Get,
     readonly caller: Caller,
-    private readonly deadline: number,
-    private retryUntil: number,
+    private readonly times: { start: number; deadline: number; retryFor: number },
   ) {
+    // Time in the client's queue counts only while no node answers. So a long queue keeps its
+    // retries, but fails together in an outage.
+    this.#retryFrom = Math.max(times.start, budget.backlog.succeededAt);
     this.#retries = new Retries(budget, nodes.addresses.length);
     const hasOwnId = "idempotency-key" in request.params || "durable" in request.params;
     if (request instanceof Call && !hasOwnId) {
-      this.#assignId(request.stream && deadline === Infinity ? maxMethodTimeout : 0);
+      this.#assignId(request.stream && times.deadline === Infinity ? maxMethodTimeout : 0);
     }
   }
 
@@ -42,15 +46,18 @@ export class Attempts {
     return this.#unknown !== undefined;
   }
 
-  /** Allows retries until a later time, unless an attempt may have been executed. */
-  extendTo(retryUntil: number) {
-    if (this.unresolved || Math.min(retryUntil, this.deadline) <= this.retryUntil) return;
-    this.retryUntil = Math.min(retryUntil, this.deadline);
-    if ("call-id" in this.request.params) this.#assignId(this.#idExtra);
+  get #retryUntil(): number {
+    return Math.min(this.#retryFrom + this.times.retryFor, this.times.deadline);
+  }
+
+  succeeded() {
+    const { backlog } = this.budget;
+    backlog.succeededAt = performance.now();
+    if (this.#wasRejected) backlog.advancedAt = backlog.succeededAt;
   }
 
   timeLeft(): number {
-    return this.deadline < Infinity ? this.deadline - performance.now() : Infinity;
+    return this.times.deadline < Infinity ? this.times.deadline - performance.now() : Infinity;
   }
 
   /**
@@ -73,7 +80,8 @@ export class Attempts {
     this.#renewedToken ||= renew;
     if (!renew && !isTransient(error, retrying)) throw this.giveUp(error, index, silent);
     this.nodes.moveOnFrom(index, !renew && !isOverload(error));
-    const left = this.retryUntil - performance.now();
+    if (isOverload(error)) this.#rejected();
+    const left = this.#retryUntil - performance.now();
     const wait = this.#retries.waitAfter(error, left, this.unresolved);
     if (wait === undefined) throw this.#finalError(error);
     return wait;
@@ -81,7 +89,7 @@ export class Attempts {
 
   /** Is `waitAfter` for an attempt without a token, which says nothing about any node. */
   waitForToken(error: CallError): number {
-    const left = this.retryUntil - performance.now();
+    const left = this.#retryUntil - performance.now();
     const wait = isTransient(error, false) ? this.#retries.waitAfter(error, left, true) : undefined;
     if (wait !== undefined) return wait;
     throw this.unresolved ? new CallError(error.message, "unknown", error) : error;
@@ -92,6 +100,15 @@ export class Attempts {
     const isNoNode = error.outcome === "unknown" && !error.code; // such as a proxy's 404
     if (silent || isNoNode || isTransient(error, false)) this.nodes.moveOnFrom(index, true);
     return this.#finalError(error);
+  }
+
+  /** Restarts the retries at the first rejection, and then while other rejected calls get through. */
+  #rejected() {
+    const waitingHelps = !this.#wasRejected || this.budget.backlog.advancedAt >= this.#retryFrom;
+    this.#wasRejected = true;
+    if (!waitingHelps || this.unresolved) return;
+    this.#retryFrom = performance.now();
+    if ("call-id" in this.request.params) this.#assignId(this.#idExtra);
   }
 
   /** The outcome of a request is unknown if that of any attempt was. */
@@ -105,7 +122,7 @@ export class Attempts {
   /** A call cannot commit once its id has expired, and the store keeps its result until then. */
   #assignId(extra: number) {
     this.#idExtra = extra;
-    const end = this.deadline < Infinity ? this.deadline : this.retryUntil;
+    const end = this.times.deadline < Infinity ? this.times.deadline : this.#retryUntil;
     const lifetime = Math.max(end - performance.now(), 0) + extra;
     const expiry = Math.ceil((Date.now() + this.nodes.clockOffset + lifetime) / 1000) + 60;
     this.request.params["call-id"] = `${expiry}:${randomToken()}`;

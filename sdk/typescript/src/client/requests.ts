@@ -40,7 +40,6 @@ export class Requests {
   #retryFor: number;
   #budget: RetryBudget;
   #windows = new Windows();
-  #lastAnswer = 0; // by performance.now
 
   constructor(nodes: Nodes, { timeout, retryFor, retryBudget }: ClientOptions) {
     this.#nodes = nodes;
@@ -93,31 +92,19 @@ export class Requests {
     const turn = request instanceof Call && !run ? this.#turnOf(request, caller) : undefined;
     const place = turn instanceof Place ? turn : undefined;
     const { backlog } = this.#budget;
-    let succeeded = false;
     backlog.enter();
     try {
       const ready = turn?.ready;
       if (ready) await awaitTurn(ready, signal, timeout);
-      // Time in the queue counts only while no node answers. So a long queue keeps its retries, but
-      // fails together in an outage.
-      const retryUntil = Math.min(Math.max(start, this.#lastAnswer) + this.#retryFor, deadline);
-      const attempts = new Attempts(
-        this.#nodes,
-        this.#budget,
-        request,
-        caller,
-        deadline,
-        retryUntil,
-      );
+      const times = { start, deadline, retryFor: this.#retryFor };
+      const attempts = new Attempts(this.#nodes, this.#budget, request, caller, times);
       for (;;) {
-        attempts.extendTo(backlog.shrankAt + this.#retryFor);
         const outcome = await this.#attempt(attempts, place, signal);
-        succeeded = typeof outcome !== "number";
         if (typeof outcome !== "number") return outcome;
         if (outcome > 0) await sleep(outcome, signal);
       }
     } finally {
-      backlog.leave(succeeded);
+      backlog.leave();
       turn?.done();
     }
   }
@@ -173,7 +160,7 @@ export class Requests {
       nodes.learnFrom(attempts.request, first, answers.received);
       if (first.error) throw problemError(first.error, "not-executed");
       if (attempts.request instanceof Call && !first.query) nodes.completedCalls++;
-      this.#lastAnswer = performance.now();
+      attempts.succeeded();
       return { first, next, close };
     } catch (cause) {
       close();

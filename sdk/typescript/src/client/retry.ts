@@ -55,21 +55,18 @@ export class Backlog {
   #calls = 0;
   #state: "calm" | "batch" | "overload" = "calm";
   #allowed = 0; // calls in a batch
-  #fewest = 0;
   #rejectedAt = 0;
-  /** When the unfinished calls were last fewer than ever in this batch. */
-  shrankAt = -Infinity;
+  /** When a call last succeeded, by `performance.now`. */
+  succeededAt = -Infinity;
+  /** The same for a call that had been rejected. */
+  advancedAt = -Infinity;
 
   enter() {
     this.#calls++;
   }
 
-  leave(succeeded: boolean) {
-    if (--this.#calls < this.#fewest && succeeded && this.#state === "batch") {
-      this.#fewest = this.#calls;
-      this.shrankAt = performance.now();
-    }
-    if (this.#calls === 0) this.#state = "calm";
+  leave() {
+    if (--this.#calls === 0) this.#state = "calm";
   }
 
   /** Reports whether a rejected call may wait, although the budget is spent. */
@@ -78,7 +75,6 @@ export class Backlog {
     if (this.#state === "calm" || now - this.#rejectedAt > overloadEnds) {
       this.#state = "batch";
       this.#allowed = this.#calls * batchSlack;
-      this.#fewest = this.#calls;
     }
     this.#rejectedAt = now;
     if (this.#calls > this.#allowed) this.#state = "overload";
