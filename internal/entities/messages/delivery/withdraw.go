@@ -15,11 +15,11 @@ import (
 const maxListed = 32
 
 // Withdraw ends a message with a ReplyTo, if it has provably never run, and is stuck because no node serves its method or
-// that of an earlier message. Its outcome is then Canceled, with this text. Unless the result is final, call it again later.
+// that of an earlier message. Its outcome is then Canceled. Unless the result is final, call it again later.
 //
 // A claim may follow any read of a pending message. So it first becomes a dead letter, which nobody claims, and its
 // attempts are then counted again. Repeating the call completes one that was interrupted in between.
-func Withdraw(ctx context.Context, client *storeclient.Client, id store.MessageID, text string) (final bool, _ error) {
+func Withdraw(ctx context.Context, client *storeclient.Client, id store.MessageID) (final bool, _ error) {
 	for {
 		m, err := (&service{store: client}).load(ctx, id.Target, id.ID)
 		if rpc.CodeOf(err) == rpc.NotFound || err == nil && m.Status == store.Done {
@@ -37,7 +37,7 @@ func Withdraw(ctx context.Context, client *storeclient.Client, id store.MessageI
 			h.Refusals = notAllRefused
 			u.Reply, _ = rpc.Encode(nil, &h) // it can be encoded
 		case m.Status == store.Dead:
-			u.Progress = message.Failed(rpc.Canceled, text)
+			u.Progress = message.Failed(rpc.Canceled, "the call was withdrawn before it ran")
 			outcome = replaceDeadLetter(m, &u)
 		case mayHaveRun:
 			return !m.Claimed, nil // The attempt that is under way may yet be refused.

@@ -189,7 +189,7 @@ func (t *txn) sendWithdrawal(call *withdrawal) error {
 
 func (t *txn) withdraw(call *withdrawal) (*struct{}, error) {
 	target := store.EntityID{Kind: cmp.Or(call.Target.Workflow, wire.ServiceOf(call.Target.Method)), Key: call.Target.Key}
-	final, err := delivery.Withdraw(t.run, t.w.kind.Store(), store.MessageID{Target: target, ID: call.ID}, machine.Withdrawn)
+	final, err := delivery.Withdraw(t.run, t.w.kind.Store(), store.MessageID{Target: target, ID: call.ID})
 	if final && err == nil {
 		return nil, nil
 	}

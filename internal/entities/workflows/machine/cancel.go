@@ -114,9 +114,6 @@ func (m *Machine) Withdraw(now Instant, withdrawAttempt func(step wf.Op) bool) {
 	}
 }
 
-// Withdrawn is the text of the outcome of WithdrawCall.
-const Withdrawn = "the call was withdrawn before it ran"
-
 // notify asks for the end of a canceled call, once in each execution, so it needs no entry. Repetitions are harmless.
 func (m *Machine) notify(o *operation) {
 	if o.notified {

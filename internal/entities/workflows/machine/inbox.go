@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"slices"
 
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
@@ -156,8 +157,13 @@ func (m *Machine) takeOutcome(now Instant, it *Item) {
 	}
 	o := m.pending[i]
 	e := wf.Entry{Type: wf.EntryResult, Value: it.Value, Error: it.Error}
-	if f := it.Error; f != nil && m.isCanceled(o) && (o.isChild() && f.Status == wf.StatusCanceled || f.Detail == Withdrawn) {
+	if m.isCanceled(o) && confirmsCancellation(o, it.Error) {
 		e = m.canceledResult(o)
 	}
 	m.record(now, o, e).Item = it
+}
+
+// confirmsCancellation reports whether an outcome says that a call was withdrawn, or that a child has ended as canceled.
+func confirmsCancellation(o *operation, f *wf.Failure) bool {
+	return f != nil && (f.Status == httpstatus.ClientClosed || o.isChild() && f.Status == wf.StatusCanceled)
 }

@@ -139,7 +139,7 @@ const (
 	Restore
 	// CancelChild cancels the run Entry.Target, if the call Entry.ID waits for it.
 	CancelChild
-	// WithdrawCall ends the call Entry.ID to Entry.Target with the error Withdrawn, if nobody serves it, and it has never run.
+	// WithdrawCall ends the call Entry.ID to Entry.Target with rpc.Canceled, if nobody serves it, and it has never run.
 	WithdrawCall
 	// SetProgress stores Entry.Value.
 	SetProgress
