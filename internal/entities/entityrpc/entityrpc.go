@@ -131,7 +131,7 @@ type PurgeRequest struct {
 	DryRun bool `json:"dry_run,omitempty"`
 	// Prefix purges all keys that start with the call's key, which must not be empty.
 	Prefix bool `json:"prefix,omitempty"`
-	Rate   int  `json:"rate,omitempty"` // keys per second; 0 is full speed
+	Rate   int  `json:"rate,omitempty"` // keys per second; 0 yields to calls
 }
 
 // Purged counts the stored replies of an entity, and the messages to it by their status.

@@ -21,6 +21,7 @@ func (m *Kind) purge(ctx context.Context, req *entityrpc.PurgeRequest) (*entityr
 		return nil, rpc.Errorf(rpc.InvalidArgument, "an empty prefix would purge all entities of %s", m.kind.Name())
 	}
 	p := purge.Purge{PurgeRequest: *req, Kind: m.kind.Name(), Key: c.Key, Store: m.kind.Store(), Retention: m.kind.Retention()}
+	p.TakeBusy = m.kind.TakeBusy
 	p.Delete = func(ctx context.Context, key string) error {
 		_, err := entityrpc.Delete(m.kind.Name()).Call(ctx, dispatch.IsolatedCaller{Caller: m.kind.Node()}, nil, rpc.Key(key), rpc.Timeout(m.kind.Env().CallTimeout))
 		return err

@@ -95,6 +95,7 @@ func (m *Kind) visitMethod() *runtime.Method {
 		Handle:       runtime.SystemHandler(m.visit),
 		Repeatable:   true,
 		Background:   true,
+		Maintenance:  true,
 		NeverRelayed: true,
 	}
 }

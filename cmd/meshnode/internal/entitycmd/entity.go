@@ -261,7 +261,7 @@ func newDelete(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&timer, "timer", "", "delete only the timer with this `name`")
 	cmd.Flags().StringVar(&prefix, "prefix", "", "purge all keys that start with this `text`")
 	cmd.Flags().BoolVar(&force, "force", false, "confirm the purge of a prefix")
-	rateFlag(cmd, &rate, "0 is full speed")
+	rateFlag(cmd, &rate)
 	cli.IgnoreEnv(cmd, "purge", "prefix")
 	return cmd
 }

@@ -54,7 +54,7 @@ func newImport(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&o.Prefix, "prefix", "", "import and compare only keys that start with this `text`")
 	cmd.Flags().BoolVar(&o.Replace, "replace", false, "overwrite the entities that exist, with their rows and timers")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "have the app check each state, and change nothing")
-	rateFlag(cmd, &o.Rate, "0 is full speed")
+	rateFlag(cmd, &o.Rate)
 	cli.IgnoreEnv(cmd, "replace", "prefix")
 	cmd.RunE = withTarget(a, func(ctx context.Context, t *target) error {
 		file, closeFile, err := openSeekable(a, cmd.Flags().Arg(1))

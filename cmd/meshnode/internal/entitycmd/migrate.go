@@ -76,7 +76,7 @@ func newMigrate(a *cli.App) *cobra.Command {
 	})
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would change or fail, and write nothing")
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "stop the running migration; what it has changed stays changed")
-	rateFlag(cmd, &rate, "0 yields to calls")
+	rateFlag(cmd, &rate)
 	cli.IgnoreEnv(cmd, "cancel")
 	return cmd
 }
@@ -172,8 +172,7 @@ func (t *target) cancel(ctx context.Context, jobs migration.Client) error {
 	return t.app.Print(outcome{Kind: t.kind, Migration: *job}, line)
 }
 
-// rateFlag adds --rate. zero is the help text for its default, 0.
-func rateFlag(cmd *cobra.Command, rate *int, zero string) {
-	cli.Flag(cmd, rate, "rate", "", "0", "work on up to `n` entities per second; "+zero, cli.ParseCount(0, 1_000_000))
+func rateFlag(cmd *cobra.Command, rate *int) {
+	cli.Flag(cmd, rate, "rate", "", "0", "work on up to `n` entities per second; 0 yields to calls", cli.ParseCount(0, 1_000_000))
 	cli.IgnoreEnv(cmd, "rate")
 }

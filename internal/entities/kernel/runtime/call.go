@@ -42,7 +42,7 @@ func (k *Kind) Serve(ctx context.Context, m *Method, req any) (any, error) {
 	if err := k.admit(ctx, &c.Call); err != nil {
 		return nil, err
 	}
-	if !m.Background && !k.host.busy.Load() { // A load does not contend between the cores.
+	if !m.Maintenance && !k.host.busy.Load() { // A load does not contend between the cores.
 		k.host.busy.Store(true)
 	}
 	if k.cfg.Durable { // give up shortly before the caller does, to tell it why

@@ -66,6 +66,8 @@ type Method struct {
 	Repeatable bool
 	// Background means that a Repeatable method is part of a job. Its calls keep no entity in memory, and yield to others in an app.
 	Background bool
+	// Maintenance means that jobs call it, so they do not yield to its calls. See Kind.TakeBusy.
+	Maintenance bool
 	// NeverRelayed makes it run on this node, whatever the schema of the state.
 	NeverRelayed bool
 	// Borrows makes it run on a loan of its entity, even without participants.

@@ -122,7 +122,7 @@ func (k *Kind) Start(hooks Hooks) (err error) {
 	h.byName.Store(k.cfg.Name, k)
 	h.env.Metrics.Add(k.collect)
 	go k.sweep()
-	return k.Register(&Method{Spec: k.deleteSpec, Handle: SystemHandler(k.delete)})
+	return k.Register(&Method{Spec: k.deleteSpec, Maintenance: true, Handle: SystemHandler(k.delete)})
 }
 
 func (k *Kind) Name() string       { return k.cfg.Name }

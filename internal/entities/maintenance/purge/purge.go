@@ -41,6 +41,8 @@ type Purge struct {
 	// List returns a page of the selected entities.
 	List   func(ctx context.Context, from string) ([]entityrpc.Summary, error)
 	Delete func(ctx context.Context, key string) error
+	// TakeBusy reports whether calls have arrived since it was last called.
+	TakeBusy func() bool
 
 	mu      sync.Mutex
 	counts  entityrpc.Purged
@@ -150,7 +152,7 @@ func (p *Purge) purgeKeys(ctx context.Context, keys []string) error {
 		if err := all.Wait(); err != nil {
 			return err
 		}
-		pacer.Rest(ctx, len(batch), false)
+		pacer.Rest(ctx, len(batch), p.Prefix && p.TakeBusy())
 	}
 	return ctx.Err()
 }

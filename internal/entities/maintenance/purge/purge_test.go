@@ -20,6 +20,7 @@ func TestRefusedKeyDoesNotStopAPrefix(t *testing.T) {
 	p := Purge{
 		PurgeRequest: entityrpc.PurgeRequest{Prefix: true},
 		List:         func(context.Context, string) ([]entityrpc.Summary, error) { return page, nil },
+		TakeBusy:     func() bool { return false },
 		Delete: func(_ context.Context, key string) error {
 			if key == "acme/0" {
 				return rpc.Errorf(rpc.FailedPrecondition, "its parent waits")

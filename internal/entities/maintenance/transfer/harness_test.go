@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"reflect"
 	"strconv"
 	"strings"
@@ -87,12 +88,12 @@ type fixture struct {
 	*accounts
 	renamed *accounts
 	node    *node.Node
-	store   store.Store
+	store   *faultstore.Store
 }
 
 func run(t *testing.T, test func(*fixture)) {
 	testcluster.Run(t, func(t *testing.T) {
-		f := &fixture{T: t, accounts: newAccounts("account"), renamed: newAccounts("renamed"), store: store.NewMemory()}
+		f := &fixture{T: t, accounts: newAccounts("account"), renamed: newAccounts("renamed"), store: faultstore.New(store.NewMemory(), 1)}
 		c := testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
 			return node.Config{Name: h.Name, Cluster: h.Cluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger}
 		})

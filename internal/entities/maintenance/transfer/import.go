@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pace"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -27,7 +28,7 @@ type Options struct {
 	Prefix  string // other keys in the file are ignored
 	Replace bool
 	DryRun  bool
-	Rate    int // entities per second; 0 is full speed
+	Rate    int // entities per second; 0 yields to calls
 
 	// Checking reports the progress of the first pass over the file.
 	Checking func(done Counts)
@@ -107,16 +108,28 @@ func Import(ctx context.Context, c rpc.Caller, file io.ReadSeeker, o Options) (*
 	ctx, s.stop = context.WithCancelCause(ctx)
 	defer s.stop(nil)
 	pacer := pace.New(o.Rate)
+	batch := 0
 	_, err = read(file, &o.Kind, o.Prefix, func(p *part) error {
 		s.submit(ctx, p)
 		if p.Last {
-			pacer.Rest(ctx, 1, false)
+			batch++
+		}
+		if batch >= pacer.Batch() {
+			pacer.Rest(ctx, batch, o.Rate == 0 && s.takeBusy(ctx))
+			batch = 0
 		}
 		return ctx.Err()
 	})
 	s.calls.Wait()
 	slices.SortFunc(s.report.Failures, func(a, b Failure) int { return cmp.Compare(a.Key, b.Key) })
 	return &s.report, cmp.Or(context.Cause(ctx), err)
+}
+
+// takeBusy reports whether one of the kind's owners has had calls since the previous batch. Even a refused visit says so.
+func (s *sender) takeBusy(ctx context.Context) bool {
+	probe := &entityrpc.VisitRequest{DryRun: true}
+	visited, err := entityrpc.Visit(s.Kind.Name).Call(ctx, s.caller, probe, rpc.Key(s.Prefix), rpc.Timeout(time.Second))
+	return err != nil || visited.Busy
 }
 
 func errNoEntities(prefix string) error {

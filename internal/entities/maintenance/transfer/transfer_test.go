@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"math"
 	"strings"
 	"sync"
@@ -217,6 +219,35 @@ func FuzzStoredValuesSurviveJSON(f *testing.F) {
 		back, err := jsonpack.FromExactJSON(printed)
 		if err != nil || !bytes.Equal(jsonpack.ToExactJSON(back), printed) {
 			t.Errorf("%x became %s, and then %x: %v", data, printed, back, err)
+		}
+	})
+}
+
+func TestImportAndPurgeYieldOnlyToCalls(t *testing.T) {
+	var file strings.Builder
+	for i := range 400 {
+		fmt.Fprintf(&file, `{"key":"acme/%d","schema":1,"state":{}}`+"\n", i)
+	}
+	run(t, func(f *fixture) {
+		f.store.Set(faultstore.Faults{Latency: 10 * time.Millisecond})
+		measure := func() (importing, purging time.Duration) {
+			began := time.Now()
+			must(f.load(f.Context(), "account", file.String(), Options{}))
+			imported := time.Now()
+			must(entityrpc.Purge("account").Call(f.Context(), f.node, &entityrpc.PurgeRequest{Prefix: true}, rpc.Key("acme/")))
+			return imported.Sub(began), time.Since(imported)
+		}
+		idleImport, idlePurge := measure()
+
+		go func() {
+			for i := 0; pause.For(f.Context(), 5*time.Millisecond); i++ {
+				go func() { _, _ = f.renamed.get.Call(f.Context(), f.node, fmt.Sprint(i), nil) }()
+			}
+		}()
+		busyImport, busyPurge := measure()
+		if busyImport < 2*idleImport || busyPurge < 2*idlePurge {
+			f.Errorf("beside calls, the import takes %v instead of %v, and the purge %v instead of %v; want at least twice as long",
+				busyImport, idleImport, busyPurge, idlePurge)
 		}
 	})
 }
