@@ -58,7 +58,7 @@ step samples            -     yes  'node python postgres prometheus'    'the cod
 step tutorials          -     yes  packages                             'runs the tutorials and the README, on the default ports'
 step quickstart         -     yes  'packages python procps'             'from the built packages to a tested service, on the default ports'
 step deploy             -     yes  'network node kubernetes systemd rpm skopeo jq curl openssl' 'packages, systemd unit, Compose file, Helm chart and image'
-step benchmarks         -     yes  'node postgres mongodb'              'runs every benchmark once, to see that it works'
+step benchmarks         -     yes  'node python postgres mongodb'       'runs every benchmark once, to see that it works'
 step mutants            -     yes  'network node postgres'              'plants a bug against each guarantee; MUTANTS=REGEXP selects some'
 step mutants-invariants -     yes  ''                                   'the same for the invariants of the simulator'
 step mutants-promises   -     yes  ''                                   'the same for plain keyed calls, and their search'
@@ -265,6 +265,8 @@ run_benchmarks() {
   git grep -l '^func Benchmark' -- '*_test.go' ':!bench' | sed -E 's|^|./|; s|/[^/]*$||' | sort -u |
     xargs go test -run='^$' -bench=. -benchtime=1x
   cd bench || return
+  mkdir "$work/python" && ln -s /usr/bin/python3 "$work/python" # Another Python on the PATH may lack aiohttp.
+  local PATH=$work/python:$PATH
   go build -o "$work/bench" .
   for name in calls clients builtin postgres timers workflows capacity growth sockets watches users backup; do "$work/bench" "$name" --quick; done
   "$work/bench" mongodb --quick --stores 2,postgres,builtin
