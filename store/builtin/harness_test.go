@@ -210,6 +210,10 @@ func (c *cluster) create(names ...string) []string {
 		wg.Go(func() { c.fill(names[0], 2) })
 	}
 	wg.Wait()
+	// A majority has acknowledged each write, but a test may go on to recover from any one copy.
+	c.await(names[0], "complete copies", func(s *admin.StoreStatusReply) bool {
+		return !slices.ContainsFunc(s.Nodes, func(n admin.StoreNode) bool { return n.Lag > 0 })
+	})
 	return voters
 }
 

@@ -158,6 +158,7 @@ func (p *script) listen() error {
 				return fmt.Errorf("data of call %d came behind its reply", h.ID)
 			}
 		case wire.KindGoAway, wire.KindCancel, wire.KindCall, wire.KindWindow, wire.KindOpen, wire.KindHalfClose:
+		case wire.KindRenew, wire.KindGrant: // Damage can give a call a lease, or turn a frame into a renewal.
 		default:
 			return fmt.Errorf("the host wrote a %v", h.Kind)
 		}

@@ -158,12 +158,14 @@ func TestAutoKeepsItsGoodputAndEnds(t *testing.T) {
 					goodput := float64(during.succeeded.Load()) / spikeSeconds / capacity
 					t.Logf("goodput %.2f: %v; %+v", goodput, during, l.queues[0].Stats())
 					minGoodput := 0.85
+					maxTimedOut := during.succeeded.Load() / 10
 					var tolerated int64
 					if c.sigma > 0 { // A few calls take longer than any timeout, and the sample's mean varies too.
 						minGoodput = 0.75
+						maxTimedOut *= 2
 						tolerated = after.succeeded.Load() / 200
 					}
-					if goodput < minGoodput || during.timedOut.Load() > during.succeeded.Load()/10 {
+					if goodput < minGoodput || during.timedOut.Load() > maxTimedOut {
 						t.Errorf("goodput is %.2f of the capacity: %v", goodput, during)
 					}
 					if during.rejectedLate.Load() > during.rejected.Load()/2 {
