@@ -110,6 +110,7 @@ func (r *restateComparison) compareWorkflows(ctx context.Context, o options, par
 		dir, stop := r.newCluster()
 		defer stop()
 		s := &workflowService{counterService: r.startRestate(ctx, dir, partitions, "RESTATE_DEFAULT_REPLICATION=2")}
+		s.path = "/order/run-%d/run/send" // Unlike a call, it can be repeated.
 		r.connect(ctx, s.counterService)
 		return r.loadOrders(ctx, o.window, nil, func(n *int) error { return s.postJSON("/order/run-%d/run", s.newRun(), `{"n":1}`, n) })
 	}
