@@ -34,9 +34,7 @@ func TestCanStop(t *testing.T) {
 
 	diskless.MustStop(t)
 	c.MustStop(t)
-	clitest.WaitFor(t, func() bool {
-		return meshnode.Run(t, "", "store", "can-stop", "b", "--addr", a.Addr(t)).Status == cli.ExitFailure
-	})
+	expect("store can-stop b", cli.ExitFailure, "c (unreachable)")
 	expect("store can-stop c d", 0, "yes")
 	expectTimeout(t, a, "store can-stop b", "unhealthy voters: c")
 	waiting := meshnode.Start(t, "store", "can-stop", "--self", "--timeout", "1m", "--addr", a.Addr(t))

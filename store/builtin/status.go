@@ -128,7 +128,7 @@ func (v *survey) describeReplica(m roster.Member) admin.StoreNode {
 	}
 	if leader := v.leader(); leader != nil {
 		progress := leader.Status.Progress[m.ID]
-		n.Healthy = progress.CaughtUp && (r == nil || n.Healthy) // the leader may reach it if this node cannot
+		n.Healthy = progress.CaughtUp && (n.Healthy || slices.Contains(v.slow, m.Node)) // It may be slow only for this node.
 		n.Lag = progress.Lag
 		if m.ID == leader.Status.ID {
 			n.Role = "leader"

@@ -90,6 +90,7 @@ type survey struct {
 	route   route              // the locator's route after the round
 	config  roster.Config      // the latest known configuration of the route's group
 	reports map[string]*report // by node; a node that does not use the built-in store has an empty one
+	slow    []string           // the nodes whose probes have timed out
 }
 
 // maxProbes limits the concurrent probes of a survey.
@@ -117,10 +118,13 @@ func (s *Store) survey(ctx context.Context, nodes ...string) *survey {
 		slots <- struct{}{}
 		probes.Go(func() {
 			defer func() { <-slots }()
-			if r := s.probe(ctx, name, req); r != nil {
-				mu.Lock()
-				defer mu.Unlock()
+			r, timedOut := s.probe(ctx, name, req)
+			mu.Lock()
+			defer mu.Unlock()
+			if r != nil {
 				result.reports[name] = r
+			} else if timedOut {
+				result.slow = append(result.slow, name)
 			}
 		})
 	}
@@ -136,13 +140,13 @@ func (s *Store) surveyAll(ctx context.Context) *survey {
 }
 
 // probe returns a node's report, or nil if it does not answer.
-func (s *Store) probe(ctx context.Context, name string, req *probe) *report {
+func (s *Store) probe(ctx context.Context, name string, req *probe) (_ *report, timedOut bool) {
 	r, err := probeMethod.Call(ctx, outbound.PlusLatency(s.mesh.caller), req, rpc.Peer(name), rpc.Timeout(s.cfg.ElectionTimeout/2))
 	switch {
 	case errors.Is(err, rpc.Unimplemented):
-		return new(report)
+		return new(report), false
 	case err != nil || r.Condition == running && r.Status == nil:
-		return nil
+		return nil, errors.Is(err, rpc.DeadlineExceeded)
 	}
 	s.learn(r.Route)
 	if r.Status != nil {
@@ -151,7 +155,7 @@ func (s *Store) probe(ctx context.Context, name string, req *probe) *report {
 	if r.Conflicts && r.Route.Group == s.locator.current().Group {
 		s.peerConflicts.Store(true) // now, because the survey may wait for a silent member
 	}
-	return r
+	return r, false
 }
 
 // learn adopts another node's route if it is newer. A node without a store prefers the one that the members

@@ -258,6 +258,17 @@ func TestReadsSurviveShrinkingToOneVoter(t *testing.T) {
 	})
 }
 
+// The leader notices only after an election timeout, in which an operator could be told to stop the next voter.
+func TestVoterIsUnhealthyAsSoonAsItsProcessHasEnded(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		voters := c.create("a", "b", "c")
+		c.crash(voters[1])
+		if s := c.status(voters[0]); s.Tolerates != 0 {
+			t.Errorf("status: %+v", s)
+		}
+	})
+}
+
 func TestStatusAndMetrics(t *testing.T) {
 	scenario(t, func(t *testing.T, c *cluster) {
 		voters := c.create("a", "b", "c", "d", "x")
