@@ -122,3 +122,22 @@ func TestExpiredCertificate(t *testing.T) {
 		}
 	}
 }
+
+func TestIssuersCannotShareTheNamesOfUsers(t *testing.T) {
+	first := JWT{Issuer: "https://a.example.com", Audience: "app", Prefix: "a:"}
+	for name, c := range map[string]struct {
+		second JWT
+		valid  bool
+	}{
+		"distinct":        {JWT{Issuer: "https://b.example.com", Audience: "app", Prefix: "b:"}, true},
+		"no prefix":       {JWT{Issuer: "https://b.example.com", Audience: "app"}, false},
+		"longer prefix":   {JWT{Issuer: "https://b.example.com", Audience: "app", Prefix: "a:b:"}, false},
+		"shorter prefix":  {JWT{Issuer: "https://b.example.com", Audience: "app", Prefix: "a"}, false},
+		"invalid prefix":  {JWT{Issuer: "https://b.example.com", Audience: "app", Prefix: "b/"}, false},
+		"the same issuer": {JWT{Issuer: first.Issuer, Audience: "app", Prefix: "b:"}, false},
+	} {
+		if err := (Access{JWT: first, MoreIssuers: []JWT{c.second}}).Validate(); (err == nil) != c.valid {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}

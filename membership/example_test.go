@@ -2,6 +2,7 @@ package membership_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 
@@ -82,4 +83,22 @@ func ExampleCluster_Endpoint() {
 	defer reply.Release()
 	fmt.Printf("%s\n", reply.Body)
 	// Output: hello, bob
+}
+
+// A member can change its labels until it leaves.
+func ExampleCluster_SetLabels() {
+	ctx := context.Background()
+	c, err := membership.Join(ctx, membership.Config{Name: "alice", Profile: membership.Local})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Stop()
+
+	fmt.Println(c.SetLabels(map[string]string{"role": "ingester"}))
+	fmt.Println(c.Leave(ctx))
+	fmt.Println(errors.Is(c.SetLabels(nil), membership.ErrLeft))
+	// Output:
+	// <nil>
+	// <nil>
+	// true
 }

@@ -83,3 +83,40 @@ func check(err error) {
 		log.Fatal(err)
 	}
 }
+
+// A Peer dials on first use. Both sides then shut down gracefully.
+func ExamplePeer() {
+	ctx := context.Background()
+	received := make(chan string, 1)
+	handler := transport.HandlerFunc(func(in *transport.Incoming) {
+		received <- fmt.Sprintf("%s from %s; one-way: %t", in.Body, in.Peer().Name, in.OneWay())
+	})
+	server, err := transport.NewEndpoint(transport.Config{Name: "server", Handler: handler})
+	check(err)
+	defer server.Close()
+	addr, err := server.Listen(ctx, "127.0.0.1:0")
+	check(err)
+
+	client, err := transport.NewEndpoint(transport.Config{Name: "client"})
+	check(err)
+	defer client.Close()
+	peer := client.Peer("server", addr.String())
+	defer peer.Close()
+	conn, err := peer.Conn(ctx)
+	check(err)
+	defer conn.Close()
+	fmt.Println("connected to", peer.Name(), conn.RemoteAddr().String() == peer.Addr())
+
+	check(conn.Notify(&transport.Request{Method: "log", Body: []byte("hello")}))
+	fmt.Println(<-received)
+	_, err = conn.Call(ctx, &transport.Request{Method: "log", Body: make([]byte, conn.MaxBody()+1)})
+	fmt.Println("too large, and so unsent:", transport.IsUnsent(err))
+
+	peer.Retire(ctx)
+	server.Drain(ctx)
+
+	// Output:
+	// connected to server true
+	// hello from client; one-way: true
+	// too large, and so unsent: true
+}

@@ -208,3 +208,16 @@ func TestReusedContext(t *testing.T) {
 		}
 	}
 }
+
+func TestShortenMovesARunningTimer(t *testing.T) {
+	simtime.Test(t, func(t *testing.T) {
+		began := time.Now()
+		c := new(Context)
+		c.SetDeadline(began.Add(time.Hour))
+		done := c.Done()
+		c.Shorten(began.Add(time.Second))
+		<-done
+		same(t, "time", time.Since(began), time.Second)
+		same(t, "error", c.Err(), context.DeadlineExceeded)
+	})
+}
