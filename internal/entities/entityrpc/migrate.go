@@ -112,7 +112,7 @@ type Migration struct {
 	Node    string    `json:"node,omitempty"`   // that has last worked on it
 	Reason  string    `json:"reason,omitempty"` // why it has stopped
 	Next    string    `json:"next,omitempty"`   // the lowest key that it has yet to visit
-	Total   int64     `json:"total,omitempty"`  // entities when it began; 0 if they are too many to count quickly, and in a preview
+	Total   int64     `json:"total,omitempty"`  // entities when it began; 0 until they are counted, and in a preview
 	// Rate is in entities per second. With 0, it runs at full speed, and yields to calls.
 	Rate int `json:"rate,omitempty"`
 	// Remaining is an estimate, while it runs; 0 if there is none.

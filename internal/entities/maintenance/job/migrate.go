@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pace"
@@ -83,8 +84,11 @@ func (r *Runner) preview(ctx context.Context, from string) (*entityrpc.Migration
 
 // migrate works on the latest migration until it has ended, or belongs to another node.
 func (r *Runner) migrate(ctx context.Context) {
+	counting, stop := context.WithCancel(ctx)
+	defer stop()
+	total := r.startCount(counting)
 	for r.keepMigrating() {
-		err := r.step(ctx)
+		err := r.step(ctx, total.Load())
 		if r.cfg.Store != nil { // The record of an in-memory kind cannot move.
 			r.cfg.Assignment.Report(ctx, err)
 		}
@@ -114,8 +118,8 @@ func (r *Runner) shouldMigrateLocked() bool {
 	return r.latest.Status == entityrpc.Running && r.cfg.Assignment.Assigned() && r.cfg.Lifetime.Err() == nil
 }
 
-// step advances the stored migration, and saves it.
-func (r *Runner) step(ctx context.Context) error {
+// step advances the stored migration, and saves it. total is the number of entities, or 0 while that is unknown.
+func (r *Runner) step(ctx context.Context, total int64) error {
 	m, err := r.readAndResume(ctx)
 	if err != nil || m.Status != entityrpc.Running {
 		return err
@@ -128,9 +132,7 @@ func (r *Runner) step(ctx context.Context) error {
 		stop()
 	}()
 	m.Node = r.cfg.Node
-	if m.Visited == 0 {
-		m.Total = r.countQuickly(working)
-	}
+	m.Total = cmp.Or(m.Total, total)
 	began := time.Now()
 	err = r.advance(working, &m.Migration, entityrpc.VisitRequest{Target: m.Target, Migrate: true})
 	m.Remaining = pace.Remaining(m.Total-m.Visited, m.Visited-before.Visited, began)
@@ -141,15 +143,18 @@ func (r *Runner) step(ctx context.Context) error {
 	return errors.Join(err, r.save(ctx, m))
 }
 
-// countQuickly returns the number of entities, or 0 if that would delay the migration by more than some steps.
-func (r *Runner) countQuickly(ctx context.Context) int64 {
-	ctx, cancel := context.WithTimeout(ctx, 10*stepTime)
-	defer cancel()
-	all, err := countBySchema(r.list(ctx, entityrpc.ListRequest{}))
-	if err != nil {
-		return 0
-	}
-	return all.total()
+// startCount counts the entities. It waits for at most a step, so the result for a large kind is 0 at first.
+func (r *Runner) startCount(ctx context.Context) *atomic.Int64 {
+	total := new(atomic.Int64)
+	waiting, counted := context.WithCancel(ctx)
+	go func() {
+		defer counted()
+		if all, err := countBySchema(r.list(ctx, entityrpc.ListRequest{})); err == nil {
+			total.Store(all.total())
+		}
+	}()
+	pause.For(waiting, stepTime)
+	return total
 }
 
 // awaitChange returns once the record has changed or cannot be read, or ctx is done. The visits in progress

@@ -1,15 +1,18 @@
 package job_test
 
 import (
+	"context"
 	"reflect"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 // forBothKinds runs a test with a durable kind and with an in-memory one.
@@ -89,6 +92,29 @@ func runSlowMigration(t *testing.T, test func(t *testing.T, f *fleet, m *entityr
 			return m.Visited > 0
 		})
 		test(t, f, m)
+	})
+}
+
+// slowScans is a store whose pages take four seconds each.
+type slowScans struct{ store.Store }
+
+func (s slowScans) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, error) {
+	pause.For(ctx, 4*time.Second)
+	return s.Store.Scan(ctx, q)
+}
+
+func TestMigrationHasARemainingTimeHoweverLongItsCountTakes(t *testing.T) {
+	runFleet(t, release{schema: 1}, func(t *testing.T, f *fleet) {
+		const entities = 2*entityrpc.PageSize + 1
+		f.populate(entities)
+		f.store = slowScans{f.store}
+		f.deploy(release{schema: 2}, "a", "b")
+		_, err := f.control(entityrpc.MigrateStart)
+		f.must(err)
+		testkit.Eventually(t, time.Minute, "the remaining time", func() bool {
+			m, err := f.control(entityrpc.MigrateStatus)
+			return err == nil && m.Total == entities && m.Remaining > 0
+		})
 	})
 }
 

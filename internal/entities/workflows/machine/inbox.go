@@ -1,8 +1,9 @@
 package machine
 
 import (
-	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"slices"
+
+	"github.com/meshnode/meshnode/internal/call/httpstatus"
 
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 )
