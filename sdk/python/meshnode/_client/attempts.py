@@ -12,6 +12,7 @@ from .transport import Endpoint
 # Times are in seconds.
 _MAX_DEADLINE_LAG = 1.0  # lets the node report a timeout first, because it may know the outcome
 _MAX_METHOD_TIMEOUT = 3600
+_ID_SLACK = 5.0  # An id outlasts its retries by a minute. Longer retries may use this much of that.
 _ID_EXPIRES_EARLY = 428  # the status of a call whose method may run for longer than its id is valid
 
 
@@ -49,6 +50,7 @@ class Attempts:
         self._failures = 0
         self._extended_id = False
         self._id_extra = 0.0
+        self._id_covers = math.inf  # the end of the retries for which the id was made
         self._unknown: CallError | None = None  # the last attempt that may have been executed
         has_own_id = "idempotency-key" in request.params or "durable" in request.params
         if isinstance(request, Call) and not has_own_id:
@@ -116,7 +118,7 @@ class Attempts:
         if not waiting_helps or self._unknown:
             return
         self._retry_from = time.monotonic()
-        if "call-id" in self.request.params:
+        if self._retry_until > self._id_covers + _ID_SLACK:
             self._assign_id(self._id_extra)
 
     def _final_error(self, last: CallError) -> CallError:
@@ -133,5 +135,6 @@ class Attempts:
         self._id_extra = extra
         end = self.deadline if self.deadline < math.inf else self._retry_until
         now = time.time() + self._endpoints[self._index].clock_offset
+        self._id_covers = end
         expiry = math.ceil(now + max(end - time.monotonic(), 0) + extra) + 60
         self.request.params["call-id"] = f"{expiry}:{os.urandom(16).hex()}"

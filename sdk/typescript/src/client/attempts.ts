@@ -6,6 +6,8 @@ import { isOverload, isTransient, Retries, type RetryBudget } from "./retry.js";
 import { type Caller, needsToken } from "./token.js";
 
 const maxMethodTimeout = 3_600_000; // milliseconds
+// An id outlasts its retries by a minute. Longer retries may use this much of that.
+const idSlack = 5000;
 // The status of a call whose method may run for longer than its id is valid.
 const idExpiresEarly = 428;
 
@@ -21,6 +23,7 @@ export class Attempts {
   #failures = 0;
   #extendedId = false;
   #idExtra = 0;
+  #idCovers = Infinity; // the end of the retries for which the id was made
   #renewedToken = false;
   #unknown: CallError | undefined; // the last attempt that may have been executed
 
@@ -108,7 +111,7 @@ export class Attempts {
     this.#wasRejected = true;
     if (!waitingHelps || this.unresolved) return;
     this.#retryFrom = performance.now();
-    if ("call-id" in this.request.params) this.#assignId(this.#idExtra);
+    if (this.#retryUntil > this.#idCovers + idSlack) this.#assignId(this.#idExtra);
   }
 
   /** The outcome of a request is unknown if that of any attempt was. */
@@ -123,6 +126,7 @@ export class Attempts {
   #assignId(extra: number) {
     this.#idExtra = extra;
     const end = this.times.deadline < Infinity ? this.times.deadline : this.#retryUntil;
+    this.#idCovers = end;
     const lifetime = Math.max(end - performance.now(), 0) + extra;
     const expiry = Math.ceil((Date.now() + this.nodes.clockOffset + lifetime) / 1000) + 60;
     this.request.params["call-id"] = `${expiry}:${randomToken()}`;
