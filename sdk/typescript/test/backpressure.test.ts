@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client, entity, workflow } from "meshnode";
+import { promisify } from "node:util";
+import { entity, workflow } from "meshnode";
 import { start } from "./mesh.js";
 
 const times = <T>(length: number, make: (i: number) => T) =>
@@ -43,8 +45,14 @@ test("100 slow steps run at once", async (t) => {
 test("a batch of 5,000 calls completes", async (t) => {
   const counter = entity("counter", { state: { n: 0 }, methods: { Add: (ctx) => ++ctx.state.n } });
   const mesh = await start(t, [counter], { faults: false });
-  const client = new Client({ addresses: mesh.addresses });
-  await Promise.all(times(5000, (i) => client.call("counter.Add", `k${i}`)));
+  // In this process, the batch would block the event loop of the app that it calls.
+  const script = `
+    import { Client } from "meshnode";
+    const client = new Client({ addresses: ${JSON.stringify(mesh.addresses)} });
+    await Promise.all(Array.from({ length: 5000 }, (_, i) => client.call("counter.Add", "k" + i)));
+    process.exit(0);`;
+  await promisify(execFile)(process.execPath, ["--input-type=module", "--eval", script]);
+  assert.equal(await mesh.call("counter.Add", "k4999"), 2);
 });
 
 test("a method's concurrency caps its handlers, also after their timeouts", async (t) => {
