@@ -45,7 +45,7 @@ func TestOperationsAtTheClosedGateShareAFailedCheck(t *testing.T) {
 	})
 }
 
-// A member that announces a fast store makes all others unready whose checks time out.
+// If one member reports a fast store too early, the members whose checks still time out become unready.
 func TestStoreStaysSlowUntilItsChecksHaveBeenQuickForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &monitor{}

@@ -66,7 +66,7 @@ type Method struct {
 	Repeatable bool
 	// Background means that a Repeatable method is part of a job. Its calls keep no entity in memory, and yield to others in an app.
 	Background bool
-	// Maintenance means that jobs call it, so they do not yield to its calls. See Kind.TakeBusy.
+	// Maintenance marks a method that long jobs call. Kind.TakeBusy ignores its calls, or a job would yield to itself.
 	Maintenance bool
 	// NeverRelayed makes it run on this node, whatever the schema of the state.
 	NeverRelayed bool

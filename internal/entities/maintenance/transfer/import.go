@@ -125,7 +125,7 @@ func Import(ctx context.Context, c rpc.Caller, file io.ReadSeeker, o Options) (*
 	return &s.report, cmp.Or(context.Cause(ctx), err)
 }
 
-// takeBusy reports whether one of the kind's owners has had calls since the previous batch. Even a refused visit says so.
+// takeBusy asks one of the kind's nodes whether it has had calls since the previous batch. Every reply to Visit has that fact.
 func (s *sender) takeBusy(ctx context.Context) bool {
 	probe := &entityrpc.VisitRequest{DryRun: true}
 	visited, err := entityrpc.Visit(s.Kind.Name).Call(ctx, s.caller, probe, rpc.Key(s.Prefix), rpc.Timeout(time.Second))
