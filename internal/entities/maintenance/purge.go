@@ -9,7 +9,10 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/purge"
+	"github.com/meshnode/meshnode/internal/entities/maintenance/stored"
+	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 func (m *Kind) purge(ctx context.Context, req *entityrpc.PurgeRequest) (*entityrpc.Purged, error) {
@@ -36,6 +39,11 @@ func (m *Kind) purge(ctx context.Context, req *entityrpc.PurgeRequest) (*entityr
 		}
 		return []entityrpc.Summary{{Key: c.Key}}, err
 	}
+	if req.Prefix && m.cfg.Describe().Workflow {
+		if err := m.protectOpenRuns(ctx, &p); err != nil {
+			return nil, err
+		}
+	}
 	counts, err := p.Run(ctx)
 	if err != nil {
 		e := rpc.AsError(err)
@@ -46,6 +54,32 @@ func (m *Kind) purge(ctx context.Context, req *entityrpc.PurgeRequest) (*entityr
 		m.kind.Log().Info().Str("caller", c.Info.Caller.Name).Str("key", c.Key).Bool("prefix", req.Prefix).Interface("erased", counts).Msg("admin purged an entity")
 	}
 	return counts, nil
+}
+
+// protectOpenRuns refuses the purge of a prefix that has an open run, and makes p skip the runs that start later. A deleted
+// run would not compensate.
+func (m *Kind) protectOpenRuns(ctx context.Context, p *purge.Purge) error {
+	caller := dispatch.IsolatedCaller{Caller: m.kind.Node()}
+	deleteRun := p.Delete
+	p.Delete = func(ctx context.Context, id string) error {
+		value, err := p.Store.Load(ctx, store.Read{Entity: store.EntityID{Kind: p.Kind, Key: id}})
+		if err != nil {
+			return rpc.Errorf(rpc.Unavailable, "%v", err)
+		}
+		if stored.OpenRunOf(&value.Record) != nil {
+			return errOpenRun(id)
+		}
+		return deleteRun(ctx, id)
+	}
+	open, err := wf.FindOpenRun(ctx, caller, p.Kind, p.Key)
+	if open == "" {
+		return err
+	}
+	return errOpenRun(open)
+}
+
+func errOpenRun(id string) error {
+	return rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is open, and would not compensate; cancel it first", id)
 }
 
 func deleteTimer(r *runtime.Run, req any) (any, error) {

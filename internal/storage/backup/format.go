@@ -39,6 +39,8 @@ const (
 // ErrDamaged is wrapped by the errors for a backup that is truncated or has changed.
 var ErrDamaged = errors.New("the backup is damaged or incomplete")
 
+var errNoBackup = errors.New("not a meshnode backup")
+
 var errTooOld = errors.New("the backup is from meshnode 0.1 or 0.2; restore it with version 0.3, and back that store up")
 
 type Summary struct {
@@ -165,6 +167,11 @@ func writeItems(ctx context.Context, s Exporter, w io.Writer) error {
 // Read calls yield with each item of data in the backup in r, and verifies the backup when it reaches the
 // end. It returns the errors of r and yield unchanged.
 func Read(r io.Reader, yield func(store.Item) error) (Summary, error) {
+	return read(r, func(item store.Item, _ *Summary) error { return yield(item) })
+}
+
+// read is Read, which also passes the summary of the items so far.
+func read(r io.Reader, yield func(store.Item, *Summary) error) (Summary, error) {
 	src := &source{r: r}
 	if err := readHeader(src); err != nil {
 		return Summary{}, cmp.Or(src.err, err)
@@ -192,7 +199,7 @@ func Read(r io.Reader, yield func(store.Item) error) (Summary, error) {
 		if !d.hasTime || !isData(&item) {
 			continue
 		}
-		if err := yield(item); err != nil {
+		if err := yield(item, &d.summary); err != nil {
 			return d.summary, err
 		}
 	}
@@ -203,7 +210,7 @@ func readHeader(r io.Reader) error {
 	n, _ := io.ReadFull(r, header)
 	switch found, ok := strings.CutPrefix(string(header[:n]), magic); {
 	case !ok || n < len(header):
-		return errors.New("not a meshnode backup")
+		return errNoBackup
 	case found == "1\n":
 		return errTooOld
 	case found != version:

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -45,6 +46,8 @@ func parseMarker(state []byte) (m marker) {
 	}
 	return m
 }
+
+var errChanged = fmt.Errorf("%w: it has changed since it was verified", ErrDamaged)
 
 func errIncomplete() error {
 	return rpc.Errorf(rpc.FailedPrecondition, "the store holds an incomplete restore; finish it with the same file, or restore another with --force")
@@ -87,21 +90,22 @@ func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report,
 	if err := re.check(ctx); err != nil || re.DryRun {
 		return re.report, err
 	}
-	if err := re.raiseVersion(ctx); err != nil {
-		return Report{}, err
-	}
-	if err := re.begin(ctx); err != nil {
-		return Report{}, err
-	}
-	if err := re.pauseAll(ctx); err != nil {
-		return Report{}, err
-	}
-	if err := re.prepare(ctx); err != nil {
-		return Report{}, err
-	}
-	got, err := Read(r, func(item store.Item) error { return re.add(ctx, re.shifted(item)) })
+	// The store stays untouched until the backup's first item of data has arrived, or the whole of an empty backup.
+	start := sync.OnceValue(func() error { return re.start(ctx) })
+	got, err := read(r, func(item store.Item, soFar *Summary) error {
+		if soFar.Store != want.Store || soFar.ClusterVersion != want.ClusterVersion { // The checks have relied on these.
+			return errChanged
+		}
+		if err := start(); err != nil {
+			return err
+		}
+		return re.add(ctx, re.shifted(item))
+	})
 	if err == nil && got != want {
-		err = fmt.Errorf("%w: it has changed since it was verified", ErrDamaged)
+		err = errChanged
+	}
+	if err == nil {
+		err = start()
 	}
 	if err == nil {
 		err = re.flush(ctx)
@@ -120,6 +124,20 @@ func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report,
 		return Report{}, fmt.Errorf("the last commit has failed (if a repeat finds the store not empty, the restore is complete): %w", err)
 	}
 	return re.report, nil
+}
+
+// start makes the first changes to the store. With Replace, it deletes all data.
+func (re *restorer) start(ctx context.Context) error {
+	if err := re.raiseVersion(ctx); err != nil {
+		return err
+	}
+	if err := re.begin(ctx); err != nil {
+		return err
+	}
+	if err := re.pauseAll(ctx); err != nil {
+		return err
+	}
+	return re.prepare(ctx)
 }
 
 // begin writes the marker, and waits until the nodes have seen it.

@@ -195,7 +195,9 @@ func TestRestoreRefuses(t *testing.T) {
 
 		other, otherSummary := backupOf(t, used)
 		incomplete := store.NewMemory()
-		if _, err := Restore(ctx, incomplete, bytes.NewReader(file), otherSummary, false); !errors.Is(err, ErrDamaged) {
+		changed := summary
+		changed.Checksum = otherSummary.Checksum
+		if _, err := Restore(ctx, incomplete, bytes.NewReader(file), changed, false); !errors.Is(err, ErrDamaged) {
 			t.Errorf("a file that has changed: %v", err)
 		}
 		wantRefusal(t, restore(incomplete), "incomplete restore")
@@ -332,4 +334,28 @@ func TestMarkerOfTheThirdReleaseIsRead(t *testing.T) {
 			t.Errorf("%q reads as %+v", state, got)
 		}
 	}
+}
+
+func TestRestoreChangesNothingWithoutTheStartOfItsBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := populated(t, 3)
+		own, want := backupOf(t, s)
+		foreign, _ := backupOf(t, populated(t, 1))
+		empty, _ := backupOf(t, store.NewMemory())
+		before := contents(t, s)
+		for name, upload := range map[string][]byte{
+			"nothing":                nil,
+			"another file":           []byte("a text that is longer than the header"),
+			"only the header":        own[:len(magic+version)],
+			"a part of a block":      own[:40],
+			"another store's backup": foreign,
+			"an empty backup":        empty,
+		} {
+			_, err := Restore(t.Context(), s, bytes.NewReader(upload), want, true)
+			if err == nil || !slices.Equal(contents(t, s), before) {
+				t.Fatalf("a restore of %s has returned %v, and left %d of %d records", name, err, len(contents(t, s)), len(before))
+			}
+			backupOf(t, s) // It fails if the store is marked for a restore.
+		}
+	})
 }

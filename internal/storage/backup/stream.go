@@ -72,7 +72,7 @@ func toRPC(err error) error {
 	}
 	code := rpc.Unavailable
 	switch {
-	case errors.Is(err, ErrDamaged), errors.Is(err, store.ErrInvalid), errors.Is(err, store.ErrTooLarge):
+	case errors.Is(err, ErrDamaged), errors.Is(err, errNoBackup), errors.Is(err, store.ErrInvalid), errors.Is(err, store.ErrTooLarge):
 		code = rpc.InvalidArgument
 	case errors.Is(err, store.ErrFull):
 		code = rpc.ResourceExhausted

@@ -71,23 +71,14 @@ func (t *target) purge(ctx context.Context, req entityrpc.PurgeRequest) error {
 }
 
 // requireEndedRuns fails if a run under the prefix is open, because its deletion would skip its compensations.
+// The node checks that too, unless it runs release 0.4.
 func (t *target) requireEndedRuns(ctx context.Context) error {
-	// The open statuses sort last. One range also finds a run that changes between them.
-	req := entityrpc.FindRequest{Index: wf.StatusIndex, From: new(wf.Paused), KeyPrefix: t.key, Limit: 1}
-	for {
-		page, err := entityrpc.Find(t.kind).Call(ctx, t.client, &req, rpc.Key(t.key))
-		if err != nil {
-			return err
-		}
-		if len(page.Entities) > 0 {
-			return cli.Failf(rpc.FailedPrecondition, "the run %q is open, and would not compensate; "+
-				"first end the open runs with: meshnode workflow cancel %s --status open --prefix %s",
-				page.Entities[0].Key, t.kind, render.ShellQuote(t.key))
-		}
-		if req.Cursor = page.Next; req.Cursor == "" {
-			return nil
-		}
+	open, err := wf.FindOpenRun(ctx, t.client, t.kind, t.key)
+	if open == "" {
+		return err
 	}
+	return cli.Failf(rpc.FailedPrecondition, "the run %q is open, and would not compensate; "+
+		"first end the open runs with: meshnode workflow cancel %s --status open --prefix %s", open, t.kind, render.ShellQuote(t.key))
 }
 
 func (r *purgeReport) describePrefix() string {

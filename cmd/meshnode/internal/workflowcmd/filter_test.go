@@ -10,7 +10,9 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/entitycmd"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/workflow"
 )
 
@@ -71,6 +73,10 @@ func TestPrefixPurgeRefusesOpenRuns(t *testing.T) {
 	o.expect("start job acme/1", 0, "")
 	if out := purge(); !strings.Contains(out, "would not compensate") {
 		t.Error(out)
+	}
+	_, err := entityrpc.Purge("job").Call(t.Context(), o.node, &entityrpc.PurgeRequest{Prefix: true}, rpc.Key("acme/"))
+	if !errors.Is(err, rpc.FailedPrecondition) {
+		t.Errorf("without the CLI's check, the purge returns %v", err)
 	}
 	o.expect("cancel job acme/1", 0, "")
 	o.expect("start job acme/1 --wait", 1, "canceled")
