@@ -64,6 +64,18 @@ func TestConfigErrors(t *testing.T) {
 	meshnode.MustRun(t, "config", "check", "--config", putFile(t, path, "# only a comment\n"))
 }
 
+func TestConfigShowHidesCredentialsInAllURLs(t *testing.T) {
+	path := putFile(t, filepath.Join(t.TempDir(), "config.yaml"), `
+jwt-issuer: ["https://u:s3cret@id.example", "https://b.example prefix=b: keys=https://b.example/keys?token=s3cret"]
+command: [node, app.js, "--db=postgres://u:s3cret@db/x"]
+`)
+	for _, format := range []string{"text", "json"} {
+		if got := meshnode.MustRun(t, "config", "show", "--config", path, "-o", format); strings.Contains(got, "s3cret") || !strings.Contains(got, "@id.example") {
+			t.Error(got)
+		}
+	}
+}
+
 func TestConfigShow(t *testing.T) {
 	t.Setenv("MESHNODE_NAME", "env")
 	t.Setenv("MESHNODE_JOIN", "env:1")

@@ -35,7 +35,7 @@ bind the node's ports, open its data directory or read its store.`,
 	}), configCommand(a, showConfig, &cobra.Command{
 		Use: "show", Short: "Print the effective configuration",
 		Long: `Prints each setting that has a value, and where the value comes from. It redacts keys, tokens
-and the credentials in URLs, but not the app's command.`,
+and the credentials in URLs. Other arguments of the app's command are printed as they are.`,
 		Example: "  meshnode config show --config /etc/meshnode/config.yaml --name a",
 	}))
 }
@@ -117,7 +117,9 @@ func showConfig(_ context.Context, a *cli.App, f *runFlags) error {
 		s := shownSetting{f.setting(name), cmp.Or(f.config.sources[name], "default")}
 		if list, isList := s.Value.([]string); s.Value == "" || isList && len(list) == 0 {
 			continue
-		} else if !isList {
+		} else if isList {
+			s.Value = redactEach(name, list)
+		} else {
 			s.Value = redact(name, s.Value.(string))
 		}
 		text, _ := json.Marshal(s.Value) // JSON is YAML
@@ -127,9 +129,19 @@ func showConfig(_ context.Context, a *cli.App, f *runFlags) error {
 	return a.Print(all, lines...)
 }
 
-// redact hides the secrets in a setting's value. It does not parse URLs, so it also covers malformed ones.
+const redacted = "REDACTED"
+
+func redactEach(name string, values []string) []string {
+	shown := make([]string, len(values))
+	for i, value := range values {
+		shown[i] = redact(name, value)
+	}
+	return shown
+}
+
+// redact hides the secrets in a setting's value. It does not parse URLs, so it also covers malformed ones. If the value
+// has several URLs, it hides all from the first one to the last credential.
 func redact(name, value string) string {
-	const redacted = "REDACTED"
 	scheme, rest, isURL := strings.Cut(value, "://")
 	switch {
 	case (name == "gossip-key" || name == "http-token" || name == "app-secret") && !strings.HasPrefix(value, "@"), name == "store" && !isDatabaseURL(value) && value != builtinStore:

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"unicode/utf8"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/node/extension"
@@ -27,13 +29,14 @@ const (
 type list struct {
 	registers extension.Registers
 	pageBytes int
+	log       zerolog.Logger
 }
 
 // Attach makes n serve admin.BlockUser and admin.BlockedUsers. Further calls do nothing.
 func Attach(n *node.Node) {
 	extension.Attach(n, func() *list {
 		inside := extension.Of(n)
-		l := &list{registers: inside.Registers, pageBytes: inside.MaxBody / 4}
+		l := &list{registers: inside.Registers, pageBytes: inside.MaxBody / 4, log: n.Logger()}
 		admin.BlockUser.Handle(n, l.serveBlock)
 		admin.BlockedUsers.Handle(n, l.servePage)
 		return l
@@ -50,9 +53,15 @@ func (l *list) serveBlock(ctx context.Context, req *admin.UserBlock) (*struct{},
 		return nil, rpc.Errorf(rpc.NotFound, "the user %q is not blocked; 'meshnode user top' lists those who are", req.User)
 	case !known && l.registers.Len(kind) >= maxUsers:
 		return nil, rpc.Errorf(rpc.ResourceExhausted, "%d users have been blocked; disable further ones at the identity provider", maxUsers)
-	case !req.Blocked:
+	}
+
+	// The audit line comes first, because a change that fails to reach all members may still take effect.
+	info, _ := rpc.InfoFrom(ctx)
+	if !req.Blocked {
+		l.log.Info().Str("caller", info.Caller.Name).Str("user", req.User).Msg("admin unblocked a user")
 		return nil, l.registers.Set(ctx, kind, key, "")
 	}
+	l.log.Info().Str("caller", info.Caller.Name).Str("user", req.User).Msg("admin blocked a user")
 	return nil, l.registers.Set(ctx, kind, key, req.User)
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -67,6 +68,18 @@ func (c *cluster) writeFile(name, format string, users int) {
 	if err := os.WriteFile(filepath.Join(c.dir, name), []byte("["+strings.Join(records, ",")+"]"), 0o600); err != nil {
 		c.t.Fatal(err)
 	}
+}
+
+func TestAuditLogTellsWhoWasBlockedAndUnblocked(t *testing.T) {
+	run(t, func(c *cluster) {
+		n := c.Start("a")
+		for _, verb := range []string{"blocked", "unblocked"} {
+			c.set(n, "mallory", verb == "blocked", rpc.OK)
+			if !regexp.MustCompile(`"user":"mallory".*admin ` + verb).MatchString(c.Log("a").String()) {
+				c.t.Errorf("the log does not say who was %s", verb)
+			}
+		}
+	})
 }
 
 func TestOldBlockDoesNotReturn(t *testing.T) {
