@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"regexp"
 	"strings"
 
@@ -31,6 +32,10 @@ type Access struct {
 	// MoreIssuers are further identity providers. Each needs a Prefix. The access policy trusts the claims of all issuers
 	// alike, unless a rule requires the claim iss.
 	MoreIssuers []JWT
+	// TrustedProxies are the networks of your CDN, ingress and rendering servers. They tell anonymous visitors apart, each of
+	// whom has the limits of one user. If the peer is listed or on a private network, the visitor's address is the last one
+	// in X-Forwarded-For that is not listed. List no network that visitors connect from, or they can choose their address.
+	TrustedProxies []netip.Prefix
 }
 
 // RequiresCredentials reports whether a client without any is refused, except where a rule allows anonymous callers.

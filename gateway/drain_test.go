@@ -30,6 +30,7 @@ func TestDrainCompletesPOSTStreams(t *testing.T) {
 		go func() { served <- New(l.nodes[0], Config{}).Serve(ctx, at, nil, nil) }()
 		open := func(method string) io.Reader {
 			r, _ := http.NewRequest(method, "http://"+at.Addr().String()+"/v1/stream/cart.Slow?key=k", nil)
+			r.Header.Set("Sec-Fetch-Site", "same-origin")
 			resp, err := l.client.Do(r)
 			if err != nil {
 				t.Fatal(err)

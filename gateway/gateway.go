@@ -45,7 +45,7 @@ func newGateway(n *node.Node, cfg Config, users usertoken.Issuers) *Gateway {
 	g := &Gateway{stats: new(stats)}
 	w := wiring{node: n, inside: inside, limits: cfg.Limits.withDefaults(ext.Memory.Limit()), logger: cfg.Logger, stats: g.stats}
 	g.private = w.privateListener(cfg.Access, users, g.scraper(n, users, cfg.Logger))
-	g.public = w.publicListener(cfg.Access.Origins, users)
+	g.public = w.publicListener(cfg.Access, users)
 	return g
 }
 

@@ -63,9 +63,9 @@ func TestBadInput(t *testing.T) {
 			{"GET", "/v1/owner?key=a&n=0", "", nil, 400, "1 to 1000"},
 			{"GET", "/v1/explain?key=a&service=nope", "", nil, 404, "no member serves"},
 			{"GET", "/v1/explain", "", nil, 400, "?key=KEY"},
-			{"GET", "/v1/stream/cart.Sums?key=k&message=%7B", "", nil, 400, "not JSON"},
-			{"GET", "/v1/stream/cart.Sums?key=k", "", []string{"Accept", "application/json"}, 406, "text/event-stream"},
-			{"GET", "/v1/stream/cart.Add?key=k", "", nil, 501, "a unary method"},
+			{"GET", "/v1/stream/cart.Sums?key=k&message=%7B", "", []string{"Sec-Fetch-Site", "same-origin"}, 400, "not JSON"},
+			{"POST", "/v1/stream/cart.Sums?key=k", "", []string{"Accept", "application/json"}, 406, "text/event-stream"},
+			{"POST", "/v1/stream/cart.Add?key=k", "", nil, 501, "a unary method"},
 			{"POST", "/v1/call/cart.Sums?key=k", "", nil, 501, "a stream"},
 		} {
 			a := l.send(c.method, l.urls[0]+c.path, c.body, c.headers...)

@@ -129,7 +129,7 @@ func TestStreamLimit(t *testing.T) {
 		}
 		resp.Body.Close()
 		testkit.Eventually(t, testTimeout, "a free stream slot", func() bool {
-			return l.send("GET", l.urls[0]+"/v1/stream/cart.Sums?key=k", "").StatusCode == 200
+			return l.send("POST", l.urls[0]+"/v1/stream/cart.Sums?key=k", "").StatusCode == 200
 		})
 	})
 }

@@ -62,11 +62,11 @@ type wiring struct {
 }
 
 // publicListener serves users. It is given their routes and no others.
-func (w wiring) publicListener(origins []string, users usertoken.Issuers) *listener {
+func (w wiring) publicListener(access Access, users usertoken.Issuers) *listener {
 	// It must leave file descriptors for the other listeners and the store.
 	files := connlimit.MaxFiles() / 8
 	w.limits.MaxConns = min(w.limits.MaxConns, files)
-	l := w.newListener(auth.Config{Required: true, Users: users, Origins: origins}, files)
+	l := w.newListener(auth.Config{Required: true, Users: users, Origins: access.Origins, TrustedProxies: access.TrustedProxies}, files)
 	readyWithoutReason := func() (bool, string) {
 		ready, _ := w.node.Healthy()
 		return ready, ""
@@ -84,6 +84,7 @@ func (w wiring) privateListener(access Access, users usertoken.Issuers, scraper 
 		Users:           users,
 		RefuseProxies:   access.JWT.Issuer != "",
 		Origins:         access.Origins,
+		TrustedProxies:  access.TrustedProxies,
 		LoopbackOrigins: access.JWT.Dev,
 		TrustOrigins:    access.JWT.issuesTokens(),
 	}, connlimit.MaxFiles()/4)

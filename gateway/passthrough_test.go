@@ -50,7 +50,7 @@ func TestHandlerStatusReachesTheCaller(t *testing.T) {
 			t.Errorf("%d runs; want 2, and stored outcomes for the repeats", runs)
 		}
 		l.expect("GET /v1/queue/call?id=dead", 200, `"code":3,"error":"no","http_status":422`)
-		l.expect("GET /v1/stream/till.Fail?key=k", 200, `"status":402`)
+		l.expect("POST /v1/stream/till.Fail?key=k", 200, `"status":402`)
 
 		body, _ := rpc.Encode(nil, 402)
 		reply, err := forward.Method.Call(t.Context(), l.nodes[1], &forward.Request{Method: "note.Fail", Keyed: true, Body: body}, rpc.Peer("a"))

@@ -138,6 +138,7 @@ func TestEventIDs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		r.Header.Set("Sec-Fetch-Site", "same-origin")
 		r.Header.Set("Last-Event-ID", "42")
 		resp, err := l.client.Do(r)
 		if err != nil {
@@ -162,6 +163,7 @@ func TestStreamAsEvents(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			r.Header.Set("Sec-Fetch-Site", "same-origin")
 			r.Header.Set("Accept", "text/event-stream")
 			resp, err := l.client.Do(r)
 			if err != nil {

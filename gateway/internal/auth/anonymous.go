@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/gateway/internal/quota"
+	"github.com/meshnode/meshnode/internal/base/clientaddr"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -14,7 +15,7 @@ func (a *Authenticator) anonymousOr(c *Credentials, refusal error) (Principal, e
 	if c.Token != "" || !a.cfg.Policy.AdmitsAnonymous() {
 		return Principal{}, refusal
 	}
-	address := c.clientAddress()
+	address := c.clientAddress(a.cfg.TrustedProxies)
 	return Principal{
 		Identity: rpc.Identity{Name: rpc.Anonymous, Role: rpc.RoleUser, Claims: `{"address":"` + address + `"}`},
 		Owner:    quota.Owner{Type: quota.User, Name: "\x00" + address}, // No user's name has a control character.
@@ -26,15 +27,11 @@ func (a *Authenticator) anonymousOr(c *Credentials, refusal error) (Principal, e
 const ipv6Network = 64
 
 // clientAddress returns the client's IPv4 address, or its IPv6 network. A peer on a private network is taken for a proxy
-// if it names a client. Only the last entry of X-Forwarded-For counts, because the client can choose the others.
-func (c *Credentials) clientAddress() string {
-	peer, _ := netip.ParseAddrPort(c.remoteAddr)
-	addr := peer.Addr().Unmap()
-	if n := len(c.forwardedFor); n > 0 && (addr.IsLoopback() || addr.IsPrivate()) {
-		list := c.forwardedFor[n-1]
-		if last, err := netip.ParseAddr(strings.TrimSpace(list[strings.LastIndex(list, ",")+1:])); err == nil {
-			addr = last.Unmap()
-		}
+// even if it is not listed. An earlier hop is not, because the client itself may be on that network.
+func (c *Credentials) clientAddress(proxies clientaddr.Proxies) string {
+	addr := clientaddr.Parse(c.remoteAddr)
+	if addr.IsLoopback() || addr.IsPrivate() || proxies.Contains(addr) {
+		addr = proxies.Behind(addr, strings.Split(strings.Join(c.forwardedFor, ","), ","))
 	}
 	if addr.Is6() {
 		return netip.PrefixFrom(addr, ipv6Network).Masked().String()

@@ -20,6 +20,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/quota"
 	"github.com/meshnode/meshnode/gateway/internal/usertoken"
+	"github.com/meshnode/meshnode/internal/base/clientaddr"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
@@ -41,7 +42,8 @@ type Config struct {
 	Certificates bool              // a verified TLS certificate is a credential
 	Users        usertoken.Issuers // nil if no users are accepted
 	// RefuseProxies rejects a proxied request without a token, even if Required is false.
-	RefuseProxies bool
+	RefuseProxies  bool
+	TrustedProxies clientaddr.Proxies
 
 	Origins         []string // of the pages that may make cross-origin requests
 	LoopbackOrigins bool     // also allows every page on localhost

@@ -18,6 +18,8 @@ import (
 // CheckOrigin rejects cross-origin browser requests, except from the allowed origins. It also rejects
 // DNS rebinding, on a plaintext port without authentication. The gateway uses no cookies,
 // but a browser can reach ports that a remote attacker cannot, such as those on loopback.
+//
+// A GET that passes may still come from any page; see CheckGetWithEffects.
 func (a *Authenticator) CheckOrigin(r *http.Request) error {
 	origin := r.Header.Get("Origin")
 	if a.allowsOrigin(origin) {
@@ -35,6 +37,20 @@ func (a *Authenticator) CheckOrigin(r *http.Request) error {
 			"the host %.64q is not this one; want an IP address, a name without a public domain, or the host of an allowed origin", r.Host))
 	}
 	return nil
+}
+
+// CheckGetWithEffects follows CheckOrigin for a GET or a HEAD that can change something, and is no WebSocket handshake.
+//
+// Any page can cause a GET without Origin, by a link, an image or a redirect. Sec-Fetch-Site is missing too unless the
+// browser trusts the host's name, and it is "none" for a link in an email. So the request must have a header that another
+// site's page cannot send. A client certificate is no proof, because the browser adds it by itself.
+func CheckGetWithEffects(r *http.Request) error {
+	h := r.Header
+	if bearerToken(h) != "" || h.Get("Origin") != "" || h.Get("Sec-Fetch-Site") == "same-origin" {
+		return nil
+	}
+	return problem.New(http.StatusForbidden, "a link on any web page could have caused this GET; send a token or an allowed Origin, "+
+		"or use a WebSocket, or for a stream, POST")
 }
 
 func (a *Authenticator) allowsOrigin(origin string) bool {

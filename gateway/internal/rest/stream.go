@@ -11,12 +11,15 @@ import (
 	"unicode"
 
 	"github.com/coder/websocket"
+	"golang.org/x/net/http/httpguts"
 
+	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/gateway/internal/invoke"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/route"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -24,6 +27,9 @@ import (
 func (api *API) stream(w http.ResponseWriter, r *route.Request) error {
 	req, err := parseRequest(r)
 	if err != nil {
+		return err
+	}
+	if err := checkOpening(r, req.Method); err != nil {
 		return err
 	}
 	if req.Message || req.Hedge != 0 {
@@ -40,8 +46,6 @@ func (api *API) stream(w http.ResponseWriter, r *route.Request) error {
 		if err := api.readOnlyMessage(w, r, req); err != nil {
 			return err
 		}
-	} else if r.ContentLength != 0 { // a failed Accept would overwrite "Connection: close"
-		return problem.BadRequest("a WebSocket handshake has no body")
 	}
 	release, err := api.Quotas.ReserveHTTPStream(r.Who.Owner)
 	if err != nil {
@@ -72,6 +76,31 @@ func (api *API) stream(w http.ResponseWriter, r *route.Request) error {
 	go s.upload(ctx, cancel)
 	s.download(ctx)
 	return nil
+}
+
+// checkOpening refuses the requests that must not start a stream's handler. Browsers send Origin with each POST and each
+// WebSocket handshake, so the router has checked those.
+func checkOpening(r *route.Request, method string) error {
+	// Of the built-in streams, only this one is known to change nothing. Others restore, drop, or forward any call.
+	mayAdminister := strings.HasPrefix(method, "mesh.") && method != adminrpc.Watch.Spec().Name()
+	switch {
+	case r.IsWebSocket() && r.ContentLength != 0: // a failed Accept would overwrite "Connection: close"
+		return problem.BadRequest("a WebSocket handshake has no body")
+	case r.IsWebSocket() && !isHandshake(r):
+		return problem.BadRequest("a WebSocket handshake is a GET with Connection, Sec-WebSocket-Key and Sec-WebSocket-Version 13")
+	case r.IsWebSocket(), r.Method == http.MethodPost:
+		return nil
+	case mayAdminister:
+		return &problem.Refusal{Status: http.StatusMethodNotAllowed, Allow: http.MethodPost, Text: "a GET cannot start an operator's method; use POST or a WebSocket"}
+	}
+	return auth.CheckGetWithEffects(r.Request)
+}
+
+// isHandshake tells a WebSocket handshake from a plain GET to which a proxy has added the header Upgrade. The stream opens
+// before websocket.Accept would notice.
+func isHandshake(r *route.Request) bool {
+	return r.Method == http.MethodGet && httpguts.HeaderValuesContainsToken(r.Header["Connection"], "upgrade") &&
+		r.Header.Get("Sec-WebSocket-Key") != "" && r.Header.Get("Sec-WebSocket-Version") == "13"
 }
 
 // readOnlyMessage sets the body of req to the one message that a client of server-sent events sends: the body of a

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/gateway/internal/auth"
@@ -22,6 +23,13 @@ import (
 func (api *API) subscribe(w http.ResponseWriter, r *route.Request) error {
 	if r.IsWebSocket() {
 		return problem.BadRequest("this path sends server-sent events; for a WebSocket, subscribe at /v1/connect")
+	}
+	// Presence runs the method PresenceChanged. On an open port, the SDKs ask for it without a token, so the check applies
+	// only to browsers. A page cannot replace their User-Agent without sending its Origin.
+	if isBrowser := strings.HasPrefix(r.UserAgent(), "Mozilla/"); isBrowser && r.Query.Has("presence") {
+		if err := auth.CheckGetWithEffects(r.Request); err != nil {
+			return err
+		}
 	}
 	sub, err := api.Invoker.AdmitSubscription(&r.Who, r.PathValue("kind"), r.PathValue("key"))
 	if err != nil {

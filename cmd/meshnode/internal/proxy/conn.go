@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
+	"github.com/meshnode/meshnode/internal/base/clientaddr"
 )
 
 const (
@@ -51,7 +52,7 @@ type clientConn struct {
 
 func (p *Proxy) startConn(conn net.Conn) {
 	s := &p.server
-	c := &clientConn{halfCloser: halfCloser{conn}, p: p, in: bufio.NewReader(conn), peer: addrOf(conn.RemoteAddr().String())}
+	c := &clientConn{halfCloser: halfCloser{conn}, p: p, in: bufio.NewReader(conn), peer: clientaddr.Parse(conn.RemoteAddr().String())}
 	c.ctx, c.cancel = context.WithCancel(s.ctx)
 	c.idleSince.Store(time.Now().UnixNano()) // evictable even before its goroutine runs
 	c.releaseSlot = sync.OnceFunc(func() { <-s.slots })

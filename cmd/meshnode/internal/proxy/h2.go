@@ -22,6 +22,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/internal/base/clientaddr"
 )
 
 // The proxy uses net/http for HTTP/2, toward both clients and apps. This file converts between its
@@ -57,7 +58,7 @@ func (p *Proxy) newH2Server() *http.Server {
 func (p *Proxy) serveH2(w http.ResponseWriter, r *http.Request) {
 	x := p.newExchange()
 	control := http.NewResponseController(w)
-	x.client = addrOf(r.RemoteAddr)
+	x.client = clientaddr.Parse(r.RemoteAddr)
 	x.interim = func(m *http1.Message) {
 		for _, f := range m.Fields {
 			w.Header().Add(f.Name, f.Value)

@@ -9,24 +9,9 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 )
 
-func (p *Proxy) trusts(addr netip.Addr) bool {
-	return slices.ContainsFunc(p.cfg.TrustedProxies, func(net netip.Prefix) bool { return net.Contains(addr) })
-}
-
-// clientOf returns the client behind a trusted peer: the last of forwardedFor that is
-// not a trusted proxy (earlier ones may be forged), or else the earliest trusted hop it reaches.
+// clientOf returns the client behind a trusted peer.
 func (p *Proxy) clientOf(fields http1.Fields, peer netip.Addr) netip.Addr {
-	client := peer
-	for _, hop := range slices.Backward(forwardedFor(fields)) {
-		addr := addrOf(hop)
-		if !addr.IsValid() {
-			break
-		}
-		if client = addr; !p.trusts(client) {
-			break
-		}
-	}
-	return client
+	return p.cfg.TrustedProxies.Behind(peer, forwardedFor(fields))
 }
 
 // forwardedFor returns the hops in X-Forwarded-For, or if there are none, in Forwarded.
@@ -49,12 +34,6 @@ func forwarded(fields http1.Fields, parameter string) (values []string) {
 		values = append(values, found)
 	}
 	return values
-}
-
-// addrOf returns the IP address in "ip" or "ip:port", or the zero value.
-func addrOf(text string) netip.Addr {
-	addr, _ := netip.ParseAddr(hostOf(text))
-	return addr.Unmap().WithZone("")
 }
 
 // maxFields limits the number of headers in a request. Node.js silently ignores those after the first

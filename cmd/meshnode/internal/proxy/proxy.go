@@ -19,6 +19,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/internal/base/clientaddr"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/node"
@@ -39,7 +40,7 @@ type Config struct {
 	KeepOnMove bool     // WebSockets and event streams stay open when their key moves
 
 	// TrustedProxies are the peers whose X-Forwarded-* headers are trusted and forwarded.
-	TrustedProxies []netip.Prefix
+	TrustedProxies clientaddr.Proxies
 	// Retries is the maximum number of retries of a safe request (such as GET) that an app may
 	// already have executed.
 	Retries int
@@ -233,7 +234,7 @@ func (p *Proxy) handle(ctx context.Context, x *exchange, peer netip.Addr) bool {
 
 // prepare sets the client, session and key of x and rewrites its headers, or rejects the request.
 func (p *Proxy) prepare(x *exchange, peer netip.Addr) error {
-	trusted := p.trusts(peer)
+	trusted := p.cfg.TrustedProxies.Contains(peer)
 	x.client = peer
 	if trusted {
 		x.client = p.clientOf(x.req.Fields, peer)

@@ -108,7 +108,7 @@ func (f *runFlags) sharedSettings() map[string]string {
 		names = append(names, "backup-schedule", "backup-keep", "backup-encrypt-to")
 	}
 	if f.http.addr != "" {
-		names = append(names, "http-token", "http-origin", "jwt-issuer", "jwt-audience", "user-rate")
+		names = append(names, "http-token", "http-origin", "jwt-issuer", "jwt-audience", "user-rate", "trusted-proxies")
 	}
 	if f.app.proxy.addr != "" {
 		names = append(names, "route", "affinity", "trusted-proxies", "on-move")

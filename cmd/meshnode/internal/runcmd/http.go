@@ -34,6 +34,7 @@ type httpFlags struct {
 	token     string
 	cert, key string
 	origins   []string
+	trusted   []string // the proxy uses them too
 	insecure  bool
 	child     bool                            // the node starts an app, which needs credentials for the gateway
 	traced    func(http.Handler) http.Handler // tracing middleware
@@ -52,8 +53,30 @@ func (f *httpFlags) add(cmd *cobra.Command) {
 		"allow cross-origin requests from this `origin`, such as https://app.example.com, and its host with --insecure-http; repeatable or comma-separated")
 	flags.BoolVar(&f.insecure, "insecure-http", false, "allow unauthenticated access to --http on non-loopback addresses")
 	cli.Flag(cmd, &f.public, "http-public", "", "", "serve only end users on `ip:port`, which may face the internet; HTTPS with --http-cert; requires --jwt-issuer", parseBind)
+	flags.Var(&cli.List{Items: &f.trusted, Check: func(text string) error { _, err := parseNetwork(text); return err }, Commas: true}, "trusted-proxies",
+		"trust X-Forwarded-* headers from this `network`, such as 10.0.0.0/8, for visitors' addresses and for --proxy; repeatable or comma-separated")
 	f.users.Add(cmd)
 	flags.BoolVar(&f.users.dev, "jwt-dev", false, "accept users from pages on localhost, and without --jwt-issuer give anybody a token, as 'meshnode dev' does")
+}
+
+// parseNetwork parses a CIDR prefix or a single address.
+func parseNetwork(text string) (netip.Prefix, error) {
+	if addr, err := netip.ParseAddr(text); err == nil {
+		return addr.Unmap().Prefix(addr.Unmap().BitLen())
+	}
+	network, err := netip.ParsePrefix(text)
+	if err != nil {
+		return network, errors.New("want an address or a network, such as 10.0.0.0/8")
+	}
+	return network, nil
+}
+
+func (f *httpFlags) trustedProxies() (networks []netip.Prefix) {
+	for _, text := range f.trusted {
+		network, _ := parseNetwork(text) // validated by the flag
+		networks = append(networks, network)
+	}
+	return networks
 }
 
 // CheckOrigin validates a value of --http-origin.
@@ -194,6 +217,7 @@ func (f *httpFlags) access(tokens []gateway.Token, at net.Addr, mesh *transport.
 	access := f.users.access()
 	access.Tokens = tokens
 	access.Origins = f.origins
+	access.TrustedProxies = f.trustedProxies()
 	if err := f.checkUsers(at); err != nil {
 		return access, nil, err
 	}

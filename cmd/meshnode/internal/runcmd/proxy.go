@@ -22,7 +22,6 @@ type proxyFlags struct {
 	addr     string
 	routes   []string
 	affinity string
-	trusted  []string
 	onMove   string
 	log      string
 	traced   func(ctx context.Context, parent string) context.Context // see proxy.Config.Trace
@@ -39,8 +38,6 @@ func (f *proxyFlags) add(cmd *cobra.Command) {
 	cli.Flag(cmd, &f.addr, "proxy", "", "", "accept HTTP requests on `ip:port` and forward each to the app on the node that owns its key", parseBind)
 	f.addRoute(cmd)
 	flags.BoolVar(&f.cfg.RequireKey, "require-key", false, "respond with 400 if no --route matches a request")
-	flags.Var(&cli.List{Items: &f.trusted, Check: func(text string) error { _, err := parseNetwork(text); return err }, Commas: true}, "trusted-proxies",
-		"trust X-Forwarded-* headers from this `network`, such as 10.0.0.0/8; repeatable or comma-separated")
 	cli.Flag(cmd, &f.cfg.Service, "proxy-service", "", "web", "shard requests with the routing table of this `service`", parseService)
 	cli.ChoiceFlag(cmd, &f.onMove, "on-move", "", moveClose, "`action` for WebSockets and GET event streams whose key moves: close, so that clients reconnect to the new owner, or keep", moveClose, moveKeep)
 	flags.StringVar(&f.log, "proxy-log", "", "write a JSON access log to `file`; - is standard output")
@@ -61,18 +58,6 @@ func (f *proxyFlags) addRoute(cmd *cobra.Command) {
 }
 
 func (f *proxyFlags) routed() bool { return len(f.routes) > 0 || f.affinity != "" }
-
-// parseNetwork parses a CIDR prefix or a single address.
-func parseNetwork(text string) (netip.Prefix, error) {
-	if addr, err := netip.ParseAddr(text); err == nil {
-		return addr.Unmap().Prefix(addr.Unmap().BitLen())
-	}
-	network, err := netip.ParsePrefix(text)
-	if err != nil {
-		return network, errors.New("want an address or a network, such as 10.0.0.0/8")
-	}
-	return network, nil
-}
 
 func checkRoute(text string) error {
 	_, err := proxy.ParseRoute(text)
@@ -96,7 +81,6 @@ func (f *proxyFlags) check(hasApp bool) error {
 			{"route", len(f.routes) > 0},
 			{"affinity", f.affinity != ""},
 			{"require-key", f.cfg.RequireKey},
-			{"trusted-proxies", len(f.trusted) > 0},
 			{"proxy-log", f.log != ""},
 			{"proxy-timeout", f.cfg.Timeout > 0},
 			{"retry-idempotent", f.cfg.RetryIdempotent},
@@ -121,7 +105,9 @@ func (f *proxyFlags) check(hasApp bool) error {
 
 // serve starts the proxy, or returns nil without --proxy. The caller must call stop, even after an
 // error.
-func (f *proxyFlags) serve(ctx context.Context, a *cli.App, n *node.Node, runner *appRunner, log zerolog.Logger) (p *proxy.Proxy, stop func(), err error) {
+func (f *proxyFlags) serve(
+	ctx context.Context, a *cli.App, n *node.Node, runner *appRunner, trusted []netip.Prefix, log zerolog.Logger,
+) (p *proxy.Proxy, stop func(), err error) {
 	if f.addr == "" {
 		return nil, func() {}, nil
 	}
@@ -135,10 +121,7 @@ func (f *proxyFlags) serve(ctx context.Context, a *cli.App, n *node.Node, runner
 		route, _ := proxy.ParseRoute(text) // validated by the flag
 		cfg.Routes = append(cfg.Routes, route)
 	}
-	for _, text := range f.trusted {
-		network, _ := parseNetwork(text) // validated by the flag
-		cfg.TrustedProxies = append(cfg.TrustedProxies, network)
-	}
+	cfg.TrustedProxies = trusted
 	var closeLog func()
 	if cfg.Access, closeLog, err = f.openLog(a); err != nil {
 		return nil, closeLog, err

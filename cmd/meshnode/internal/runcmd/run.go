@@ -209,7 +209,7 @@ func (f *runFlags) openListeners(ctx context.Context, a *cli.App, n *node.Node, 
 		return nil, shutdown, err
 	}
 	var front *proxy.Proxy
-	if front, stopProxy, err = f.app.proxy.serve(ctx, a, n, runner, cfg.Logger); err != nil {
+	if front, stopProxy, err = f.app.proxy.serve(ctx, a, n, runner, f.http.trustedProxies(), cfg.Logger); err != nil {
 		return nil, shutdown, err
 	}
 	n.OnDrain(func(ctx context.Context) { drain(ctx, front, runner, server) })
