@@ -17,7 +17,7 @@ def jwt(**claims: object) -> str:
 
 
 class IdentityTest(unittest.TestCase):
-    def test_each_retry_asks_in_the_callers_thread_and_refuses_other_claims(self) -> None:
+    def test_each_retry_asks_in_the_callers_thread_and_refuses_another_tenant(self) -> None:
         answers = [jwt(sub="a", org=1, iat=1), "", jwt(org=1, sub="a", iat=2), jwt(sub="a", org=2)]
         threads = []
 
@@ -25,7 +25,7 @@ class IdentityTest(unittest.TestCase):
             threads.append(threading.get_ident())
             return answers[min(len(threads), len(answers)) - 1]
 
-        with self.assertRaisesRegex(CallError, "other claims") as failure:
+        with self.assertRaisesRegex(CallError, "another user or tenant") as failure:
             Client(NOBODY, token=token).call("c.Add", "k")
         self.assertEqual(failure.exception.outcome, "not-executed")
         self.assertEqual(threads[:4], [threading.get_ident()] * 4)

@@ -51,11 +51,11 @@ transports.backend ??= {
     const context = new AsyncResource("meshnode");
     return () => context.runInAsyncScope(f);
   },
-  async connect(url) {
+  async connect(url, headers) {
     // Bundlers replace the optional native addon of ws by an empty module, which it would call.
     process.env.WS_NO_BUFFER_UTIL ??= "1";
     // A process that only serves entities never loads it.
     const { WebSocket } = await import("ws");
-    return new WebSocket(url, { perMessageDeflate: false });
+    return new WebSocket(url, { perMessageDeflate: false, headers });
   },
 };

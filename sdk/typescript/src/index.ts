@@ -13,6 +13,7 @@ export type {
   ClientOptions,
   SendOptions,
   SubscribeOptions,
+  ViewOptions,
 } from "./client/options.js";
 export type { Notice, PresenceNotice, Subscription } from "./client/subscription.js";
 export type { Update, Watch } from "./client/watch.js";

@@ -19,7 +19,7 @@ from .nodes import Nodes
 from .request import Call, Get
 from .requests import Requests
 from .subscription import Notice, follow
-from .token import Caller, Token
+from .token import Caller, Token, parse_address
 from .transport import check_text, percent_encode
 from .watch import AsyncWatch
 
@@ -67,6 +67,10 @@ class AsyncClient:
     token is a bearer token, None for the anonymous user, or a function that returns either. An
     empty one fails the call. The function runs before each attempt, in the context of the call, so
     it should be quick. A plain function runs in a thread; with Client, in the caller's own.
+
+    A retry refuses the token of another user or tenant. These claims tell them apart: iss, sub,
+    tid, o.id, and at any depth those that name an organization, tenant, workspace, team, account or
+    actor. List any other claim for a tenant in identity_claims, as a path such as "metadata.shop".
     """
 
     def __init__(
@@ -74,6 +78,7 @@ class AsyncClient:
         addresses: str | Sequence[str] | None = None,
         *,
         token: Token = ABSENT,
+        identity_claims: Sequence[str] = (),
         timeout: float | None = None,
         retry_for: float = 15,
         retry_budget: float = 0.1,
@@ -82,19 +87,35 @@ class AsyncClient:
     ) -> None:
         if token is ABSENT and addresses is None:  # The app's token is valid only at its own node.
             token = os.environ.get("MESHNODE_APP_TOKEN") or ABSENT
-        self._caller = Caller(token, token_only=False).for_request
+        if isinstance(identity_claims, str):
+            raise TypeError("identity_claims: want a list of paths")
+        self._identity_claims = tuple(identity_claims)
+        self._caller = Caller(
+            token, token_only=False, identity_claims=self._identity_claims
+        ).for_request
         self._nodes = Nodes(addresses, tls, socket)
         self._requests = Requests(self._nodes, timeout, retry_for, retry_budget)
 
-    def with_token(self, token: Token) -> "AsyncClient":
+    def with_token(self, token: Token, *, address: str | None = None) -> "AsyncClient":
         """Return a view for one user, or with None for the anonymous one.
 
         It shares this client's connections, needs no close, and never has this client's own rights.
+
+        address is the visitor's IP address, which is sent while the token is None. Each address has
+        the limits of one user; without it, all your visitors share those of your server. Take it
+        from your proxy or framework, never from a header that the visitor can set. Anything but one
+        address raises ValueError.
         """
         view = object.__new__(AsyncClient)
         view._nodes = self._nodes
         view._requests = self._requests
-        view._caller = Caller(token, token_only=True).for_request
+        view._identity_claims = self._identity_claims
+        view._caller = Caller(
+            token,
+            token_only=True,
+            identity_claims=self._identity_claims,
+            address=parse_address(address) if address else None,
+        ).for_request
         return view
 
     @property

@@ -114,13 +114,13 @@ async def read_some(response: Response) -> bytes:
 
 
 async def upgrade(
-    url: str, tls: ssl.SSLContext | None
+    url: str, headers: dict[str, str], tls: ssl.SSLContext | None
 ) -> tuple[WebSocket, aiohttp.connector.Connection]:
     connector = _SocketConnector()
     session = _session(connector, None)
     options: dict[str, Any] = {"ssl": tls} if tls else {}
     try:
-        socket = await session.ws_connect(url, **options)
+        socket = await session.ws_connect(url, headers=headers, **options)
     except (*BROKEN, asyncio.CancelledError):
         await connector.close()
         raise

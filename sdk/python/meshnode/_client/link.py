@@ -120,7 +120,7 @@ class Link:
         self._room[allowance] += 1
         if self._calls.pop(id, None) is not None:
             self._send(b'{"id":%d,"cancel":true}' % id)
-        if not self._calls and (self.retired or self.bearer.user):
+        if not self._calls and (self.retired or self.bearer.is_user):
             self.retire()
 
     def _expire(self, answer: asyncio.Future[Answer]) -> None:
@@ -132,11 +132,13 @@ class Link:
 
         try:
             socket, connection = await upgrade(
-                self._endpoint.base + "/v1/connect", self._endpoint.tls
+                self._endpoint.base + "/v1/connect",
+                self.bearer.visitor_headers(),
+                self._endpoint.tls,
             )
             self._transport = connection.transport
             self._release = connection.close
-            token, token_only, _ = self.bearer
+            token, token_only, *_ = self.bearer
             hello = {"token": token, "token_only": token_only, "unordered": True, "acks": True}
             self._send(json.dumps({"hello": hello}).encode())
             self._tasks.append(start_detached(self._write(socket)))

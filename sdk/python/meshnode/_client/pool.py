@@ -17,6 +17,8 @@ _MAX_RECONNECT_DELAY = 30.0
 
 # One entity lets 1,000 calls wait, so a burst on a hot key is not rejected.
 _WINDOW_SIZES = {"calls": 1000, "waits": 4096}
+# Each call of a user takes an HTTP connection, of which a node lets a user have 32.
+_USER_WINDOW_SIZES = {**_WINDOW_SIZES, "calls": 100}
 # Beyond _MIN_ROOM calls, a queue may grow only for its first _BURST_TIME.
 _MIN_ROOM = 10_000
 _BURST_TIME = 5.0
@@ -95,20 +97,23 @@ class _Window:
 class Windows:
     """Limits the calls in flight, so that a burst waits in the client instead of being rejected.
 
-    Each method has its own window, so a slow one blocks no other.
+    Each method and each user have their own windows, so a slow method or a throttled user blocks no
+    other. user is None unless a server calls for an end user.
 
     Invariant: calls wait only while their window is full. A window exists only while it is in use.
     """
 
     def __init__(self) -> None:
-        self._windows: dict[tuple[str, str], _Window] = {}
+        self._windows: dict[tuple[str, str, Bearer | None], _Window] = {}
 
-    async def enter(self, method: str, allowance: str, timeout: float | None) -> None:
+    async def enter(
+        self, method: str, allowance: str, user: Bearer | None, timeout: float | None
+    ) -> None:
         """Wait for a place, which leave gives up."""
-        window = self._windows.get((method, allowance))
+        window = self._windows.get((method, allowance, user))
         if window is None:
-            window = self._windows[method, allowance] = _Window()
-        if window.in_flight < _WINDOW_SIZES[allowance]:
+            window = self._windows[method, allowance, user] = _Window()
+        if window.in_flight < (_USER_WINDOW_SIZES if user else _WINDOW_SIZES)[allowance]:
             window.in_flight += 1
             return
         window.check_room(method)
@@ -118,7 +123,7 @@ class Windows:
             await asyncio.wait([admitted], timeout=timeout)
         except asyncio.CancelledError:
             if admitted.done():
-                self.leave(method, allowance)
+                self.leave(method, allowance, user)
             raise
         finally:
             window.waiting.pop(admitted, None)
@@ -126,8 +131,8 @@ class Windows:
             message = "behind the client's earlier calls: the call timed out"
             raise CallError(message, "not-executed", 504, "DeadlineExceeded")
 
-    def leave(self, method: str, allowance: str) -> None:
-        window = self._windows[method, allowance]
+    def leave(self, method: str, allowance: str, user: Bearer | None) -> None:
+        window = self._windows[method, allowance, user]
         if window.waiting:
             admitted, _ = window.waiting.popitem(last=False)
             window.moved_at = window.moved_at or time.monotonic()
@@ -135,7 +140,7 @@ class Windows:
             return
         window.in_flight -= 1
         if not window.in_flight:
-            del self._windows[method, allowance]
+            del self._windows[method, allowance, user]
 
 
 @dataclass

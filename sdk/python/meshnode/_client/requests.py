@@ -1,9 +1,10 @@
 import asyncio
 import base64
+import itertools
 import math
 import time
-from collections.abc import Awaitable
-from contextlib import aclosing
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack, aclosing
 from typing import Any
 from urllib.parse import quote
 
@@ -17,7 +18,7 @@ from .link import Answer
 from .nodes import Nodes
 from .pool import Slot
 from .request import Call, Get
-from .retry import RetryBudget
+from .retry import Budgets, RetryBudget
 from .token import Bearer, Caller
 from .transport import BinaryReply, Endpoint, parse_json, problem_error
 
@@ -39,7 +40,7 @@ class Requests:
         self._nodes = nodes
         self._timeout = timeout
         self._retry_for = retry_for
-        self._budget = RetryBudget(retry_budget)
+        self._budgets = Budgets(retry_budget)
         self._large_methods: set[str] = set()  # whose last reply would have delayed a socket
 
     def reply(self, request: Call | Get, caller: Caller, timeout: float | None) -> Awaitable[Any]:
@@ -62,12 +63,15 @@ class Requests:
             request.params["traceparent"] = quote(step.metadata["traceparent"])
 
     def _attempts(
-        self, request: Call | Get, caller: Caller, start: float, timeout: float | None
+        self,
+        request: Call | Get,
+        caller: Caller,
+        budget: RetryBudget,
+        start: float,
+        timeout: float | None,
     ) -> Attempts:
         deadline = math.inf if timeout is None else start + timeout
-        return Attempts(
-            self._nodes, self._budget, request, caller, start, deadline, self._retry_for
-        )
+        return Attempts(self._nodes, budget, request, caller, start, deadline, self._retry_for)
 
     async def _in_window(self, request: Call | Get, caller: Caller, timeout: float | None) -> Any:
         await self._prepare(request)
@@ -75,22 +79,35 @@ class Requests:
         start = time.monotonic()
         bearer = await caller.bearer(timeout)  # before any wait
         pool = self._nodes.pool()
-        with self._budget.backlog:
+        user = bearer if bearer.is_user else None
+        with self._budgets.of_call(user) as budget, budget.backlog:
+
+            def begin() -> Attempts:
+                return self._attempts(request, caller, budget, start, timeout)
+
             # A handler's call must not queue behind the call that runs the handler.
             if isinstance(request, Get) or current_run():
-                return await self._reply(
-                    self._attempts(request, caller, start, timeout), bearer, pool.slots
-                )
-            await pool.windows.enter(request.method, request.allowance, timeout)
+                return await self._reply(begin(), bearer, pool.slots)
+            window = (request.method, request.allowance)
+            await pool.windows.enter(*window, user, timeout)
             try:
-                return await self._reply(
-                    self._attempts(request, caller, start, timeout), bearer, pool.slots
-                )
+                if not user:
+                    return await self._reply(begin(), bearer, pool.slots)
+                # All users share the method's window too, but not while they wait to retry.
+                left = None if timeout is None else start + timeout - time.monotonic()
+                await pool.windows.enter(*window, None, left)
+                with ExitStack() as first_attempt:
+                    first_attempt.callback(pool.windows.leave, *window, None)
+                    return await self._reply(begin(), bearer, pool.slots, first_attempt.close)
             finally:
-                pool.windows.leave(request.method, request.allowance)
+                pool.windows.leave(*window, user)
 
     async def _reply(
-        self, attempts: Attempts, bearer: Bearer | None, slots: dict[Endpoint, Slot]
+        self,
+        attempts: Attempts,
+        bearer: Bearer | None,
+        slots: dict[Endpoint, Slot],
+        before_retry: Callable[[], None] = lambda: None,
     ) -> Any:
         while True:
             endpoint = attempts.next_endpoint()
@@ -107,6 +124,7 @@ class Requests:
             except CallError as failure:
                 error = failure
             bearer = None
+            before_retry()
             await asyncio.sleep(attempts.wait_after(error))
 
     async def _over_socket(
@@ -116,7 +134,7 @@ class Requests:
         call = attempts.request
         if not slot or isinstance(call, Get) or call.method in self._large_methods:
             return None
-        if not bearer.user:
+        if not bearer.is_user:
             self._nodes.rotate(bearer)
         elif not slot.has(bearer):  # A user's sockets count against their quota.
             return None
@@ -146,13 +164,16 @@ class Requests:
     async def _stream(self, call: Call, caller: Caller, timeout: float | None) -> Messages:
         await self._prepare(call)
         timeout = self._timeout if timeout is None else timeout
-        attempts = self._attempts(call, caller, time.monotonic(), timeout)
-        with self._budget.backlog:
-            while True:
+        start = time.monotonic()
+        first = await caller.bearer(timeout)
+        with self._budgets.of_call(first if first.is_user else None) as budget, budget.backlog:
+            attempts = self._attempts(call, caller, budget, start, timeout)
+            for retries in itertools.count():
                 streamed = False
                 try:
+                    bearer = await caller.bearer(timeout) if retries else first
                     async with aclosing(
-                        _over_http(attempts, attempts.next_endpoint(), await caller.bearer(timeout))
+                        _over_http(attempts, attempts.next_endpoint(), bearer)
                     ) as lines:
                         async for line in lines:
                             streamed = True

@@ -2,6 +2,9 @@
 
 import random
 import time
+from collections.abc import Hashable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass
 from typing import Literal
 
 from .._common.errors import CallError
@@ -15,6 +18,7 @@ _REFILL_INTERVAL = _MAX_BACKOFF / 2
 _SAVED_CALLS = 1000  # whose deposits the budget can hold
 _OVERLOAD_ENDS = 10.0  # after the last rejection that the tokens could not cover
 _BATCH_SLACK = 1.125  # how much a batch's backlog may grow, because of the client's other calls
+_SHARED_CALLS_PER_USER = 8  # a user's further unfinished calls use that user's own budget
 
 
 def is_transient(error: CallError, retrying: bool) -> bool:
@@ -104,6 +108,43 @@ class RetryBudget:
             return self._ratio > 0 and self.backlog.may_wait()
         self._tokens -= 1
         return True
+
+
+@dataclass
+class _User:
+    budget: RetryBudget
+    calls: int = 0
+
+
+class Budgets:
+    """A client's budgets.
+
+    All ordinary requests share one, so that many users cannot multiply an overload. A user's batch
+    has another, because its rejections may be due to that user's own limits.
+
+    Invariant: a user has an entry only while they have unfinished calls.
+    """
+
+    def __init__(self, ratio: float) -> None:
+        self._ratio = ratio
+        self._shared = RetryBudget(ratio)
+        self._own_rights = nullcontext(self._shared)
+        self._users: dict[Hashable, _User] = {}
+
+    def of_call(self, user: Hashable | None) -> AbstractContextManager[RetryBudget]:
+        """Provide the budget of a call, for as long as it is unfinished."""
+        return self._of_user(user) if user else self._own_rights
+
+    @contextmanager
+    def _of_user(self, user: Hashable) -> Iterator[RetryBudget]:
+        own = self._users.setdefault(user, _User(RetryBudget(self._ratio)))
+        own.calls += 1
+        try:
+            yield own.budget if own.calls > _SHARED_CALLS_PER_USER else self._shared
+        finally:
+            own.calls -= 1
+            if not own.calls:
+                self._users.pop(user, None)
 
 
 class Retries:

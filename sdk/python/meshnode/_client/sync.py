@@ -90,6 +90,7 @@ class Client:
         addresses: str | Sequence[str] | None = None,
         *,
         token: Token = ABSENT,
+        identity_claims: Sequence[str] = (),
         timeout: float | None = None,
         retry_for: float = 15,
         retry_budget: float = 0.1,
@@ -99,6 +100,7 @@ class Client:
         self._client = AsyncClient(
             addresses,
             token=token,
+            identity_claims=identity_claims,
             timeout=timeout,
             retry_for=retry_for,
             retry_budget=retry_budget,
@@ -106,10 +108,10 @@ class Client:
             socket=socket,
         )
 
-    def with_token(self, token: Token) -> "Client":
+    def with_token(self, token: Token, *, address: str | None = None) -> "Client":
         """Return a view for one user. See AsyncClient.with_token."""
         view = object.__new__(Client)
-        view._client = self._client.with_token(token)
+        view._client = self._client.with_token(token, address=address)
         return view
 
     @property

@@ -3,24 +3,21 @@
 import asyncio
 import base64
 import inspect
+import ipaddress
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, NamedTuple
 
 from .._common.errors import CallError
 from .._common.json import ABSENT
 from .._entity.context import running_loop
+from .identity import identity_of
 
 Token = str | Callable[[], str | Awaitable[str | None] | None] | None
 
 _ANONYMOUS = "(anonymous)"
 _MAX_WAIT = 10.0  # seconds, for the token function
-# These describe a token or a sign-in, in the standards and at the large providers.
-_VOLATILE_CLAIMS = {
-    *("exp", "iat", "nbf", "jti", "nonce", "at_hash", "c_hash", "auth_time", "sid"),
-    *("session_state", "aio", "rh", "uti", "xms_ftd", "xms_idrel", "origin_jti", "event_id", "fva"),
-}
 
 run_blocking: ContextVar[Callable[[Callable[[], Any]], Awaitable[Any]]] = ContextVar(
     "meshnode.run_blocking", default=asyncio.to_thread
@@ -33,10 +30,17 @@ class Bearer(NamedTuple):
 
     token: str | None = None
     token_only: bool = False  # the node must not add the rights of an open port or a certificate
-    user: str | None = None  # equal for a user's tokens that may replace each other
+    is_user: bool = False
+    address: str | None = None  # of an anonymous visitor for whom a server calls
+
+    def visitor_headers(self) -> dict[str, str]:
+        """Return the headers that name a visitor, in a request or a handshake."""
+        return {"x-forwarded-for": self.address} if self.address else {}
 
     def headers(self) -> dict[str, str]:
-        headers = {"authorization": f"Bearer {self.token}"} if self.token else {}
+        headers = self.visitor_headers()
+        if self.token:
+            headers["authorization"] = f"Bearer {self.token}"
         return {**headers, "token-only": "true"} if self.token_only else headers
 
 
@@ -46,7 +50,15 @@ class Caller:
     Invariant: all tokens that it returns have the identity of the first.
     """
 
-    def __init__(self, source: Token, token_only: bool) -> None:
+    def __init__(
+        self,
+        source: Token,
+        token_only: bool,
+        identity_claims: Sequence[str],
+        address: str | None = None,
+    ) -> None:
+        self._identity_claims = identity_claims
+        self._address = address
         self.renewable = callable(source)
         self._source = source
         self._token_only = token_only or self.renewable
@@ -58,7 +70,7 @@ class Caller:
         """Return the caller of a request that is made now, whoever may await or iterate it."""
         if not callable(self._source):
             return self
-        caller = Caller(self._source, True)
+        caller = Caller(self._source, True, self._identity_claims, self._address)
         if not running_loop() and not inspect.iscoroutinefunction(self._source):
             caller._early.append(self._source())  # It may read a thread-local.
         return caller
@@ -72,11 +84,16 @@ class Caller:
                 renewed = await self._ask(timeout)
             except Exception as error:
                 raise CallError(f"the token function failed: {error}", "not-executed") from error
-            if renewed.user != self._first.user:
-                message = "the client's token now belongs to another user, or has other claims"
+            if renewed != self._first and self._identity(renewed) != self._identity(self._first):
+                message = "the client's token now belongs to another user or tenant"
                 raise CallError(message, "not-executed", 401, "Unauthenticated")
             return renewed
         return self._first
+
+    def _identity(self, bearer: Bearer) -> str | None:
+        if not bearer.is_user:
+            return None
+        return identity_of(_claims_of(bearer.token or "") or {}, self._identity_claims)
 
     async def _call_function(self, function: Any, context: Context) -> Any:
         if self._early:
@@ -101,27 +118,28 @@ class Caller:
             finally:
                 asking.cancel()
             token = asking.result()
-        if token is None:
-            return Bearer(_ANONYMOUS, True, _ANONYMOUS)
+        if token is None or token == _ANONYMOUS:
+            return Bearer(_ANONYMOUS, token_only=True, is_user=True, address=self._address)
         text = token.strip() if isinstance(token, str) else ""
         if not (text and text.isascii() and text.isprintable()):
             message = "the token is empty or malformed; for a visitor, use None"
             raise CallError(message, "not-executed", 401, "Unauthenticated")
-        return Bearer(text, self._token_only, _user_of(text))
+        return Bearer(text, self._token_only, is_user=_claims_of(text) is not None)
 
 
-def _user_of(token: str) -> str | None:
+def _claims_of(token: str) -> dict[str, Any] | None:
+    """Return None for an API token."""
     try:
         claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
-        return _canonical({k: v for k, v in claims.items() if k not in _VOLATILE_CLAIMS})
-    except (ValueError, LookupError, AttributeError, RecursionError):
-        return None  # an API token
+    except (ValueError, LookupError, RecursionError):
+        return None
+    return claims if isinstance(claims, dict) else None
 
 
-def _canonical(value: Any) -> str:
-    """Return a text that ignores the order of members and of elements, which providers vary."""
-    if isinstance(value, dict):
-        return "{" + ",".join(sorted(f"{k!r}:{_canonical(v)}" for k, v in value.items())) + "}"
-    if isinstance(value, list):
-        return "[" + ",".join(sorted(map(_canonical, value))) + "]"
-    return repr(value)
+def parse_address(text: str) -> str:
+    """Refuse all but one IP address, such as a list to which the visitor may have added entries."""
+    try:
+        return str(ipaddress.ip_address(str(text).strip())).partition("%")[0]
+    except ValueError:
+        message = "address: want one IP address, as your proxy or framework has determined it"
+        raise ValueError(message) from None

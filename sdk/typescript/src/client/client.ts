@@ -28,11 +28,17 @@ import type { WorkflowHandle } from "./handle.js";
 import { workflowHandle } from "./handle.js";
 import { percentEncode, quote } from "./http.js";
 import { Nodes } from "./nodes.js";
-import type { CallOptions, ClientOptions, SendOptions, SubscribeOptions } from "./options.js";
+import type {
+  CallOptions,
+  ClientOptions,
+  SendOptions,
+  SubscribeOptions,
+  ViewOptions,
+} from "./options.js";
 import { Call, Get, type Params } from "./request.js";
 import { Requests } from "./requests.js";
 import { follow, type Notice, Subscriber, type Subscription } from "./subscription.js";
-import { type Callers, callersOf, type TokenSource } from "./token.js";
+import { type Callers, callersOf, parseAddress, type TokenSource } from "./token.js";
 import { Target, type Watch, watchOf } from "./watch.js";
 
 /** The page of the index N of the kind K, with the results of the query Q. */
@@ -65,21 +71,37 @@ export class Client<E extends Entity = Entity> {
 
   constructor(options?: ClientOptions);
   /** @internal */
-  constructor(options: ClientOptions, parent: Client<any>);
-  constructor(options: ClientOptions = {}, parent?: Client<any>) {
-    const { addresses, token, socket, fetch, timeout, retryFor, retryBudget, ...unknown } = options;
+  constructor(options: ClientOptions, parent: Client<any>, callers: Callers);
+  constructor(options: ClientOptions = {}, parent?: Client<any>, callers?: Callers) {
+    const {
+      addresses,
+      token,
+      identityClaims,
+      socket,
+      fetch,
+      timeout,
+      retryFor,
+      retryBudget,
+      ...unknown
+    } = options;
     rejectOptions("Client", unknown);
     this.#nodes = parent ? parent.#nodes : new Nodes(options);
     this.#requests = parent ? parent.#requests : new Requests(this.#nodes, options);
-    this.#callers = parent ? callersOf(token, true) : this.#nodes.callers;
+    this.#callers = callers ?? this.#nodes.callers;
   }
 
   /**
    * Returns a view for one user, or with null for the anonymous one. It shares this client's
    * connections, needs no `close`, and never has this client's own rights.
    */
-  withToken(token: TokenSource): Client<E> {
-    return new Client<E>({ token }, this);
+  withToken(token: TokenSource, { address, ...unknown }: ViewOptions = {}): Client<E> {
+    rejectOptions("withToken", unknown);
+    const callers = callersOf(token, {
+      identityClaims: this.#nodes.identityClaims,
+      tokenOnly: true,
+      address: address ? parseAddress(address) : undefined,
+    });
+    return new Client<E>({}, this, callers);
   }
 
   /** The URLs of the nodes. */
@@ -103,9 +125,10 @@ export class Client<E extends Entity = Entity> {
   }
 
   /**
-   * Makes a browser ask its `token` function again. If the token has another user or other claims,
-   * the earlier calls and subscriptions fail, and the hooks drop their data. Later calls have the new
-   * token, even if you do not await this.
+   * Makes a browser ask its `token` function again. If the token has another user or tenant (see
+   * `identityClaims`), the earlier calls and subscriptions fail, and the hooks drop their data. If
+   * only other claims differ, the watches are evaluated again. Later calls have the new token, even
+   * if you do not await this.
    */
   async refreshToken(): Promise<void> {
     await this.#nodes.session?.refresh();

@@ -20,14 +20,10 @@ export function closedError(outcome: CallOutcome): CallError {
 }
 
 export function switchedError(outcome: CallOutcome): CallError {
-  return new CallError(
-    "the client's token now belongs to another user, or has other claims",
-    outcome,
-    {
-      status: 401,
-      code: "Unauthenticated",
-    },
-  );
+  return new CallError("the client's token now belongs to another user or tenant", outcome, {
+    status: 401,
+    code: "Unauthenticated",
+  });
 }
 
 /** Converts an exception that came before the request was sent. */

@@ -13,7 +13,11 @@ export const maxLine = 64 << 20;
 /** The client's part of what exists once per process. */
 export const transports = shared as {
   /** Those of Node.js, Bun and Deno. `connect` returns a WebSocket. `bind` keeps the async context. */
-  backend?: { fetch: Fetch; connect(url: string): Promise<object>; bind<T>(f: () => T): () => T };
+  backend?: {
+    fetch: Fetch;
+    connect(url: string, headers: Record<string, string>): Promise<object>;
+    bind<T>(f: () => T): () => T;
+  };
 };
 
 export interface HttpRequest {

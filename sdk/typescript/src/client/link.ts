@@ -6,7 +6,7 @@ import { failure, problemError, unsent } from "./failures.js";
 import { maxLine } from "./http.js";
 import type { Monitor } from "./monitor.js";
 import { Operation, type Start } from "./operation.js";
-import { type Bearer, renewalDelay, type Session } from "./token.js";
+import { type Bearer, renewalDelay, type Session, visitorHeaders } from "./token.js";
 import type { Watchdog } from "./watchdog.js";
 
 /** A node limits the calls of a socket separately from its subscriptions and waits for runs. */
@@ -22,7 +22,7 @@ export interface LinkOwner {
   readonly backend: boolean;
   /** The id that the nodes have given the client. */
   connection: string | undefined;
-  connect(url: string): object | Promise<object>;
+  connect(url: string, headers: Record<string, string>): object | Promise<object>;
   /** Calls `flush` once the lines that may share its frame are queued. */
   schedule(flush: () => void): void;
 }
@@ -134,6 +134,12 @@ export class Link {
     if (this.retired || (this.owner.backend && this.bearer.isUser)) this.close();
   }
 
+  /** Sends a browser's newest token. If its claims differ, the node checks the watches again. */
+  renew() {
+    const bearer = this.owner.session?.kept;
+    if (bearer && this.greeted) this.#sendToken(bearer);
+  }
+
   /** The connection may be dead after a freeze, and a call on it would have an unknown outcome. */
   retireIfThawed() {
     if (Date.now() - this.#lastTick > minFreeze) this.#retire();
@@ -190,7 +196,8 @@ export class Link {
     const { owner } = this;
     this.#token = this.bearer.token;
     if (this.#closed) return;
-    const connecting = owner.connect(`${this.address.replace("http", "ws")}/v1/connect`);
+    const url = `${this.address.replace("http", "ws")}/v1/connect`;
+    const connecting = owner.connect(url, visitorHeaders(this.bearer));
     const webSocket = (
       connecting instanceof Promise ? await connecting : connecting
     ) as AnyWebSocket;
@@ -327,7 +334,7 @@ export class Link {
   }
 
   #start(operation: Operation) {
-    this.#sendToken(operation.start.bearer);
+    this.#sendToken(this.owner.session?.kept ?? operation.start.bearer);
     this.#lastQueued = operation.id;
     this.update(operation, `"${operation.start.type}":${operation.start.body()}`);
   }

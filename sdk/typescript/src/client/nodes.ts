@@ -8,7 +8,15 @@ import type { ClientOptions } from "./options.js";
 import { Pool } from "./pool.js";
 import { type Answer, Call, type Get } from "./request.js";
 import { Socket } from "./socket.js";
-import { type Bearer, type Caller, type Callers, callersOf, ownRights, Session } from "./token.js";
+import {
+  type Bearer,
+  type Caller,
+  type Callers,
+  callersOf,
+  ownRights,
+  Session,
+  visitorHeaders,
+} from "./token.js";
 import type { Watchdog } from "./watchdog.js";
 
 const devAddress = "http://127.0.0.1:7180";
@@ -33,6 +41,7 @@ export class Nodes {
   /** Is set if the client has one user at a time, and a token function. */
   readonly session: Session | undefined;
   readonly callers: Callers;
+  readonly identityClaims: readonly string[];
   /** Those of the running attempts. */
   readonly watchdogs = new Set<Watchdog>();
   /** Where the next attempt goes, except on a browser's socket. */
@@ -48,6 +57,8 @@ export class Nodes {
   status: ConnectionStatus = "connecting";
   /** Are called when `user` or `status` changes. */
   readonly listeners = new Set<() => void>();
+  /** Are called when a browser has another token of the same user. */
+  readonly renewalListeners = new Set<() => void>();
   #monitors: Monitor[] = []; // empty if there is no other address to move to
   #fetch: Fetch;
   #stayUntil: number | undefined;
@@ -75,13 +86,26 @@ export class Nodes {
         "socket: this runtime has no WebSocket; pass a class, such as that of the package ws",
       );
     }
+    const { identityClaims = [] } = options;
+    if (!Array.isArray(identityClaims))
+      throw new TypeError("identityClaims: want an array of paths");
+    this.identityClaims = identityClaims;
     const token = "token" in options ? options.token : env.MESHNODE_APP_TOKEN;
     if (typeof token === "function" && (inBrowser || socket)) {
-      const session = new Session(token, inBrowser, () => this.#switchUser());
+      const session = new Session(
+        token,
+        inBrowser,
+        identityClaims,
+        () => this.#switchUser(),
+        () => this.#renewToken(),
+      );
       this.session = session;
       this.callers = () => session.caller();
     } else {
-      this.callers = token || "token" in options ? callersOf(token, false) : ownRights();
+      this.callers =
+        token || "token" in options
+          ? callersOf(token, { identityClaims, tokenOnly: false })
+          : ownRights();
     }
     if (socket) {
       this.socket = new Socket(
@@ -169,10 +193,12 @@ export class Nodes {
   async fetch(
     path: string,
     request: HttpRequest,
-    { token, tokenOnly }: Bearer,
+    bearer: Bearer,
     index: number,
     watchdog: Watchdog,
   ): Promise<HttpResponse> {
+    const { token, tokenOnly } = bearer;
+    Object.assign(request.headers, visitorHeaders(bearer));
     if (tokenOnly) request.headers["token-only"] = "true";
     if (token) request.headers.authorization = `Bearer ${token}`;
     watchdog.watch(this.#monitors[index]);
@@ -212,6 +238,12 @@ export class Nodes {
   /** Records the store's time, in Unix seconds, if a node has reported it. */
   #setClock(storeTime: number | undefined) {
     if (storeTime) this.clockOffset = storeTime * 1000 - Date.now();
+  }
+
+  /** Has the open watches evaluated with the new token, whose roles may differ. */
+  #renewToken() {
+    this.socket?.renew();
+    for (const listener of this.renewalListeners) listener();
   }
 
   /** Ends all that was started for the previous user. */

@@ -19,6 +19,14 @@ export interface ClientOptions {
    */
   token?: TokenSource;
   /**
+   * Further claims that tell users apart, as paths with dots, such as "app_metadata.shop". A token
+   * with another identity fails the earlier calls, and makes the hooks drop their data.
+   *
+   * These always count: `iss`, `sub`, `tid`, `o.id`, and at any depth the claims that name an
+   * organization, tenant, workspace, team, account or actor. List any other claim for a tenant.
+   */
+  identityClaims?: string[];
+  /**
    * By default, Node.js, Bun and Deno keep one WebSocket per address, and use HTTP where that fails.
    * `true`, or the class of a WebSocket, selects what browsers have by default: a single socket,
    * on which an entity's methods run in order. `false` uses only HTTP.
@@ -39,6 +47,16 @@ export interface ClientOptions {
    * and retry too, as long as the client's unfinished calls do not become more.
    */
   retryBudget?: number;
+}
+
+/** The options of `client.withToken`. */
+export interface ViewOptions {
+  /**
+   * The visitor's IP address, which is sent while the token is null. Each address has the limits of
+   * one user; without it, all your visitors share those of your server. Take it from your proxy or
+   * framework, never from a header that the visitor can set. Anything but one address throws.
+   */
+  address?: string | null;
 }
 
 /** The options of one call, which follow its request. */

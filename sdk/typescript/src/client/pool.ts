@@ -2,7 +2,7 @@ import { randomToken } from "../common/json.js";
 import { clearTimeout, setImmediate, setTimeout } from "../common/timers.js";
 import { type Allowance, Link, type LinkOwner } from "./link.js";
 import type { Monitor } from "./monitor.js";
-import type { Bearer } from "./token.js";
+import { type Bearer, nameOf } from "./token.js";
 
 // Times are in milliseconds.
 const maxConnectWait = 1000; // after which calls take HTTP until the socket is open
@@ -14,9 +14,6 @@ interface Pooled {
   /** Is set while calls wait for the link's handshake. */
   connecting?: Promise<void>;
 }
-
-/** Only the very same token may share a socket, because equal claims could be forged. */
-const nameOf = ({ token = "", tokenOnly }: Bearer) => (tokenOnly ? ` ${token}` : token);
 
 /** What the pool knows about one address. */
 interface Slot {

@@ -9,8 +9,8 @@ import { Place } from "./lane.js";
 import type { Nodes } from "./nodes.js";
 import type { CallOptions, ClientOptions } from "./options.js";
 import { type Answer, type Answers, answersOf, Call, type Get, replyIn } from "./request.js";
-import { RetryBudget, sleep } from "./retry.js";
-import { type Bearer, type Caller, TokenFailure } from "./token.js";
+import { Budgets, sleep } from "./retry.js";
+import { type Bearer, type Caller, nameOf, TokenFailure } from "./token.js";
 import { Watchdog } from "./watchdog.js";
 import { type Turn, Windows } from "./window.js";
 
@@ -38,14 +38,14 @@ export class Requests {
   #nodes: Nodes;
   #timeout: number | undefined;
   #retryFor: number;
-  #budget: RetryBudget;
+  #budgets: Budgets;
   #windows = new Windows();
 
   constructor(nodes: Nodes, { timeout, retryFor, retryBudget }: ClientOptions) {
     this.#nodes = nodes;
     this.#timeout = timeout;
     this.#retryFor = retryFor ?? defaultRetryFor;
-    this.#budget = new RetryBudget(retryBudget ?? defaultRetryBudget);
+    this.#budgets = new Budgets(retryBudget ?? defaultRetryBudget);
   }
 
   /** Returns the reply of a request without chunks. */
@@ -88,34 +88,46 @@ export class Requests {
     }
     const start = performance.now();
     const deadline = start + (timeout ?? Infinity);
+    let first = caller.first?.();
+    if (first instanceof Promise) {
+      const asked = first.catch(() => undefined); // The first attempt reports a failure.
+      first = await within(asked, "waiting for the token", signal, deadline);
+    }
+    const user = first?.isUser ? nameOf(first) : "";
     // A handler's call must not queue behind the call that runs the handler.
-    const turn = request instanceof Call && !run ? this.#turnOf(request, caller) : undefined;
+    const turn = request instanceof Call && !run ? this.#turnOf(request, caller, user) : undefined;
     const place = turn instanceof Place ? turn : undefined;
-    const { backlog } = this.#budget;
-    backlog.enter();
+    const budget = this.#budgets.enter(user);
+    let firstAttempt: Turn | undefined;
     try {
       const ready = turn?.ready;
-      if (ready) await awaitTurn(ready, signal, timeout);
+      if (ready) await within(ready, behindOthers, signal, deadline);
+      // All users share the method's window too, but not while they wait to retry.
+      if (user && turn && !place) firstAttempt = this.#turnOf(request as Call, caller, "");
+      if (firstAttempt?.ready) await within(firstAttempt.ready, behindOthers, signal, deadline);
       const times = { start, deadline, retryFor: this.#retryFor };
-      const attempts = new Attempts(this.#nodes, this.#budget, request, caller, times);
+      const attempts = new Attempts(this.#nodes, budget, request, caller, times);
       for (;;) {
         const outcome = await this.#attempt(attempts, place, signal);
         if (typeof outcome !== "number") return outcome;
+        firstAttempt?.done();
+        firstAttempt = undefined;
         if (outcome > 0) await sleep(outcome, signal);
       }
     } finally {
-      backlog.leave();
+      this.#budgets.leave(user, budget);
+      firstAttempt?.done();
       turn?.done();
     }
   }
 
-  #turnOf(call: Call, caller: Caller): Turn | undefined {
+  #turnOf(call: Call, caller: Caller, user: string): Turn | undefined {
     const socket = this.#nodes.socketOf(caller);
     if (socket)
       return "durable" in call.params
         ? undefined
         : socket.enter(call.method, call.key, call.fitsSocket);
-    return this.#windows.enter(call.method, call.awaitsRun);
+    return this.#windows.enter(call.method, call.awaitsRun, user);
   }
 
   /** Makes one attempt. If it fails, it returns the wait before the next one, or throws. */
@@ -219,9 +231,15 @@ function tracked<T>(promise: Promise<T>, { independent }: CallOptions): Promise<
   return run ? run.track("a client's request", "read", promise) : promise;
 }
 
-async function awaitTurn(ready: Promise<unknown>, signal?: AbortSignal, timeout = Infinity) {
-  const watchdog = new Watchdog(signal, timeout);
-  await watchdog.before(ready, behindOthers).finally(() => {
+/** Waits for something before the first attempt. `what` describes that wait in an error. */
+function within<T>(
+  ready: Promise<T>,
+  what: string,
+  signal: AbortSignal | undefined,
+  deadline: number,
+): Promise<T> {
+  const watchdog = new Watchdog(signal, deadline - performance.now());
+  return watchdog.before(ready, what).finally(() => {
     watchdog.close();
     signal?.throwIfAborted();
   });

@@ -114,6 +114,41 @@ export class RetryBudget {
   }
 }
 
+/** A user's unfinished calls beyond these use that user's own budget. */
+const sharedCallsPerUser = 8;
+
+/**
+ * A client's budgets. All ordinary requests share one, so that many users cannot multiply an
+ * overload. A user's batch has another, because its rejections may be due to that user's own limits.
+ *
+ * Invariant: a user has an entry only while they have unfinished calls.
+ */
+export class Budgets {
+  #shared: RetryBudget;
+  #users = new Map<string, { calls: number; budget?: RetryBudget }>();
+
+  constructor(private readonly ratio: number) {
+    this.#shared = new RetryBudget(ratio);
+  }
+
+  /** Returns the budget of a new call. `user` may be empty. Always call `leave`. */
+  enter(user: string): RetryBudget {
+    let budget = this.#shared;
+    if (user) {
+      const own = this.#users.get(user) ?? { calls: 0 };
+      this.#users.set(user, own);
+      if (++own.calls > sharedCallsPerUser) budget = own.budget ??= new RetryBudget(this.ratio);
+    }
+    budget.backlog.enter();
+    return budget;
+  }
+
+  leave(user: string, budget: RetryBudget) {
+    budget.backlog.leave();
+    if (user && --this.#users.get(user)!.calls === 0) this.#users.delete(user);
+  }
+}
+
 /** Paces the retries of one request. */
 export class Retries {
   #failures = 0;

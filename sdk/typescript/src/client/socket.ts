@@ -71,6 +71,10 @@ export class Socket implements LinkOwner {
     return lane.enter(fitsSocket);
   }
 
+  renew() {
+    this.#link?.renew();
+  }
+
   close() {
     for (const link of this.#open) link.close();
     this.#link = undefined; // The next user connects at once.

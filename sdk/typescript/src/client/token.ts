@@ -2,15 +2,10 @@ import { CallError } from "../common/errors.js";
 import { parse } from "../common/json.js";
 import { switchedError } from "./failures.js";
 import { transports } from "./http.js";
+import { identityOf } from "./identity.js";
 
 const maxWait = 10_000; // for the token function, before it is called again
 const anonymous = "(anonymous)";
-
-/** The claims that describe a token or a sign-in, in the standards and at the large providers. */
-const volatileClaims = new Set(
-  `exp iat nbf jti nonce at_hash c_hash auth_time sid session_state
-   aio rh uti xms_ftd xms_idrel origin_jti event_id fva`.split(/\s+/),
-);
 
 /** A bearer token, or null for the anonymous user, or a function that returns either. */
 export type TokenSource = string | null | (() => string | null | Promise<string | null>);
@@ -24,7 +19,40 @@ export interface Bearer {
   isUser: boolean;
   /** Whether the node must not add the rights of an open port or a client certificate. */
   tokenOnly: boolean;
+  /** The IP address of an anonymous visitor for whom a server calls. */
+  address?: string;
   renewAt: number;
+}
+
+/** What a Bearer needs beside its token. */
+export interface BearerOptions extends Pick<Bearer, "tokenOnly" | "address"> {
+  identityClaims: readonly string[];
+}
+
+/**
+ * Is equal for the bearers that may share a socket, a window and a budget. That takes the very same
+ * token, because equal claims could be forged.
+ */
+export function nameOf({ token = "", tokenOnly, address = "" }: Bearer): string {
+  return tokenOnly ? ` ${address} ${token}` : token;
+}
+
+/** Returns the headers that name a visitor, in a request or a handshake. */
+export function visitorHeaders({ address }: Bearer): Record<string, string> {
+  return address ? { "x-forwarded-for": address } : {};
+}
+
+/** Refuses all but one IP address, such as a list to which the visitor may have added entries. */
+export function parseAddress(text: string): string {
+  const address = `${text}`.trim().replace(/%[\w.-]+$/, ""); // without the zone of IPv6
+  try {
+    // The parser of URLs is the only one that all runtimes have.
+    if (/^[\d.]+$/.test(address) && new URL(`http://${address}`).host === address) return address;
+    if (/^[\da-f:.]+$/i.test(address)) return new URL(`http://[${address}]`).host.slice(1, -1);
+  } catch {
+    // The error below says what to do.
+  }
+  throw new TypeError("address: want one IP address, as your proxy or framework has determined it");
 }
 
 /**
@@ -46,6 +74,8 @@ export type Callers = () => Caller;
 export interface Caller {
   /** Returns the token for the next attempt. */
   bearer(): Bearer | Promise<Bearer>;
+  /** On a server, returns the token of the first attempt before that begins. */
+  first?(): Bearer | Promise<Bearer>;
   /** Whether a refused token can be followed by another. */
   readonly renewable: boolean;
   /** Is set if the caller is a client's only user. */
@@ -76,28 +106,32 @@ export function ownRights(): Callers {
 }
 
 /** Returns a server's callers: one per request for a token function, otherwise a shared one. */
-export function callersOf(source: TokenSource | undefined, tokenOnly: boolean): Callers {
-  if (typeof source === "function") return () => requestCaller(source);
-  let bearer: Bearer | undefined;
-  const caller = { bearer: () => (bearer ??= bearerOf(source, tokenOnly)), renewable: false };
+export function callersOf(source: TokenSource | undefined, options: BearerOptions): Callers {
+  if (typeof source === "function") {
+    return () => requestCaller(source, { ...options, tokenOnly: true });
+  }
+  let known: Bearer | undefined;
+  const bearer = () => (known ??= bearerOf(source, options));
+  const caller = { bearer, first: bearer, renewable: false };
   return () => caller;
 }
 
-function requestCaller(source: () => unknown): Caller {
+function requestCaller(source: () => unknown, options: BearerOptions): Caller {
   const inContext = transports.backend?.bind(source) ?? source;
   const first = ask(inContext).then(
-    (token) => bearerOf(token, true),
+    (token) => bearerOf(token, options),
     (cause) => Promise.reject(new TokenFailure(cause)),
   );
   first.catch(() => {}); // The first attempt reports it.
   let attempts = 0;
   return {
     renewable: true,
+    first: () => first,
     async bearer() {
       const isFirst = attempts++ === 0;
       const original = await first;
       if (isFirst) return original;
-      const renewed = await askForRetry(inContext, true);
+      const renewed = await askForRetry(inContext, options);
       if (renewed.identity !== original.identity) throw switchedError("not-executed");
       return renewed;
     },
@@ -114,6 +148,7 @@ export class Session {
   #known: Bearer | undefined;
   #latest: Promise<Bearer> | undefined; // absent if the function must be asked again
   #asking = false;
+  #options: BearerOptions;
   /** The time since the app may last have changed the user. Its first token tells who that is. */
   #period: { identity?: string } = {};
 
@@ -121,8 +156,18 @@ export class Session {
     private readonly source: () => unknown,
     /** Whether it keeps a token. Elsewhere, any call may be another user's. */
     private readonly inBrowser: boolean,
+    identityClaims: readonly string[],
     private readonly onSwitch: () => void,
-  ) {}
+    /** Is called when a browser has another token of the same user. */
+    private readonly onRenewal: () => void,
+  ) {
+    this.#options = { identityClaims, tokenOnly: !inBrowser };
+  }
+
+  /** A browser's newest token. */
+  get kept(): Bearer | undefined {
+    return this.inBrowser ? this.#known : undefined;
+  }
 
   /** Asks the function again, because the user may have changed. */
   refresh(): Promise<void> {
@@ -158,7 +203,7 @@ export class Session {
     const bearer = async () => {
       let own = attempts++ === 0 ? await asked : undefined;
       // On a server, the current token may be that of another request, and claims can be forged.
-      if (!this.inBrowser) own ??= await askForRetry(inContext, true);
+      if (!this.inBrowser) own ??= await askForRetry(inContext, this.#options);
       const current = await this.current();
       const sent = this.inBrowser ? current : own!;
       // A period whose user was never known counts as another's.
@@ -173,7 +218,7 @@ export class Session {
 
   #ask(): Promise<Bearer> {
     const period = this.#period;
-    const asked = askForRetry(this.source, !this.inBrowser);
+    const asked = askForRetry(this.source, this.#options);
     this.#latest = asked;
     this.#asking = true;
     const settle = (bearer?: Bearer) => {
@@ -187,7 +232,11 @@ export class Session {
       const previous = this.#known ?? bearer;
       this.#known = bearer;
       if (period.identity !== bearer.identity) this.#period = { identity: bearer.identity };
-      if (previous.identity !== bearer.identity) this.onSwitch();
+      if (previous.identity !== bearer.identity) {
+        this.onSwitch();
+      } else if (this.inBrowser && previous.token !== bearer.token) {
+        this.onRenewal();
+      }
     };
     asked.then(settle, () => settle());
     return asked;
@@ -204,15 +253,15 @@ function ask(source: () => unknown): Promise<unknown> {
 }
 
 /** Asks for a token. If that is missing, it throws an error after which a call tries again. */
-async function askForRetry(source: () => unknown, tokenOnly: boolean): Promise<Bearer> {
+async function askForRetry(source: () => unknown, options: BearerOptions): Promise<Bearer> {
   try {
-    return bearerOf(await ask(source), tokenOnly);
+    return bearerOf(await ask(source), options);
   } catch (cause: any) {
     throw new CallError(`the token function failed: ${cause?.message}`, "not-executed", { cause });
   }
 }
 
-function bearerOf(value: unknown, tokenOnly: boolean): Bearer {
+function bearerOf(value: unknown, options: BearerOptions): Bearer {
   const token = value === null ? anonymous : typeof value === "string" ? value.trim() : "";
   if (!/^[ -~]+$/.test(token)) {
     const message = "the token is undefined, empty or malformed; for a visitor, use null";
@@ -220,23 +269,14 @@ function bearerOf(value: unknown, tokenOnly: boolean): Bearer {
   }
   const claims = claimsOf(token);
   const isUser = token === anonymous || claims !== undefined;
-  const stable = Object.entries(claims ?? {}).filter(([name]) => !volatileClaims.has(name));
   return {
     token,
-    identity: isUser ? canonical(Object.fromEntries(stable)) : "an API token",
+    identity: isUser ? identityOf(claims ?? {}, options.identityClaims) : "an API token",
     isUser,
-    tokenOnly,
+    tokenOnly: options.tokenOnly,
+    address: token === anonymous ? options.address : undefined,
     renewAt: Date.now() + renewalDelay((Number(claims?.exp) * 1000 || Infinity) - Date.now()),
   };
-}
-
-/** Returns a text that ignores the order of members and of elements, which providers vary. */
-function canonical(value: any): string {
-  if (typeof value !== "object" || !value) return `${typeof value}${JSON.stringify(`${value}`)}`;
-  const parts = Object.entries(value).map(
-    ([name, part]) => (Array.isArray(value) ? "" : JSON.stringify(name)) + canonical(part),
-  );
-  return `[${parts.sort()}]`;
 }
 
 /** Returns nothing unless the token is a JWT. */

@@ -83,10 +83,12 @@ export class Watcher {
     private readonly target: Target,
     private readonly onChange: () => void,
   ) {
+    nodes.renewalListeners.add(this.#reopenOverHttp);
     this.#run().catch(() => {}); // only `close` interrupts it
   }
 
   close() {
+    this.nodes.renewalListeners.delete(this.#reopenOverHttp);
     this.#stop.abort();
     this.#cover(Infinity);
   }
@@ -98,11 +100,16 @@ export class Watcher {
     if (calls > this.#requested) {
       this.#requested = calls;
       this.#operation?.sync(calls);
-      this.#reopening = this.#overHttp !== undefined;
-      this.#overHttp?.abort(new Error("only a new request is sure to see the write"));
+      this.#reopenOverHttp();
     }
     return synced;
   }
+
+  /** Without a socket, only a new request is sure to see a write, or to have a new token. */
+  #reopenOverHttp = () => {
+    this.#reopening = this.#overHttp !== undefined;
+    this.#overHttp?.abort(new Error("the watch is reopened"));
+  };
 
   #cover(calls: number) {
     this.#covered = Math.max(this.#covered, calls);

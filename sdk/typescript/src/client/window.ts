@@ -2,6 +2,8 @@ import { problemError } from "./failures.js";
 
 /** As many as one entity lets wait, so a burst on a hot key is not rejected. */
 const maxCalls = 1000;
+/** Each takes an HTTP connection, of which a node lets a user have 32. */
+const maxUserCalls = 100;
 const maxWaits = 4096;
 /** Beyond `minRoom` calls, a queue may grow only for its first `burstTime` milliseconds. */
 const minRoom = 10_000;
@@ -25,18 +27,21 @@ interface Window {
 
 /**
  * Limits the calls in flight, so that a burst waits in the client, where a node would reject it.
- * Each method has its own window, so a slow one blocks no other.
+ * Each method and each user have their own windows, so a slow method or a throttled user blocks no
+ * other.
  *
  * Invariant: calls wait only while their window is full, and a window exists only while it is in use.
  */
 export class Windows {
   #windows = new Map<string, Window>();
 
-  enter(method: string, awaitsRun: boolean): Turn {
-    const name = awaitsRun ? `${method} waiting` : method;
+  /** `user` is empty unless a server calls for an end user. */
+  enter(method: string, awaitsRun: boolean, user: string): Turn {
+    const name = user || awaitsRun ? `${method} ${awaitsRun} ${user}` : method;
+    const calls = user ? maxUserCalls : maxCalls;
     const window: Window = this.#windows.get(name) ?? { inFlight: 0, waiting: new Set(), peak: 0 };
     if (window.inFlight === 0) this.#windows.set(name, window);
-    if (window.inFlight < (awaitsRun ? maxWaits : maxCalls)) {
+    if (window.inFlight < (awaitsRun ? maxWaits : calls)) {
       window.inFlight++;
       return { done: () => this.#leave(name, window) };
     }

@@ -4,5 +4,10 @@ app: Any
 HttpResponse: Any
 
 
+class Address:
+    host: str
+
+
 class Request:
+    client: Address
     cookies: dict[str, str]

@@ -1,0 +1,5 @@
+rules:
+  - role: user
+    methods: [page.Edit]
+  - role: anonymous
+    methods: [page.Claim]
