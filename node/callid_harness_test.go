@@ -134,6 +134,7 @@ type fakeParent struct {
 }
 
 func (p *fakeParent) Returned() bool                  { return false }
+func (p *fakeParent) AfterCall(string, bool)          {}
 func (p *fakeParent) BeginOperation()                 {}
 func (p *fakeParent) EndOperation()                   {}
 func (p *fakeParent) Transaction() callid.Transaction { return "" }

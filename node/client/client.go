@@ -203,6 +203,7 @@ func (c *core) callAny(ctx context.Context, call *rpc.Call) error {
 		parent.BeginOperation()
 		defer parent.EndOperation()
 	}
+	defer dispatch.ReportToHandler(ctx, call)
 	own := call.Metadata
 	defer func() { call.Metadata = own }()
 	call.Metadata = marked

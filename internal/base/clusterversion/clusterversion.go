@@ -17,7 +17,11 @@ const (
 	// ReplicaComparison lets the replicas of the built-in store compare their contents.
 	ReplicaComparison = 2
 
-	Newest = ReplicaComparison
+	// AuthorizedPages excludes release 0.4, whose pages can show values that were not authorized. Its new fields are sent
+	// before it is active too, because 0.4 ignores them.
+	AuthorizedPages = 3
+
+	Newest = AuthorizedPages
 )
 
 // ErrTooOld means that this release does not support the active version. A node exits with it.

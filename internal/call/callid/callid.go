@@ -126,6 +126,9 @@ type Parent interface {
 	// BeginOperation and EndOperation enclose work that the handler must wait for. If it returns in between, it fails.
 	BeginOperation()
 	EndOperation()
+	// AfterCall follows each call of the handler, before the handler gets the result. forUser means that the call had only
+	// an end user's authority.
+	AfterCall(method string, forUser bool)
 	// Transaction returns the entities that the handler's calls must not read.
 	Transaction() Transaction
 }

@@ -38,6 +38,13 @@ func MarkFromHandler(ctx context.Context, call *rpc.Call) (map[string]string, ca
 	return marked, parent, nil
 }
 
+// ReportToHandler calls callid.Parent.AfterCall if an entity's handler has made the call, even with rpc.Independent.
+func ReportToHandler(ctx context.Context, call *rpc.Call) {
+	if parent, inEntity := ctx.Value(callid.ParentKey{}).(callid.Parent); inEntity {
+		parent.AfterCall(call.Spec.Name(), call.For != nil && call.For.Role == rpc.RoleUser)
+	}
+}
+
 // waitingTransaction returns the callid.Transaction that waits for a call, or "". parent may be nil.
 func waitingTransaction(ctx context.Context, call *rpc.Call, parent callid.Parent) string {
 	if call.OneWay {

@@ -39,6 +39,7 @@ func (s Sender) attempt(ctx context.Context, call *rpc.Call, priority rpc.Priori
 		dispatch.SetPeer(call, "")
 	}
 	req := NewRequest(call, body, priority)
+	defer dispatch.ReportToHandler(ctx, call)
 	if req.Metadata, _, err = dispatch.MarkFromHandler(ctx, call); err != nil {
 		return nil, err
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -58,9 +60,23 @@ func newQuestion(r *runtime.Run, method string, req any, users []rpc.Identity) *
 
 // CheckRun asks Authorize about the run's call, on the state that its handler will get.
 func (g *Guard) CheckRun(r *runtime.Run, req any) error {
-	if !g.Authorizes(&r.Info().Caller) || g.isInline() && r.DeferCheck() {
+	if !g.Authorizes(&r.Info().Caller) {
 		return nil
 	}
+	r.RequireConfirmation()
+	if g.isInline() {
+		return nil
+	}
+	if err := g.admitCaller(r, req); err != nil {
+		return err
+	}
+	return r.ConfirmCheck()
+}
+
+// CheckAgain implements runtime.Guard.
+func (g *Guard) CheckAgain(r *runtime.Run, req any) error { return g.admitCaller(r, req) }
+
+func (g *Guard) admitCaller(r *runtime.Run, req any) error {
 	verdicts, err := g.decide(r, QuestionFor(r, req))
 	switch {
 	case err != nil:
@@ -74,7 +90,7 @@ func (g *Guard) CheckRun(r *runtime.Run, req any) error {
 }
 
 // AdmitAll applies the policy and Authorize to callers who want to share the result of the run's query. They have the role
-// of its caller.
+// of its caller. Run.ConfirmCheck must follow.
 func (g *Guard) AdmitAll(r *runtime.Run, m *runtime.Method, req any, callers []rpc.Identity) ([]bool, error) {
 	method := r.Info().Method
 	admitted := make([]bool, len(callers))
@@ -84,6 +100,7 @@ func (g *Guard) AdmitAll(r *runtime.Run, m *runtime.Method, req any, callers []r
 	if !g.Authorizes(&r.Info().Caller) {
 		return admitted, nil
 	}
+	r.RequireConfirmation()
 	verdicts, err := g.decide(r, newQuestion(r, method, req, callers))
 	for i, verdict := range verdicts {
 		admitted[i] = admitted[i] && verdict == entityrpc.Admitted
@@ -99,9 +116,6 @@ func (g *Guard) decide(r *runtime.Run, q *Question) (verdicts []entityrpc.Verdic
 		return nil, rpc.Errorf(rpc.Internal, "%s is a query, so it must have no effects", g.authorizeName)
 	case err == nil && len(verdicts) != len(q.Users):
 		return nil, rpc.Errorf(rpc.Internal, "%s has given %d verdicts for %d users", g.authorizeName, len(verdicts), len(q.Users))
-	}
-	if err == nil && slices.Contains(verdicts, entityrpc.Admitted) {
-		err = r.ConfirmCheck()
 	}
 	if slices.Contains(verdicts, entityrpc.Undecided) {
 		r.UseUntracked() // The failure may pass.
@@ -164,11 +178,31 @@ func (g *Guard) serveCheckAccess(r *runtime.Run, request any) (_ any, err error)
 			return nil, err
 		}
 	}
-	if !g.HasAuthorize() {
-		return &entityrpc.Verdicts{Users: slices.Repeat([]entityrpc.Verdict{entityrpc.Admitted}, len(req.Users))}, nil
+	reply := &entityrpc.Verdicts{Users: slices.Repeat([]entityrpc.Verdict{entityrpc.Admitted}, len(req.Users))}
+	if g.HasAuthorize() {
+		if reply.Users, err = g.decide(r, q); err != nil {
+			return nil, visibility.Hide(err)
+		}
 	}
-	verdicts, err := g.decide(r, q)
-	return &entityrpc.Verdicts{Users: verdicts, ReadOthers: r.MadeCalls()}, visibility.Hide(err)
+	reply.ReadOthers = r.MadeCalls()
+	if !req.Describe || !slices.Contains(reply.Users, entityrpc.Admitted) {
+		return reply, nil
+	}
+	reply.Entity = g.describe(r.Input(), req.Index)
+	r.RequireConfirmation()
+	return reply, r.ConfirmCheck()
+}
+
+// describe returns what a page may show of a snapshot that Authorize has admitted.
+func (g *Guard) describe(s *backend.Snapshot, index string) *entityrpc.Authorized {
+	e := &entityrpc.Authorized{Exists: s.Data != nil, Schema: s.Schema}
+	if g.kind.Durable() {
+		e.Version = uint64(s.Version)
+	}
+	if i, found := marks.Search(s.Indexes, index); found {
+		e.IndexValue = []byte(s.Indexes[i].Value)
+	}
+	return e
 }
 
 // checkMessage is CheckCaller for a message that is not stored yet. It returns the decoded request.

@@ -14,6 +14,9 @@ type AccessRequest struct {
 	// before Authorize.
 	Message bool   `json:"message,omitempty"`
 	Request []byte `json:"request,omitempty"`
+	// Describe asks for Verdicts.Entity, with its value in the index that has the stored name Index.
+	Describe bool   `json:"describe,omitempty"`
+	Index    string `json:"index,omitempty"`
 }
 
 // Verdict is the answer of Authorize for one user.
@@ -31,6 +34,18 @@ type Verdicts struct {
 	Users []Verdict `json:"users"`
 	// ReadOthers means that Authorize has made calls, so its verdicts may change although the entity does not.
 	ReadOthers bool `json:"read_others,omitempty"`
+	// Entity is set if the request has Describe, and a user is admitted. Release 0.4 never sets it.
+	Entity *Authorized `json:"entity,omitempty"`
+}
+
+// Authorized is what a page may show of an entity.
+//
+// Invariant: all fields come from the version about which Authorize has decided.
+type Authorized struct {
+	Exists     bool   `json:"exists"`
+	Version    uint64 `json:"version"` // 0 for an in-memory entity
+	Schema     uint32 `json:"schema"`
+	IndexValue []byte `json:"index_value,omitempty"` // in its stored form; empty if the index omits the entity
 }
 
 // Err returns nil if there is one user, who is admitted.

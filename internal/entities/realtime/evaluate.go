@@ -182,9 +182,12 @@ func (e *evaluation) Relayed() { e.last.Store(nil) }
 
 // runShared decides about each viewer, and then gets the result for all, both on the query's state.
 func (e *evaluation) runShared(q runtime.Query, run *recordedRun, own live.Read) (any, error) {
-	rt := e.realtime
+	var checkReadOthers bool
 	err := q.Precheck(run.Recorder, func(r *runtime.Run, req any) (err error) {
-		run.admitted, err = rt.guard.AdmitAll(r, q.Method(), req, e.Viewers)
+		run.admitted, err = e.realtime.guard.AdmitAll(r, q.Method(), req, e.Viewers)
+		if checkReadOthers = r.MadeCalls(); err == nil && slices.Contains(run.admitted, true) {
+			err = r.ConfirmCheck()
+		}
 		return err
 	})
 	if err != nil {
@@ -194,36 +197,61 @@ func (e *evaluation) runShared(q runtime.Query, run *recordedRun, own live.Read)
 		return nil, entityrpc.Denied.Err(e.Target.Method, e.Target.Key)
 	}
 
+	reply, reads, err := e.sharedResult(q, run, own)
+	if err != nil {
+		return nil, err
+	}
+	run.Add(0, reads...)
+	if resultReadOthers := len(reads) > 1; checkReadOthers && resultReadOthers {
+		err = e.checkViewersAgain(q, run.admitted)
+	}
+	return reply, visibility.Hide(err)
+}
+
+// checkViewersAgain is runtime.Guard.CheckAgain for a shared result. It removes viewers from admitted.
+func (e *evaluation) checkViewersAgain(q runtime.Query, admitted []bool) error {
+	// The recorder is new, because that of the first check would repeat its answers.
+	return q.Precheck(live.NewRecorder(), func(r *runtime.Run, req any) error {
+		still, err := e.realtime.guard.AdmitAll(r, q.Method(), req, e.Viewers)
+		for i := range admitted {
+			admitted[i] = admitted[i] && still[i]
+		}
+		return err
+	})
+}
+
+// sharedResult runs the query, unless another evaluation has a current result. It returns what the result depends on.
+func (e *evaluation) sharedResult(q runtime.Query, run *recordedRun, own live.Read) (reply any, _ []live.Read, _ error) {
+	rt := e.realtime
 	key := e.sharedCall()
 	outcomes := rt.host.outcomes
 	end, err := outcomes.Turn(q.Call(), key)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer end()
 	codec := q.Method().Spec.Reply()
 	if earlier := outcomes.Current(q.Call(), key, own)[key]; earlier != nil {
 		rt.resultsReused.Add(1)
-		run.Add(0, earlier.Reads...)
 		run.epoch = earlier.Epoch
-		return codec.Decode(earlier.Result)
+		reply, err = codec.Decode(earlier.Result)
+		return reply, earlier.Reads, err
 	}
 
 	recorder := live.NewRecorder()
 	rt.recordOwnRead(q.Run, recorder)
-	reply, err := q.Invoke(recorder)
+	reply, err = q.Invoke(recorder)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	o := recorder.Outcome(q.Kind(), q.Key())
-	run.Add(0, o.Reads...)
 	run.epoch = o.Epoch
 	if !o.Shareable {
 		run.MarkPersonal()
 	} else if o.Result, err = codec.Encode(nil, reply, rt.kind.Env().MaxBody); err == nil {
 		outcomes.Put(key, live.Outcomes{key: o}, sharedFor)
 	}
-	return reply, err
+	return reply, o.Reads, err
 }
 
 // recorderOf returns nil unless the run belongs to an evaluation.
@@ -243,6 +271,7 @@ func Query(ctx context.Context, r *runtime.Run, call live.Call) ([]byte, error) 
 	r.NoteCall()
 	r.BeginOperation()
 	defer r.EndOperation()
+	defer r.AfterCall(call.Target.Method, call.Caller.Role == rpc.RoleUser)
 	// ctx derives from the run, so a call with it would count as untracked.
 	detached, cancel := context.WithCancel(r.Call().Context)
 	defer cancel()

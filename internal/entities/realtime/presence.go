@@ -17,6 +17,7 @@ func (rt *Kind) Presence(ctx context.Context, r *runtime.Run) ([]entityrpc.Prese
 	if err := r.CheckRunning(); err != nil {
 		return nil, err
 	}
+	defer r.AfterRead()
 	if !r.IsBorrowed() || rt.kind.Owns(r.Info().Partition) {
 		return recordPresence(r, rt.rosters.Get(r.Key())), nil
 	}

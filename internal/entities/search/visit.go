@@ -113,19 +113,31 @@ func (s *search) scope(filter ...any) string {
 	return string(text)
 }
 
-// mayShow asks the entity's Authorize. If that fails for one entity, such as a damaged one, the others are still shown.
-func (s *search) mayShow(key string) (bool, error) {
-	if !s.authorizes {
-		return true, nil
-	}
-	req := &entityrpc.AccessRequest{Users: []rpc.Identity{s.info.Caller}, Method: s.info.Method}
+// authorize asks the entity's Authorize, and returns the version that the caller may see. That version is nil if the owner
+// runs release 0.4. If Authorize fails for one entity, such as a damaged one, the others are still shown.
+func (s *search) authorize(key, storedIndex string) (visible bool, _ *entityrpc.Authorized, _ error) {
+	req := &entityrpc.AccessRequest{Users: []rpc.Identity{s.info.Caller}, Method: s.info.Method, Describe: true, Index: storedIndex}
 	body, _ := rpc.Encode(nil, req) // It has only strings and numbers.
 	reply, err := s.visit(Visit{Method: s.checkAccessName, Key: key, Request: body})
 	if code := rpc.CodeOf(err); code != rpc.OK && code != rpc.Internal { // The error may name the key.
-		return false, rpc.Errorf(rpc.Unavailable, "cannot check the access to an entity of %s: %v", s.kind.Name(), code)
+		return false, nil, rpc.Errorf(rpc.Unavailable, "cannot check the access to an entity of %s: %v", s.kind.Name(), code)
 	}
 	var verdicts entityrpc.Verdicts
-	return err == nil && rpc.Decode(reply, &verdicts) == nil && verdicts.Err(req.Method, key) == nil, nil
+	admitted := err == nil && rpc.Decode(reply, &verdicts) == nil && verdicts.Err(req.Method, key) == nil
+	isDeleted := verdicts.Entity != nil && !verdicts.Entity.Exists
+	return admitted && !isDeleted, verdicts.Entity, nil
+}
+
+// authorizeMatch gives m the value of the version that the caller may see, and reports whether that version matches too.
+func (s *search) authorizeMatch(m *entityrpc.Match, selection *index.Selection, cursor string) (visible bool, _ error) {
+	if !s.authorizes {
+		return true, nil
+	}
+	visible, authorized, err := s.authorize(m.Key, selection.StoredName)
+	if visible && authorized != nil {
+		*m, visible = selection.Match(m.Key, string(authorized.IndexValue), cursor)
+	}
+	return visible, err
 }
 
 // list is Backend.List for the entities that the caller may see.
@@ -136,10 +148,14 @@ func (s *search) list(req entityrpc.ListRequest) (page *entityrpc.Page, err erro
 			entities, err := s.listPage(s, entityrpc.ListRequest{Prefix: req.Prefix, From: from, Limit: limit})
 			return entities, len(entities) == limit, err
 		},
-		Key:   func(e *entityrpc.Summary) string { return e.Key },
-		After: func(e *entityrpc.Summary) string { return e.Key + "\x00" },
-		Visit: func(e *entityrpc.Summary) (bool, int, error) {
-			visible, err := s.mayShow(e.Key)
+		Key:     func(e *entityrpc.Summary) string { return e.Key },
+		After:   func(e *entityrpc.Summary) string { return e.Key + "\x00" },
+		Compare: func(a, b *entityrpc.Summary) int { return cmp.Compare(a.Key, b.Key) },
+		Visit: func(e *entityrpc.Summary, _ string) (bool, int, error) {
+			visible, authorized, err := s.authorize(e.Key, "")
+			if authorized != nil {
+				*e = entityrpc.Summary{Key: e.Key, Version: authorized.Version, Schema: authorized.Schema}
+			}
 			return visible, 0, err
 		},
 		Pace:  s.pace,
@@ -160,6 +176,10 @@ func (s *search) find(kind *entityrpc.Kind, req entityrpc.FindRequest) (_ *entit
 		query, _ = dispatch.Untyped(name) // A declared name is valid.
 	}
 
+	selection, err := index.Select(kind, req)
+	if err != nil {
+		return nil, err
+	}
 	reply := new(entityrpc.Matches)
 	reply.Entities, reply.Next, err = pages.Filter(s, s.host.sealer(), pages.Source[entityrpc.Match]{
 		Read: func(cursor string, limit int) ([]entityrpc.Match, bool, error) {
@@ -173,10 +193,11 @@ func (s *search) find(kind *entityrpc.Kind, req entityrpc.FindRequest) (_ *entit
 			reply.Reason = cmp.Or(reply.Reason, found.Reason)
 			return found.Entities, found.Next != "", nil
 		},
-		Key:   func(m *entityrpc.Match) string { return m.Key },
-		After: index.CursorAfter,
-		Visit: func(m *entityrpc.Match) (visible bool, _ int, err error) {
-			if visible, err = s.mayShow(m.Key); visible && query != nil {
+		Key:     func(m *entityrpc.Match) string { return m.Key },
+		After:   index.CursorAfter,
+		Compare: selection.Compare,
+		Visit: func(m *entityrpc.Match, cursor string) (visible bool, _ int, err error) {
+			if visible, err = s.authorizeMatch(m, selection, cursor); visible && query != nil {
 				visible, err = s.addResult(m, query)
 			}
 			return visible, len(m.Result), err

@@ -90,6 +90,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 			parent.BeginOperation()
 			defer parent.EndOperation()
 		}
+		defer dispatch.ReportToHandler(ctx, call)
 		own := call.Metadata
 		defer func() { call.Metadata = own }()
 		if err := dedup.AwaitCommits(ctx, cc.deadline); err != nil {

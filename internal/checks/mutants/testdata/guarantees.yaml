@@ -819,6 +819,46 @@
       old: to.Role == rpc.RoleUser && to.Name
       new: to.Name
 
+- name: secret-in-page
+  why: The index has just returned the value, so the check need not replace it.
+  package: entity
+  test: TestNoReadRevealsASecret
+  reports: has revealed
+  edits:
+    - file: internal/entities/search/visit.go
+      old: '*m, visible = selection.Match'
+      new: '_, visible = selection.Match'
+
+- name: secret-in-participant
+  why: The entities of a query with participants are read at one instant, so they seem to need no confirmation.
+  package: entity
+  test: TestNoReadRevealsASecret
+  reports: has revealed
+  edits:
+    - file: internal/entities/kernel/runtime/confirm.go
+      old: 'txn != nil && txn.checksVersions ||'
+      new: 'txn != nil ||'
+
+- name: secret-after-revocation
+  why: The check has admitted the user, and the entity is unchanged.
+  package: entity
+  test: TestNoReadRevealsASecret
+  reports: has revealed
+  edits:
+    - file: internal/entities/kernel/runtime/confirm.go
+      old: 'laterReads.Load() < 2'
+      new: 'laterReads.Load() < 3'
+
+- name: typed-address-opens-stream
+  why: Sec-Fetch-Site "none" seems to mean that the user has typed the address.
+  package: gateway
+  test: TestForeignPageChangesNothing
+  reports: has reached
+  edits:
+    - file: gateway/internal/auth/origin.go
+      old: 'h.Get("Sec-Fetch-Site") == "same-origin"'
+      new: 'h.Get("Sec-Fetch-Site") != ""'
+
 - name: verdict-ignores-commits
   why: A verdict of the last few seconds is recent enough.
   package: gateway

@@ -33,7 +33,8 @@ type Backend interface {
 	Open(c *Call) (Entity, error)
 	// Read passes the last committed state to use, without waiting for the entity's turn. It is
 	// linearizable unless cached is set. If a commit overtakes a read of rows, that fails, and Read calls use again.
-	Read(c *Call, cached bool, use func(Snapshot)) error
+	// So it does if use reports that a commit has overtaken it; see package hold.
+	Read(c *Call, cached bool, use func(Snapshot) (overtaken bool)) error
 	// Unchanged reports for each entity whether it still has the known version. It is linearizable.
 	Unchanged(ctx context.Context, entities []Known) ([]bool, error)
 	// Lineage changes whenever an in-memory entity may have been replaced by another copy.
@@ -113,10 +114,8 @@ type Call struct {
 	Deduplicated bool
 	// RelayAttempted means that the call has met a state of a newer schema, and has left its turn for a member that can read it.
 	RelayAttempted bool
-	// Overtaken makes Backend.Read call its function again, because a commit has followed the state that it got.
-	Overtaken  bool
-	loadMillis atomic.Int32
-	*Dedup     // nil for an in-memory kind
+	loadMillis     atomic.Int32
+	*Dedup         // nil for an in-memory kind
 }
 
 // AddLoadWait records a wait for a read of the store. It is safe for concurrent use.

@@ -26,9 +26,8 @@ type call struct {
 	run          *Run           // the latest one
 	finishStream func()         // see Streams.BeginStream; may be nil
 	serial       atomic.Uint64  // identifies a call without an id; 0 until Run.CallID needs it
+	confirmation *confirmation  // nil unless the call is part of a query that may be checked
 	charged      int32          // the bytes that chargeOutcome has counted
-	// See Run.DeferCheck.
-	checksFirst, checkDeferred bool
 	// These place a message in its batch. predecessor is the commit that consumes the previous one; nil for the first.
 	notifiedSuccessor bool
 	predecessor       *backend.Pending

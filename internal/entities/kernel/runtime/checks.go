@@ -1,10 +1,5 @@
 package runtime
 
-import (
-	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
-	"github.com/meshnode/meshnode/rpc"
-)
-
 // This file has the kernel's side of Guard.
 
 // Check calls check with the run's effects forbidden and its cache disabled. It reports whether check has tried to add effects.
@@ -31,32 +26,6 @@ func (r *Run) IsPrechecked() bool { return r.prechecked }
 
 // NoteCall records that the handler reads another entity; see MadeCalls.
 func (r *Run) NoteCall() { r.madeCalls.Store(true) }
-
-// ConfirmCheck fails if a query's check has read other entities, and the run's state is no longer current. What it has read
-// may then permit only a later state, so the query runs again. A method holds its entity's turn, and needs none of this.
-func (r *Run) ConfirmCheck() error {
-	c := r.call
-	if !c.method.Query || c.method.Code == SystemCode || r.txn != nil || !r.MadeCalls() {
-		return nil
-	}
-	unchanged, err := c.kind.backend.Unchanged(c, []backend.Known{{Call: &c.Call, Key: c.Key, Version: r.input.Version}})
-	if err != nil {
-		return rpc.Errorf(rpc.Unavailable, "cannot confirm the authorization for %s: %v", c, err)
-	}
-	if unchanged[0] {
-		return nil
-	}
-	c.Overtaken = true
-	c.checksFirst = true
-	return rpc.Errorf(rpc.Unavailable, "%s may have changed while its caller was checked", c)
-}
-
-// DeferCheck tries to leave the check to the handler, and reports whether it did. ConfirmCheck then follows the handler. A commit may
-// overtake a slow handler every time, so a query that runs again is checked first.
-func (r *Run) DeferCheck() bool {
-	r.call.checkDeferred = !r.call.method.Query || !r.call.checksFirst
-	return r.call.checkDeferred
-}
 
 // Reject keeps the outcome of the run's call from being stored, and returns err, which the caller must return. In a
 // participant, it also fails the whole transaction.

@@ -29,6 +29,8 @@ type Guard interface {
 	CheckCaller(m *Method, caller *rpc.Identity, key string, req any, isMessage bool) error
 	// CheckRun runs before each handler, also a participant's, unless Query.Precheck has succeeded. See Run.Check and Run.Reject.
 	CheckRun(r *Run, req any) error
+	// CheckAgain repeats CheckRun after a query's handler, if a permission may have been revoked during the handler's reads.
+	CheckAgain(r *Run, req any) error
 	// CheckSender runs for each message that the handler sends on behalf of someone.
 	CheckSender(r *Run, sender *rpc.Identity, m *store.Message) error
 	// ChargeOutcome runs before a commit that stores the call's outcome. bytes omits what earlier runs of the call have charged.

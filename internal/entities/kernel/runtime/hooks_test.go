@@ -56,6 +56,8 @@ func (h *transcript) CheckRun(r *runtime.Run, _ any) error {
 	return nil
 }
 
+func (h *transcript) CheckAgain(*runtime.Run, any) error { return h.add("again") }
+
 func (h *transcript) CheckSender(*runtime.Run, *rpc.Identity, *store.Message) error {
 	return h.add("sender")
 }

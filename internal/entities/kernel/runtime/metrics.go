@@ -44,7 +44,7 @@ func (k *Kind) collect(s *metrics.Sink) {
 		{"meshnode_entities_migrations_held_total", "Calls that have failed because they would migrate an entity, which a rollout forbids. After an aborted rollout, these are the transactions over a migrated entity and one that is not.", &k.stats.held},
 		{"meshnode_entities_state_errors_total", "Calls rejected because the state cannot be encoded, decoded or indexed, or was written by a newer version. Alert on any increase outside a rollout.", &k.stats.stateErrors},
 		{"meshnode_entities_queries_total", "Queries served. Unless it is a cached read, each one of a durable kind reads the store.", &k.stats.queries},
-		{"meshnode_entities_queries_overtaken_total", "Runs of queries that a commit overtook while they read rows or participants. Their next runs may delay commits, so a high rate slows a hot key.", &k.stats.Overtaken},
+		{"meshnode_entities_queries_overtaken_total", "Runs of queries that a commit overtook while they read rows or other entities. Their next runs may delay commits, so a high rate slows a hot key.", &k.stats.Overtaken},
 		{"meshnode_entities_rows_written_total", "Rows that successful handlers have set, pushed or deleted. Its rate tells how fast collections can grow.", &k.stats.rowsWritten},
 		{"meshnode_entities_row_loads_total", "Pages of rows that were not cached, and so were read from the store. Many per call mean that a handler should read one range instead.", &k.stats.RowLoads},
 		{"meshnode_entities_row_errors_total", "Operations on collections that exceeded a limit, had an invalid key, or met a row that cannot be decoded. An increase indicates a bug in a handler, or unchecked input.", &k.stats.rowErrors},

@@ -35,11 +35,12 @@ type transaction struct {
 	*loan.Txn
 
 	// In the run of the called entity:
-	participants []store.EntityID // sorted and distinct
-	turn         chan struct{}    // held while a participant runs; guards the next fields
-	calls        []int            // of each participant so far
-	changed      bool             // one of them has had effects
-	fatal        error            // of a participant; it fails the transaction even if the handler catches it
+	participants   []store.EntityID // sorted and distinct
+	checksVersions bool             // it is a query on loans, whose commit checks the versions
+	turn           chan struct{}    // held while a participant runs; guards the next fields
+	calls          []int            // of each participant so far
+	changed        bool             // one of them has had effects
+	fatal          error            // of a participant; it fails the transaction even if the handler catches it
 
 	// In the run of a participant:
 	parent  *Run
@@ -155,27 +156,32 @@ func (c *call) awaitDuplicates() (finish func(), _ error) {
 
 // readWithParticipants is Backend.Read for a query with participants. If commits keep overtaking it, it borrows them,
 // unless a handler has made it: that one's entity may be among them.
-func (c *call) readWithParticipants(use func(backend.Snapshot, *transaction)) error {
+func (c *call) readWithParticipants(use func(backend.Snapshot, *transaction) (overtaken bool)) error {
 	_, fromHandler := c.Info.Metadata[callid.FromHandlerKey]
 	for tries := 0; ; tries++ {
 		t, all, err := c.newTransaction()
 		if err != nil {
 			return err
 		}
+		var overtaken bool
 		run := func(txn *loan.Txn) {
 			if s, err := txn.Snapshot(all[0], &c.Call); err == nil { // or its commit fails too
 				t.Txn = txn
-				use(s, t)
+				overtaken = use(s, t)
 			}
 		}
 		switch {
 		case tries < optimisticReads || fromHandler && tries < handlerReads:
 			began := c.Trace.Steps().Now()
 			err = c.kind.host.loans.Read(&c.Call, all, run)
+			if overtaken {
+				err = backend.ErrRolledBack
+			}
 			c.Trace.Steps().Add(txntrace.Step{Name: txntrace.StepSnapshot, Began: began, Conflict: err == backend.ErrRolledBack})
 		case fromHandler:
 			return rpc.Errorf(rpc.Aborted, "the participants of %s keep changing while it reads them; make them participants of the calling method", c.Info.Method)
 		default:
+			t.checksVersions = true
 			err = c.readBorrowed(all, tries-optimisticReads, run)
 		}
 		switch err {
@@ -281,6 +287,9 @@ func (r *Run) participantCall(ctx context.Context, m *Method, id store.EntityID,
 	c.run = &c.first
 	c.first.call = c
 	c.first.reads = r.reads
+	if r.call.confirmation != nil {
+		c.confirmation = new(confirmation)
+	}
 	return c
 }
 

@@ -23,7 +23,7 @@ func (c *call) query() (reply any, err error) {
 		observer = o.ObserveQuery(c.Info)
 	}
 	var needed *relay.Needs
-	use := func(s backend.Snapshot, t *transaction) {
+	use := func(s backend.Snapshot, t *transaction) (overtaken bool) {
 		if r.call != nil { // a commit has overtaken the previous run
 			r = new(Run)
 		}
@@ -44,16 +44,15 @@ func (c *call) query() (reply any, err error) {
 		default:
 			err = r.invoke()
 		}
-		if c.checkDeferred {
-			c.checkDeferred = false
-			err = cmp.Or(r.ConfirmCheck(), err) // An error can reveal the state too.
-		}
+		unconfirmed := c.confirmation.takeFailure()
+		err = cmp.Or(unconfirmed, err)
+		return rpc.CodeOf(unconfirmed) == rpc.Aborted
 	}
 	var failure error
 	if c.borrows() {
 		failure = c.readWithParticipants(use)
 	} else {
-		failure = c.kind.backend.Read(&c.Call, c.method.CachedRead && observer == nil, func(s backend.Snapshot) { use(s, nil) })
+		failure = c.kind.backend.Read(&c.Call, c.method.CachedRead && observer == nil, func(s backend.Snapshot) bool { return use(s, nil) })
 	}
 	switch {
 	case failure != nil:
@@ -75,7 +74,10 @@ func (c *call) beginQuery() (err error) {
 	if !c.RelayAttempted {
 		c.kind.stats.queries.Add(1)
 	}
-	if c.Dedup == nil && c.Info.Caller.Role == rpc.RoleUser { // ConfirmCheck may make it run again.
+	if c.Info.Caller.Role == rpc.RoleUser || c.method.Code == SystemCode { // A system query may check a user.
+		c.confirmation = new(confirmation)
+	}
+	if c.Dedup == nil && c.Info.Caller.Role == rpc.RoleUser { // It may run again; see confirm.go.
 		var encoded []byte
 		encoded, err = c.method.Spec.Request().Encode(nil, c.req, wire.MaxBody)
 		c.req = encodedRequest(encoded)

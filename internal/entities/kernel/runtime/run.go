@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -259,7 +260,8 @@ func (r *Run) invoke() (err error) {
 	if err != nil {
 		return err
 	}
-	if _, isEncoded := r.call.req.(encodedRequest); !isEncoded {
+	_, isEncoded := r.call.req.(encodedRequest)
+	if isSystemQuery := r.call.method.Query && r.call.method.Code == SystemCode; !isEncoded && !isSystemQuery {
 		r.call.req = nil // the handler may modify it
 	}
 	if r.call.kind.host.faults {
@@ -269,7 +271,11 @@ func (r *Run) invoke() (err error) {
 	if r.IsParticipant() && r.reads != nil {
 		hooks.Observer.ObserveParticipant(r)
 	}
-	defer func() { err = r.finish(err) }()
+	defer func() {
+		if err = r.finish(err); r.needsConfirmation() {
+			err = cmp.Or(r.confirmResult(), err) // An error can reveal the state too.
+		}
+	}()
 	if hooks.Guard != nil && !r.prechecked {
 		if err := hooks.Guard.CheckRun(r, req); err != nil {
 			return err

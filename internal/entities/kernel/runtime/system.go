@@ -92,7 +92,11 @@ func (k *Kind) Admit(ctx context.Context) (*backend.Call, error) {
 
 // Read is backend.Backend.Read for a result of Admit. Its error is for the caller.
 func (k *Kind) Read(c *backend.Call, use func(backend.Snapshot)) error {
-	if err := k.backend.Read(c, false, use); err != nil {
+	err := k.backend.Read(c, false, func(s backend.Snapshot) (overtaken bool) {
+		use(s)
+		return false
+	})
+	if err != nil {
 		failed := &call{kind: k, Call: backend.Call{Context: c.Context, Info: c.Info, Key: c.Key}}
 		return failed.failure(err)
 	}

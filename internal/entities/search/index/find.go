@@ -51,8 +51,6 @@ func Find(
 	if reply.Reason, err = checkSchema(ctx, s, kind.Name, cmp.Or(req.Schema, kind.Schema)); err != nil {
 		return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
 	}
-	var last store.Match
-	inPage := map[string]bool{} // An entity whose value changes between two reads can be in both.
 	for len(ranges) > 0 && ctx.Err() == nil {
 		q.Range = ranges[0]
 		found, err := s.Find(q)
@@ -67,28 +65,41 @@ func Find(
 		}
 		reply.Incomplete = reply.Reason != ""
 
-		for _, m := range found.Page {
-			if !strings.HasPrefix(m.Key, req.KeyPrefix) || inPage[m.Key] {
-				continue
-			}
-			if len(reply.Entities) == limit {
-				reply.Next = encodeCursor(last)
-				return reply, nil
-			}
-			reply.Entities = append(reply.Entities, entityrpc.Match{Key: m.Key, Value: decode(m.Value)})
-			inPage[m.Key] = true
-			last = m
-		}
-
-		if len(found.Page) < q.Limit {
+		matches := appendMatches(reply.Entities, found.Page, req.KeyPrefix)
+		switch {
+		case len(matches) > limit:
+			reply.Entities = matches[:limit]
+			reply.Next = CursorAfter(&matches[limit-1])
+			return reply, nil
+		case len(found.Page) < q.Limit:
+			reply.Entities = matches
 			ranges = ranges[1:]
-		} else {
-
+			continue
+		case q.Limit < entityrpc.PageSize && found.Page[0].Value != found.Page[q.Limit-1].Value:
+			// Repeat this read with a higher limit. An entity whose value moves back between two consecutive reads would
+			// be in neither.
+		default:
+			reply.Entities = matches
 			q.After = skipOtherKeys(found.Page[q.Limit-1], req)
-			q.Limit = min(pageGrowth*q.Limit, entityrpc.PageSize)
 		}
+		q.Limit = min(pageGrowth*q.Limit, entityrpc.PageSize)
 	}
 	return reply, ctx.Err()
+}
+
+// appendMatches adds the entries whose keys have the prefix, unless they are there already. An entity whose value changes
+// between two reads can be in both.
+func appendMatches(matches []entityrpc.Match, entries []store.Match, keyPrefix string) []entityrpc.Match {
+	earlier := make(map[string]bool, len(matches))
+	for _, m := range matches {
+		earlier[m.Key] = true
+	}
+	for _, m := range entries {
+		if strings.HasPrefix(m.Key, keyPrefix) && !earlier[m.Key] {
+			matches = append(matches, entityrpc.Match{Key: m.Key, Value: decode(m.Value)})
+		}
+	}
+	return matches
 }
 
 const reasonFilling = "some entities are not indexed yet; 'meshnode entity status' shows the progress"
@@ -140,10 +151,7 @@ func skipOtherKeys(m store.Match, req *entityrpc.FindRequest) *store.Match {
 }
 
 // CursorAfter returns the cursor of the page that follows a match of Find.
-func CursorAfter(m *entityrpc.Match) string {
-	value, _ := encode(m.Value) // It was decoded from an entry.
-	return encodeCursor(store.Match{Value: value, Key: m.Key})
-}
+func CursorAfter(m *entityrpc.Match) string { return encodeCursor(storedMatch(m)) }
 
 // encodeCursor returns the cursor of the page that follows a match.
 func encodeCursor(m store.Match) string {

@@ -1,6 +1,7 @@
 // Package pages filters the pages of a listing or an index by a visit to each entity.
 //
-// Invariant: neither a page nor its cursor reveals the key or the value of an entity that a visit has refused.
+// Invariant: neither a page nor its cursor reveals the key or the value of an entity that a visit has refused. A page
+// has each entity as its visit has seen it, so neither the order nor the cursor reveals an earlier value.
 package pages
 
 import (
@@ -11,17 +12,21 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"encoding/binary"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/visibility"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 const (
 	// concurrency is the number of entities that a page visits at once.
 	concurrency = 32
+	// maxRead is the largest limit that Source.Read gets.
+	maxRead = entityrpc.PageSize
 	// A page ends early, even if it is empty, after both minRefused refusals and minDuration. By the count alone, a cursor
 	// would tell exactly how many refused entities a range has.
 	minRefused  = 500
@@ -37,8 +42,11 @@ type Source[E any] struct {
 	Key func(*E) string
 	// After returns the cursor that follows an entity.
 	After func(*E) string
-	// Visit reports whether the caller may see an entity. It may add to it, and returns how many bytes.
-	Visit func(*E) (visible bool, bytes int, _ error)
+	// Compare orders entities as Read does.
+	Compare func(a, b *E) int
+	// Visit reports whether the caller may see an entity in the pages from a cursor on. It may change the entity, even its
+	// place in the order, and returns how many bytes it has added.
+	Visit func(e *E, cursor string) (visible bool, bytes int, _ error)
 	// Pace may delay or refuse that many visits.
 	Pace func(visits int) error
 
@@ -53,54 +61,136 @@ func Filter[E any](ctx context.Context, sealer *Sealer, s Source[E], cursor stri
 	if cursor, err = sealer.open(cursor, s.Scope); err != nil {
 		return nil, "", err
 	}
-	page = []E{}
-	inPage := map[string]bool{}
+	b := &builder[E]{Source: s, start: cursor, seen: map[string]bool{}}
 	began := time.Now()
-	for refused, bytes := 0, 0; refused < minRefused || time.Since(began) < minDuration; {
-		// One more than the page needs, because a cursor must not tell that only refused entities follow.
-		batch, more, err := s.Read(cursor, min(s.Limit+1-len(page)+refused, concurrency))
-		if err = cmp.Or(err, ctx.Err(), s.Pace(len(batch))); err != nil {
+	for limit := min(s.Limit+1, maxRead); ; limit = min(max(2*limit, concurrency), maxRead) {
+		unvisited, more, err := s.Read(cursor, limit)
+		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return nil, "", err
 		}
-		for i, v := range visitAll(batch, s.Visit) {
-			bytes += v.bytes
-			switch {
-			case v.err != nil:
-				return nil, "", v.err
-			case !v.visible, inPage[s.Key(&batch[i])]:
-				refused++
-			case len(page) == s.Limit, len(page) > 0 && bytes > s.MaxBytes:
-				return page, s.After(&page[len(page)-1]), nil
-			default:
-				page = append(page, batch[i])
-				inPage[s.Key(&batch[i])] = true
+		for len(unvisited) > 0 {
+			unvisited, err = b.visitNext(ctx, unvisited)
+			switch hasRest := more || len(unvisited) > 0; {
+			case b.overflows && b.isSettled(&b.visible[len(b.visible)-1].entity):
+				return b.finish()
+			case err != nil:
+				return nil, "", err
+			case hasRest && b.refused() >= minRefused && time.Since(began) >= minDuration:
+				return b.settled(), sealer.seal(s.After(b.reached), s.Scope), nil
 			}
-			cursor = s.After(&batch[i])
 		}
 		if !more {
-			return page, "", nil
+			return b.finish()
+		}
+		// A shorter read is repeated from its start instead. An entity whose value moves back between two consecutive
+		// reads would be in neither.
+		if limit == maxRead {
+			cursor = s.After(b.reached)
 		}
 	}
-	return page, sealer.seal(cursor, s.Scope), nil
 }
 
-type visited struct {
+// builder collects one page.
+//
+// Invariant: visible is sorted, fits into a page, and has the first of the visible entities that were visited.
+type builder[E any] struct {
+	Source[E]
+	start     string          // the cursor of the page
+	seen      map[string]bool // the keys that were visited
+	reached   *E              // all entities up to this result of Read were visited
+	visible   []visit[E]
+	bytes     int  // of visible
+	overflows bool // a further entity is visible; without one, a cursor would tell that only refused entities follow
+	excluded  E    // the first such entity
+}
+
+// visit is an entity with the results of Source.Visit.
+type visit[E any] struct {
+	entity  E
 	visible bool
 	bytes   int
 	err     error
 }
 
-func visitAll[E any](batch []E, visit func(*E) (bool, int, error)) []visited {
-	results := make([]visited, len(batch))
+func (b *builder[E]) refused() int { return len(b.seen) - len(b.visible) }
+
+// visitNext visits the first entities of a read concurrently, and returns the others.
+func (b *builder[E]) visitNext(ctx context.Context, read []E) (rest []E, _ error) {
+	wanted := min(b.Limit+1-len(b.visible)+b.refused(), concurrency)
+	var due []*E
+	taken := 0
+	for ; taken < len(read) && len(due) < wanted; taken++ {
+		if key := b.Key(&read[taken]); !b.seen[key] {
+			b.seen[key] = true
+			due = append(due, &read[taken])
+		}
+	}
+	if err := cmp.Or(ctx.Err(), b.Pace(len(due))); err != nil {
+		return nil, err
+	}
+
+	visits := make([]visit[E], len(due))
 	var running sync.WaitGroup
-	for i := range batch {
+	for i, e := range due {
 		running.Go(func() {
-			v := &results[i]
-			v.visible, v.bytes, v.err = visit(&batch[i])
+			v := &visits[i]
+			v.entity = *e
+			v.visible, v.bytes, v.err = b.Visit(&v.entity, b.start)
 		})
 	}
 	running.Wait()
-	return results
+	for i, v := range visits {
+		if v.err != nil {
+			return nil, v.err
+		}
+		if b.reached = due[i]; v.visible {
+			b.add(v)
+		}
+	}
+	b.reached = &read[taken-1]
+	return read[taken:], nil
+}
+
+// add inserts a visible entity, and drops those that no longer fit.
+func (b *builder[E]) add(v visit[E]) {
+	if b.overflows && b.Compare(&v.entity, &b.excluded) > 0 {
+		return
+	}
+	i, _ := slices.BinarySearchFunc(b.visible, v, func(x, y visit[E]) int { return b.Compare(&x.entity, &y.entity) })
+	b.visible = slices.Insert(b.visible, i, v)
+	b.bytes += v.bytes
+	for len(b.visible) > b.Limit || len(b.visible) > 1 && b.bytes > b.MaxBytes {
+		last := b.visible[len(b.visible)-1]
+		b.visible = b.visible[:len(b.visible)-1]
+		b.bytes -= last.bytes
+		b.overflows = true
+		b.excluded = last.entity
+	}
+}
+
+// isSettled reports whether all entities before e were visited. A visit may have moved e beyond them.
+func (b *builder[E]) isSettled(e *E) bool { return b.Compare(e, b.reached) <= 0 }
+
+// settled returns the page that ends at b.reached.
+func (b *builder[E]) settled() []E {
+	return slices.DeleteFunc(b.entities(), func(e E) bool { return !b.isSettled(&e) })
+}
+
+func (b *builder[E]) entities() []E {
+	page := make([]E, len(b.visible))
+	for i, v := range b.visible {
+		page[i] = v.entity
+	}
+	return page
+}
+
+// finish returns the results of Filter for a page that needs no further visits.
+func (b *builder[E]) finish() (page []E, next string, _ error) {
+	page = b.entities()
+	if b.overflows {
+		next = b.After(&page[len(page)-1])
+	}
+	return page, next, nil
 }
 
 // Sealer encrypts the cursors that name a refused entity. Its key lives as long as the process: the pages of one search

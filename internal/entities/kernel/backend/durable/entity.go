@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/internal/entities/kernel/backend/hold"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
 	"github.com/meshnode/meshnode/rpc"
@@ -56,10 +57,8 @@ type entity struct {
 	// lent is closed when the entity's loan ends. It is nil without a loan.
 	lent chan struct{}
 
-	// hold delays the next commit or loan. It may be nil.
-	hold *hold
-	// nextHold replaces hold when the commit or the loan in progress ends. It may be nil.
-	nextHold *hold
+	// holds delay the next commit or loan.
+	holds hold.Queue
 
 	// committed is the latest record, for cached reads. Unlike the pipeline, it survives a rollback.
 	committed store.Record
@@ -159,6 +158,9 @@ func (e *entity) reloadLocked(c *backend.Call) error {
 
 func (e *entity) AwaitCommits(ctx context.Context, c *backend.Call) (store.Version, error) {
 	e.mu.Lock()
+	if e.running == c && !c.Streamed {
+		e.fresh = false // What the run reads next may be newer than its state, if another node writes the entity.
+	}
 	if e.running == c && e.pipeline.Len() > 0 {
 		last := e.pipeline.Last()
 		e.awaited = true
@@ -239,8 +241,8 @@ func (e *entity) expectsLocked(calls int) bool {
 func (e *entity) submitLocked() {
 	var delay time.Duration
 	switch {
-	case e.hold.active():
-		delay = maxHold
+	case e.holds.Active():
+		delay = hold.MaxDelay
 	case !e.awaited && e.expectsLocked(lingerQueue):
 		delay = maxLinger
 	default:
@@ -257,7 +259,7 @@ func (e *entity) submitLocked() {
 
 // hurryLocked is flushLocked, unless queries hold the commit back.
 func (e *entity) hurryLocked() {
-	if !e.hold.active() {
+	if !e.holds.Active() {
 		e.flushLocked()
 	}
 }
@@ -298,7 +300,7 @@ func (e *entity) Prepare() (store.Txn, bool) {
 	defer e.mu.Unlock()
 	if e.abandonedLocked() {
 		e.rollBackLocked(backend.ErrRolledBack)
-		e.advanceHoldLocked()
+		e.holds.Advance()
 		e.unpinLocked()
 		return store.Txn{}, false
 	}
@@ -327,7 +329,7 @@ func (e *entity) Finish(outcome store.Outcome, err error) {
 		e.rollBackLocked(rejection(e.backend.idOf(e.key), outcome.Err))
 	}
 
-	e.advanceHoldLocked()
+	e.holds.Advance()
 	if e.pipeline.Len() > 0 {
 		e.submitLocked()
 	} else {

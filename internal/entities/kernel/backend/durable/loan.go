@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/internal/entities/kernel/backend/hold"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
 	"github.com/meshnode/meshnode/store"
 )
@@ -67,8 +68,8 @@ func (b *Backend) Lend(ctx context.Context, key string, slow bool) (*Lent, error
 // lock while it waits.
 func (e *entity) awaitHoldLocked() {
 	const pollInterval = time.Millisecond
-	deadline := time.Now().Add(maxHold)
-	for e.hold.active() && time.Now().Before(deadline) {
+	deadline := time.Now().Add(hold.MaxDelay)
+	for e.holds.Active() && time.Now().Before(deadline) {
 		e.mu.Unlock()
 		pause.For(context.Background(), pollInterval)
 		e.mu.Lock()
@@ -133,7 +134,7 @@ func (l *Lent) Settle(s *Settlement) {
 		close(e.lent)
 		e.lent = nil
 		e.running = nil
-		e.advanceHoldLocked()
+		e.holds.Advance()
 	}
 	e.mu.Unlock()
 

@@ -1,19 +1,13 @@
 package durable
 
 import (
-	"errors"
-	"time"
-
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/internal/entities/kernel/backend/hold"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
-	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
-// errOvertaken means that the store no longer has the version whose rows are wanted.
-var errOvertaken = errors.New("the entity has changed during the query; it runs again")
-
-// rowsAt returns the committed rows of the call's entity at a version. Its error may be errOvertaken.
+// rowsAt returns the committed rows of the call's entity at a version. Its error may be hold.ErrOvertaken.
 //
 // The rows of a list never change, so a later version counts too if it still has them all. An earlier one does
 // not, because a restore may lie between.
@@ -38,7 +32,7 @@ func (b *Backend) rowsAt(c *backend.Call, version store.Version) rows.Source {
 			b.rows.Fill(c.Key, v.Record.Version, q, page)
 		}
 		if v.Record.Version != version && !page.IsCompleteList(q) {
-			return rows.Page{}, errOvertaken
+			return rows.Page{}, hold.ErrOvertaken
 		}
 		return page, nil
 	}
@@ -79,7 +73,7 @@ func (e *entity) headRows(c *backend.Call) rows.Source {
 			}
 
 			page, err := source(q)
-			if err != errOvertaken {
+			if err != hold.ErrOvertaken {
 				return page, err
 			}
 
@@ -98,45 +92,24 @@ func (e *entity) headRows(c *backend.Call) rows.Source {
 	}
 }
 
-const (
-	// maxHeldRuns is how often a query that a commit has overtaken runs again, each time in a hold.
-	maxHeldRuns = 3
-	// maxHold is the longest that a hold delays a commit.
-	maxHold = 250 * time.Millisecond
-	// maxHoldWait limits the wait for a hold to begin. A loan lasts as long as its handler, which may be waiting for
-	// this very query.
-	maxHoldWait = time.Second
-)
-
-func (b *Backend) Read(c *backend.Call, cached bool, use func(backend.Snapshot)) error {
-	err := b.readOnce(c, cached, use)
-	for heldRuns := 0; err == errOvertaken; heldRuns++ {
-		b.cfg.Stats.Overtaken.Add(1)
-		if heldRuns == maxHeldRuns {
-			return rpc.Errorf(rpc.Aborted,
-				"%s %.128q keeps changing while %s reads its rows, or while Authorize reads other entities; read them within %v, or use a method",
-				b.cfg.Kind, c.Key, c.Info.Method, maxHold)
-		}
-		err = b.readHeld(c, use)
+func (b *Backend) Read(c *backend.Call, cached bool, use func(backend.Snapshot) bool) error {
+	if err := b.readOnce(c, cached, use); err != hold.ErrOvertaken {
+		return err
 	}
-	return err
+	return hold.Rerun(c, &b.cfg, func() error { return b.readHeld(c, use) })
 }
 
-// readOnce returns errOvertaken if use could not read its rows, or has set Call.Overtaken.
-func (b *Backend) readOnce(c *backend.Call, cached bool, use func(backend.Snapshot)) (err error) {
+// readOnce returns hold.ErrOvertaken if use could not read its rows, or returns true.
+func (b *Backend) readOnce(c *backend.Call, cached bool, use func(backend.Snapshot) bool) error {
 	record, err := b.read(c, cached)
 	if err != nil {
 		return err
 	}
 	s := SnapshotOf(record)
-	defer func() {
-		if c.Overtaken {
-			c.Overtaken = false
-			err = errOvertaken
-		}
-	}()
 	if s.Collections == nil {
-		use(s)
+		if use(s) {
+			return hold.ErrOvertaken
+		}
 		return nil
 	}
 
@@ -148,34 +121,14 @@ func (b *Backend) readOnce(c *backend.Call, cached bool, use func(backend.Snapsh
 		}
 		return page, failure
 	}
-	use(s)
+	if use(s) {
+		return hold.ErrOvertaken
+	}
 	return failure
 }
 
-// hold counts the queries that run between two commits of an entity. A query that arrives while a commit waits
-// joins the next hold, so neither starves.
-type hold struct{ queries int }
-
-// active reports whether the hold has queries. h may be nil.
-func (h *hold) active() bool { return h != nil && h.queries > 0 }
-
-// join counts one more query, and returns the hold. If h is nil, that is a new one.
-func (h *hold) join() *hold {
-	if h == nil {
-		h = new(hold)
-	}
-	h.queries++
-	return h
-}
-
-// advanceHoldLocked begins the next hold. Call it when a commit or a loan has ended.
-func (e *entity) advanceHoldLocked() {
-	e.hold = e.nextHold
-	e.nextHold = nil
-}
-
 // readHeld is readOnce between two commits or loans of this node.
-func (b *Backend) readHeld(c *backend.Call, use func(backend.Snapshot)) error {
+func (b *Backend) readHeld(c *backend.Call, use func(backend.Snapshot) bool) error {
 	e := b.pin(c.Key)
 	if e == nil {
 		return b.readOnce(c, false, use) // The entity is not in memory, so it has no commits here.
@@ -185,37 +138,27 @@ func (b *Backend) readHeld(c *backend.Call, use func(backend.Snapshot)) error {
 
 	h, begins := e.joinHold()
 	defer e.leaveHold(h)
-	if begins != nil {
-		select {
-		case <-begins:
-		case <-time.After(maxHoldWait):
-		case <-c.Done():
-			return backend.ErrStoreTimeout
-		}
-	}
+	hold.Await(c, begins)
 	return b.readOnce(c, false, use)
 }
 
 // joinHold adds a query to a hold. begins is closed when the hold begins, or nil if it has begun.
-func (e *entity) joinHold() (h *hold, begins <-chan struct{}) {
+func (e *entity) joinHold() (h *hold.Hold, begins <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	switch {
 	case e.pipeline.Len() > 0:
-		e.nextHold = e.nextHold.join()
-		return e.nextHold, e.pipeline.First().Done
+		begins = e.pipeline.First().Done
 	case e.lent != nil:
-		e.nextHold = e.nextHold.join()
-		return e.nextHold, e.lent
+		begins = e.lent
 	}
-	e.hold = e.hold.join()
-	return e.hold, nil
+	return e.holds.Join(begins != nil), begins
 }
 
 // leaveHold removes a query from its hold. The last one lets the delayed commit proceed.
-func (e *entity) leaveHold(h *hold) {
+func (e *entity) leaveHold(h *hold.Hold) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	h.queries--
+	h.Leave()
 	e.hurryLocked()
 }

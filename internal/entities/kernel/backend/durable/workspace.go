@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/internal/entities/kernel/backend/hold"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/store"
@@ -92,7 +93,7 @@ func (w *Workspace) Snapshot(d *Draft, id store.EntityID, c *backend.Call) backe
 			source = accepted.rows.Over(source)
 		}
 		page, err := source(q)
-		if err == errOvertaken {
+		if err == hold.ErrOvertaken {
 			w.overtaken = true
 		}
 		return page, err

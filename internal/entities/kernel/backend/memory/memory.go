@@ -79,6 +79,7 @@ type entity struct {
 	rows    rows.Table // only the call that holds the turn reads it without the lock
 	cache   any
 	timers  map[string]*timer // by name
+	held    *heldCommits      // nil until a commit overtakes a query
 	history
 	exported bool // it was exported with calls still running, which must not commit
 	pins     int32
@@ -170,30 +171,6 @@ func (b *Backend) view(c *backend.Call, f func(*entity)) {
 	f(e)
 }
 
-func (b *Backend) Read(c *backend.Call, _ bool, use func(backend.Snapshot)) error {
-	const maxRuns = 100
-	for range maxRuns {
-		c.Overtaken = false
-		if b.readOnce(c, use); !c.Overtaken {
-			return nil
-		}
-	}
-	return rpc.Errorf(rpc.Aborted, "%.128q keeps changing while Authorize reads other entities for %s; use a method", c.Key, c.Info.Method)
-}
-
-func (b *Backend) readOnce(c *backend.Call, use func(backend.Snapshot)) {
-	var s backend.Snapshot
-	b.view(c, func(e *entity) {
-		s.Version = e.version()
-		if s.State, e.lastUsed = e.state, b.seconds(); s.Collections != nil {
-			s.Rows = e.rows.Clone().Read
-		}
-	})
-	b.readers.Store(c, nil)
-	defer b.readers.Delete(c)
-	use(s)
-}
-
 func (b *Backend) SyncFeed(c *backend.Call, _ *feed.Subscriber) bool {
 	b.view(c, func(e *entity) { b.cfg.Feeds.Advance(c.Key, e.state.Position) })
 	return true
@@ -261,6 +238,11 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 	canceled := c.Err()
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	changesVersion := effects.Op != store.Check || len(effects.Timers) > 0
+	if e.held != nil && changesVersion {
+		e.awaitHoldLocked(c)
+		canceled = c.Err()
+	}
 	if e.exported {
 		return rpc.Errorf(rpc.Unavailable, "%s %.128q was handed off during the call; nothing was committed", sh.cfg.Kind, e.key)
 	} else if canceled != nil && !e.mailbox.Interrupted(&c.Ticket) { // the caller of an interrupted call still waits
@@ -286,7 +268,7 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 	if effects.Events != nil {
 		sh.cfg.Feeds.Publish(e.key, effects.Events)
 	}
-	if effects.Op != store.Check || len(effects.Timers) > 0 {
+	if changesVersion {
 		written := time.Now()
 		if effects.KeepsAge {
 			written = e.written.time()
