@@ -39,7 +39,8 @@ func (a *Authenticator) CheckOrigin(r *http.Request) error {
 	return nil
 }
 
-// CheckGetWithEffects follows CheckOrigin for a GET or a HEAD that can change something, and is no WebSocket handshake.
+// CheckGetWithEffects rejects a state-changing GET or HEAD that another site could have caused. Call CheckOrigin first,
+// because any Origin passes here.
 //
 // Any page can cause a GET without Origin, by a link, an image or a redirect. Sec-Fetch-Site is missing too unless the
 // browser trusts the host's name, and it is "none" for a link in an email. So the request must have a header that another

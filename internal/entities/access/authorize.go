@@ -65,7 +65,7 @@ func (g *Guard) CheckRun(r *runtime.Run, req any) error {
 	}
 	r.RequireConfirmation()
 	if g.isInline() {
-		return nil
+		return nil // The SDK runs Authorize in the handler's request.
 	}
 	if err := g.admitCaller(r, req); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (g *Guard) admitCaller(r *runtime.Run, req any) error {
 }
 
 // AdmitAll applies the policy and Authorize to callers who want to share the result of the run's query. They have the role
-// of its caller. Run.ConfirmCheck must follow.
+// of its caller. Before the handler runs, call Run.ConfirmCheck.
 func (g *Guard) AdmitAll(r *runtime.Run, m *runtime.Method, req any, callers []rpc.Identity) ([]bool, error) {
 	method := r.Info().Method
 	admitted := make([]bool, len(callers))

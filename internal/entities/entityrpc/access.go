@@ -14,7 +14,7 @@ type AccessRequest struct {
 	// before Authorize.
 	Message bool   `json:"message,omitempty"`
 	Request []byte `json:"request,omitempty"`
-	// Describe asks for Verdicts.Entity, with its value in the index that has the stored name Index.
+	// Describe requests Verdicts.Entity. Index is the stored name of the index for its IndexValue.
 	Describe bool   `json:"describe,omitempty"`
 	Index    string `json:"index,omitempty"`
 }

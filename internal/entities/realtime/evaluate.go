@@ -185,7 +185,8 @@ func (e *evaluation) runShared(q runtime.Query, run *recordedRun, own live.Read)
 	var checkReadOthers bool
 	err := q.Precheck(run.Recorder, func(r *runtime.Run, req any) (err error) {
 		run.admitted, err = e.realtime.guard.AdmitAll(r, q.Method(), req, e.Viewers)
-		if checkReadOthers = r.MadeCalls(); err == nil && slices.Contains(run.admitted, true) {
+		checkReadOthers = r.MadeCalls()
+		if err == nil && slices.Contains(run.admitted, true) {
 			err = r.ConfirmCheck()
 		}
 		return err
@@ -198,10 +199,10 @@ func (e *evaluation) runShared(q runtime.Query, run *recordedRun, own live.Read)
 	}
 
 	reply, reads, err := e.sharedResult(q, run, own)
+	run.Add(0, reads...)
 	if err != nil {
 		return nil, err
 	}
-	run.Add(0, reads...)
 	if resultReadOthers := len(reads) > 1; checkReadOthers && resultReadOthers {
 		err = e.checkViewersAgain(q, run.admitted)
 	}

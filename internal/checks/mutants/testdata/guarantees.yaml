@@ -836,8 +836,8 @@
   reports: has revealed
   edits:
     - file: internal/entities/kernel/runtime/confirm.go
-      old: 'txn != nil && txn.checksVersions ||'
-      new: 'txn != nil ||'
+      old: 'r.HasLoans() && r.Root().txn.checksVersions'
+      new: 'r.HasLoans()'
 
 - name: secret-after-revocation
   why: The check has admitted the user, and the entity is unchanged.

@@ -32,8 +32,8 @@ type Backend interface {
 	// ErrTooManyEntities, or mailbox.ErrFull if too many commits are pending.
 	Open(c *Call) (Entity, error)
 	// Read passes the last committed state to use, without waiting for the entity's turn. It is
-	// linearizable unless cached is set. If a commit overtakes a read of rows, that fails, and Read calls use again.
-	// So it does if use reports that a commit has overtaken it; see package hold.
+	// linearizable unless cached is set. Read calls use again if a commit overtakes a read of rows, or if use returns
+	// true; see package hold.
 	Read(c *Call, cached bool, use func(Snapshot) (overtaken bool)) error
 	// Unchanged reports for each entity whether it still has the known version. It is linearizable.
 	Unchanged(ctx context.Context, entities []Known) ([]bool, error)

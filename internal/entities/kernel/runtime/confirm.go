@@ -14,18 +14,18 @@ import (
 // each such read is followed by a confirmation that the snapshot is still current. If it is not, the query runs again.
 //
 // That one rule covers plain and watched queries, participants, and the visits of a page. A method needs no confirmation,
-// because it holds its entity's turn, and its commit checks the versions. Neither does a query on loans.
+// because it holds its entity's turn, and its commit checks the versions. A query on loans leaves that check to its commit too.
 
 // confirmation is a call's state under that rule.
 //
 // Invariant: a run that has set failure gives its caller nothing but that error.
 type confirmation struct {
 	required   atomic.Bool               // see Run.RequireConfirmation
-	laterReads atomic.Int32              // of the current run
+	laterReads atomic.Int32              // of the current run; all reads of one Check count as one
 	failure    atomic.Pointer[rpc.Error] // of the current run or its participants; only the called entity's call has one
 }
 
-// RequireConfirmation records that a check of the run's state decides what the caller may see.
+// RequireConfirmation records that a check of the run's state decides what the caller may see. Call it once per run.
 func (r *Run) RequireConfirmation() {
 	if c := r.call.confirmation; c != nil {
 		c.required.Store(true)
@@ -73,7 +73,8 @@ func (r *Run) confirm() {
 	}
 	c.confirmation.laterReads.Add(1)
 	root := r.Root().call
-	if txn := r.Root().txn; txn != nil && txn.checksVersions || r.confirmationFailure() != nil {
+	commitChecks := r.HasLoans() && r.Root().txn.checksVersions
+	if commitChecks || r.confirmationFailure() != nil {
 		return
 	}
 	unchanged, err := c.kind.backend.Unchanged(root, []backend.Known{{Call: &c.Call, Key: c.Key, Version: r.input.Version}})

@@ -261,7 +261,8 @@ func (r *Run) invoke() (err error) {
 		return err
 	}
 	_, isEncoded := r.call.req.(encodedRequest)
-	if isSystemQuery := r.call.method.Query && r.call.method.Code == SystemCode; !isEncoded && !isSystemQuery {
+	isSystemQuery := r.call.method.Query && r.call.method.Code == SystemCode // It does not modify its request, and may run again.
+	if !isEncoded && !isSystemQuery {
 		r.call.req = nil // the handler may modify it
 	}
 	if r.call.kind.host.faults {
@@ -272,7 +273,8 @@ func (r *Run) invoke() (err error) {
 		hooks.Observer.ObserveParticipant(r)
 	}
 	defer func() {
-		if err = r.finish(err); r.needsConfirmation() {
+		err = r.finish(err)
+		if r.needsConfirmation() {
 			err = cmp.Or(r.confirmResult(), err) // An error can reveal the state too.
 		}
 	}()

@@ -76,8 +76,7 @@ func Find(
 			ranges = ranges[1:]
 			continue
 		case q.Limit < entityrpc.PageSize && found.Page[0].Value != found.Page[q.Limit-1].Value:
-			// Repeat this read with a higher limit. An entity whose value moves back between two consecutive reads would
-			// be in neither.
+			// Read again with a higher limit. Advancing could miss an entity that moves to an earlier value between two reads.
 		default:
 			reply.Entities = matches
 			q.After = skipOtherKeys(found.Page[q.Limit-1], req)

@@ -71,19 +71,19 @@ func Filter[E any](ctx context.Context, sealer *Sealer, s Source[E], cursor stri
 		for len(unvisited) > 0 {
 			unvisited, err = b.visitNext(ctx, unvisited)
 			switch hasRest := more || len(unvisited) > 0; {
-			case b.overflows && b.isSettled(&b.visible[len(b.visible)-1].entity):
+			case b.overflows && b.isSettled(&b.visible[len(b.visible)-1].entity): // The page is complete, even if a later visit has failed.
 				return b.finish()
 			case err != nil:
 				return nil, "", err
-			case hasRest && b.refused() >= minRefused && time.Since(began) >= minDuration:
+			case hasRest && b.omitted() >= minRefused && time.Since(began) >= minDuration:
 				return b.settled(), sealer.seal(s.After(b.reached), s.Scope), nil
 			}
 		}
 		if !more {
 			return b.finish()
 		}
-		// A shorter read is repeated from its start instead. An entity whose value moves back between two consecutive
-		// reads would be in neither.
+		// Below maxRead, keep the cursor, and read again with a higher limit. Advancing could miss an entity that moves
+		// before the cursor between two reads.
 		if limit == maxRead {
 			cursor = s.After(b.reached)
 		}
@@ -95,13 +95,13 @@ func Filter[E any](ctx context.Context, sealer *Sealer, s Source[E], cursor stri
 // Invariant: visible is sorted, fits into a page, and has the first of the visible entities that were visited.
 type builder[E any] struct {
 	Source[E]
-	start     string          // the cursor of the page
-	seen      map[string]bool // the keys that were visited
-	reached   *E              // all entities up to this result of Read were visited
-	visible   []visit[E]
-	bytes     int  // of visible
-	overflows bool // a further entity is visible; without one, a cursor would tell that only refused entities follow
-	excluded  E    // the first such entity
+	start         string          // the cursor of the page
+	seen          map[string]bool // the keys that were visited
+	reached       *E              // all entities up to this result of Read were visited; a repeated read can move it back
+	visible       []visit[E]
+	bytes         int  // of visible
+	overflows     bool // a further entity is visible; without one, a cursor would tell that only refused entities follow
+	firstOverflow E    // the first such entity
 }
 
 // visit is an entity with the results of Source.Visit.
@@ -112,11 +112,11 @@ type visit[E any] struct {
 	err     error
 }
 
-func (b *builder[E]) refused() int { return len(b.seen) - len(b.visible) }
+func (b *builder[E]) omitted() int { return len(b.seen) - len(b.visible) }
 
 // visitNext visits the first entities of a read concurrently, and returns the others.
 func (b *builder[E]) visitNext(ctx context.Context, read []E) (rest []E, _ error) {
-	wanted := min(b.Limit+1-len(b.visible)+b.refused(), concurrency)
+	wanted := min(b.Limit+1-len(b.visible)+b.omitted(), concurrency)
 	var due []*E
 	taken := 0
 	for ; taken < len(read) && len(due) < wanted; taken++ {
@@ -143,7 +143,8 @@ func (b *builder[E]) visitNext(ctx context.Context, read []E) (rest []E, _ error
 		if v.err != nil {
 			return nil, v.err
 		}
-		if b.reached = due[i]; v.visible {
+		b.reached = due[i]
+		if v.visible {
 			b.add(v)
 		}
 	}
@@ -153,7 +154,7 @@ func (b *builder[E]) visitNext(ctx context.Context, read []E) (rest []E, _ error
 
 // add inserts a visible entity, and drops those that no longer fit.
 func (b *builder[E]) add(v visit[E]) {
-	if b.overflows && b.Compare(&v.entity, &b.excluded) > 0 {
+	if b.overflows && b.Compare(&v.entity, &b.firstOverflow) > 0 {
 		return
 	}
 	i, _ := slices.BinarySearchFunc(b.visible, v, func(x, y visit[E]) int { return b.Compare(&x.entity, &y.entity) })
@@ -164,7 +165,7 @@ func (b *builder[E]) add(v visit[E]) {
 		b.visible = b.visible[:len(b.visible)-1]
 		b.bytes -= last.bytes
 		b.overflows = true
-		b.excluded = last.entity
+		b.firstOverflow = last.entity
 	}
 }
 

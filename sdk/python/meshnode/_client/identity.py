@@ -34,11 +34,17 @@ def identity_of(claims: dict[str, Any], paths: Sequence[str]) -> str:
                 words = _words_of(name)
                 if path in counted:
                     yield {path: claim}
-                elif not in_rights and _names_tenant(words):
+                elif not in_rights and _names_tenant(words) and not _is_label(words, value):
                     yield from ({path: id} for id in _ids_of(claim))
                 yield from parts_of(claim, path + ".", in_rights or bool(_names_rights(words)))
 
     return _canonical(list(parts_of(claims, "", in_rights=False)))
+
+
+def _is_label(words: str, siblings: dict[str, Any]) -> bool:
+    """Report whether a claim such as org_name only describes the org_id beside it."""
+    id = re.sub("(name|slug)$", "id", words)
+    return id != words and any(value and _words_of(name) == id for name, value in siblings.items())
 
 
 def _ids_of(claim: Any) -> list[Any]:

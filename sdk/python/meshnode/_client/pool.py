@@ -17,7 +17,7 @@ _MAX_RECONNECT_DELAY = 30.0
 
 # One entity lets 1,000 calls wait, so a burst on a hot key is not rejected.
 _WINDOW_SIZES = {"calls": 1000, "waits": 4096}
-# Each call of a user takes an HTTP connection, of which a node lets a user have 32.
+# A node allows a user 32 HTTP connections, so 100 calls fill about three nodes.
 _USER_WINDOW_SIZES = {**_WINDOW_SIZES, "calls": 100}
 # Beyond _MIN_ROOM calls, a queue may grow only for its first _BURST_TIME.
 _MIN_ROOM = 10_000

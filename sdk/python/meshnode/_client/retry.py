@@ -128,12 +128,12 @@ class Budgets:
     def __init__(self, ratio: float) -> None:
         self._ratio = ratio
         self._shared = RetryBudget(ratio)
-        self._own_rights = nullcontext(self._shared)
+        self._shared_context = nullcontext(self._shared)
         self._users: dict[Hashable, _User] = {}
 
     def of_call(self, user: Hashable | None) -> AbstractContextManager[RetryBudget]:
         """Provide the budget of a call, for as long as it is unfinished."""
-        return self._of_user(user) if user else self._own_rights
+        return self._of_user(user) if user else self._shared_context
 
     @contextmanager
     def _of_user(self, user: Hashable) -> Iterator[RetryBudget]:

@@ -137,7 +137,7 @@ def _claims_of(token: str) -> dict[str, Any] | None:
 
 
 def parse_address(text: str) -> str:
-    """Refuse all but one IP address, such as a list to which the visitor may have added entries."""
+    """Accept exactly one IP address. In a list, the visitor may have added entries."""
     try:
         return str(ipaddress.ip_address(str(text).strip())).partition("%")[0]
     except ValueError:

@@ -27,7 +27,7 @@ export function identityOf(claims: Record<string, any>, paths: readonly string[]
       const words = wordsOf(name);
       if (counted.has(path)) {
         parts.push({ [path]: claim });
-      } else if (!inRights && namesTenant.test(words)) {
+      } else if (!inRights && namesTenant.test(words) && !isLabel(words, value as object)) {
         for (const id of idsOf(claim)) parts.push({ [path]: id });
       }
       visit(claim, `${path}.`, inRights || namesRights.test(words));
@@ -35,6 +35,14 @@ export function identityOf(claims: Record<string, any>, paths: readonly string[]
   };
   visit(claims, "", false);
   return canonical(parts);
+}
+
+/** Reports whether a claim such as `org_name` only describes the `org_id` beside it. */
+function isLabel(words: string, siblings: object): boolean {
+  const id = words.replace(/(name|slug)$/, "id");
+  return (
+    id !== words && Object.entries(siblings).some(([name, value]) => value && wordsOf(name) === id)
+  );
 }
 
 /** Returns what identifies a tenant, without such attributes as its logo or the user's role. */

@@ -136,7 +136,7 @@ export class Link {
 
   /** Sends a browser's newest token. If its claims differ, the node checks the watches again. */
   renew() {
-    const bearer = this.owner.session?.kept;
+    const bearer = this.owner.session?.browserBearer;
     if (bearer && this.greeted) this.#sendToken(bearer);
   }
 
@@ -334,7 +334,7 @@ export class Link {
   }
 
   #start(operation: Operation) {
-    this.#sendToken(this.owner.session?.kept ?? operation.start.bearer);
+    this.#sendToken(this.owner.session?.browserBearer ?? operation.start.bearer);
     this.#lastQueued = operation.id;
     this.update(operation, `"${operation.start.type}":${operation.start.body()}`);
   }

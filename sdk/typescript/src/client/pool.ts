@@ -2,7 +2,7 @@ import { randomToken } from "../common/json.js";
 import { clearTimeout, setImmediate, setTimeout } from "../common/timers.js";
 import { type Allowance, Link, type LinkOwner } from "./link.js";
 import type { Monitor } from "./monitor.js";
-import { type Bearer, nameOf } from "./token.js";
+import { type Bearer, sharingKey } from "./token.js";
 
 // Times are in milliseconds.
 const maxConnectWait = 1000; // after which calls take HTTP until the socket is open
@@ -17,7 +17,7 @@ interface Pooled {
 
 /** What the pool knows about one address. */
 interface Slot {
-  /** By `nameOf` their token. */
+  /** By `sharingKey` their token. */
   links: Map<string, Pooled>;
   /** The handshakes that have failed in a row, and when to try the next. */
   failures: number;
@@ -51,7 +51,7 @@ export class Pool implements LinkOwner {
   /** Returns the link to an address, or else starts to connect if that is due. */
   link(index: number, allowance: Allowance, bearer: Bearer): Link | undefined {
     const slot = this.#slots[index]!;
-    const link = slot.links.get(nameOf(bearer))?.link;
+    const link = slot.links.get(sharingKey(bearer))?.link;
     if (link?.greeted) link.retireIfThawed();
     if (link && !link.retired) return link.hasRoom(allowance) ? link : undefined;
     if (performance.now() >= slot.reconnectAt) this.#reconnect(slot, index, bearer);
@@ -60,11 +60,11 @@ export class Pool implements LinkOwner {
 
   /** Returns the end of a handshake that is worth waiting for. */
   connecting(index: number, bearer: Bearer): Promise<void> | undefined {
-    return this.#slots[index]!.links.get(nameOf(bearer))?.connecting;
+    return this.#slots[index]!.links.get(sharingKey(bearer))?.connecting;
   }
 
   has(index: number, bearer: Bearer): boolean {
-    return this.#slots[index]!.links.has(nameOf(bearer));
+    return this.#slots[index]!.links.has(sharingKey(bearer));
   }
 
   close() {
@@ -76,7 +76,7 @@ export class Pool implements LinkOwner {
   #reconnect(slot: Slot, index: number, bearer: Bearer) {
     const link = new Link(this, this.addresses[index]!, bearer, 0, this.monitors[index]);
     const pooled = { link };
-    const name = nameOf(bearer);
+    const name = sharingKey(bearer);
     const stopWaiting = slot.failures === 0 ? holdCalls(pooled) : undefined;
     slot.links.set(name, pooled);
     link.onChange = () => {

@@ -10,7 +10,7 @@ import type { Nodes } from "./nodes.js";
 import type { CallOptions, ClientOptions } from "./options.js";
 import { type Answer, type Answers, answersOf, Call, type Get, replyIn } from "./request.js";
 import { Budgets, sleep } from "./retry.js";
-import { type Bearer, type Caller, nameOf, TokenFailure } from "./token.js";
+import { type Bearer, type Caller, sharingKey, TokenFailure } from "./token.js";
 import { Watchdog } from "./watchdog.js";
 import { type Turn, Windows } from "./window.js";
 
@@ -93,30 +93,30 @@ export class Requests {
       const asked = first.catch(() => undefined); // The first attempt reports a failure.
       first = await within(asked, "waiting for the token", signal, deadline);
     }
-    const user = first?.isUser ? nameOf(first) : "";
+    const user = first?.isUser ? sharingKey(first) : "";
     // A handler's call must not queue behind the call that runs the handler.
     const turn = request instanceof Call && !run ? this.#turnOf(request, caller, user) : undefined;
     const place = turn instanceof Place ? turn : undefined;
     const budget = this.#budgets.enter(user);
-    let firstAttempt: Turn | undefined;
+    let sharedTurn: Turn | undefined;
     try {
       const ready = turn?.ready;
       if (ready) await within(ready, behindOthers, signal, deadline);
       // All users share the method's window too, but not while they wait to retry.
-      if (user && turn && !place) firstAttempt = this.#turnOf(request as Call, caller, "");
-      if (firstAttempt?.ready) await within(firstAttempt.ready, behindOthers, signal, deadline);
+      if (user && turn && !place) sharedTurn = this.#turnOf(request as Call, caller, "");
+      if (sharedTurn?.ready) await within(sharedTurn.ready, behindOthers, signal, deadline);
       const times = { start, deadline, retryFor: this.#retryFor };
       const attempts = new Attempts(this.#nodes, budget, request, caller, times);
       for (;;) {
         const outcome = await this.#attempt(attempts, place, signal);
         if (typeof outcome !== "number") return outcome;
-        firstAttempt?.done();
-        firstAttempt = undefined;
+        sharedTurn?.done();
+        sharedTurn = undefined;
         if (outcome > 0) await sleep(outcome, signal);
       }
     } finally {
       this.#budgets.leave(user, budget);
-      firstAttempt?.done();
+      sharedTurn?.done();
       turn?.done();
     }
   }

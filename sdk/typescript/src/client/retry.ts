@@ -114,7 +114,7 @@ export class RetryBudget {
   }
 }
 
-/** A user's unfinished calls beyond these use that user's own budget. */
+/** How many concurrent calls of one user use the shared budget. Further calls use the user's own. */
 const sharedCallsPerUser = 8;
 
 /**

@@ -33,7 +33,7 @@ export interface BearerOptions extends Pick<Bearer, "tokenOnly" | "address"> {
  * Is equal for the bearers that may share a socket, a window and a budget. That takes the very same
  * token, because equal claims could be forged.
  */
-export function nameOf({ token = "", tokenOnly, address = "" }: Bearer): string {
+export function sharingKey({ token = "", tokenOnly, address = "" }: Bearer): string {
   return tokenOnly ? ` ${address} ${token}` : token;
 }
 
@@ -42,7 +42,7 @@ export function visitorHeaders({ address }: Bearer): Record<string, string> {
   return address ? { "x-forwarded-for": address } : {};
 }
 
-/** Refuses all but one IP address, such as a list to which the visitor may have added entries. */
+/** Accepts exactly one IP address. In a list, the visitor may have added entries. */
 export function parseAddress(text: string): string {
   const address = `${text}`.trim().replace(/%[\w.-]+$/, ""); // without the zone of IPv6
   try {
@@ -165,7 +165,7 @@ export class Session {
   }
 
   /** A browser's newest token. */
-  get kept(): Bearer | undefined {
+  get browserBearer(): Bearer | undefined {
     return this.inBrowser ? this.#known : undefined;
   }
 

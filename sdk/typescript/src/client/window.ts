@@ -2,7 +2,7 @@ import { problemError } from "./failures.js";
 
 /** As many as one entity lets wait, so a burst on a hot key is not rejected. */
 const maxCalls = 1000;
-/** Each takes an HTTP connection, of which a node lets a user have 32. */
+/** A node allows a user 32 HTTP connections, so this many calls fill about three nodes. */
 const maxUserCalls = 100;
 const maxWaits = 4096;
 /** Beyond `minRoom` calls, a queue may grow only for its first `burstTime` milliseconds. */
