@@ -37,7 +37,7 @@ type blog struct {
 	authorize                       entity.Query[post, entity.Access, bool]
 	queries                         map[string]entity.Query[post, none, string]
 	readInTurn                      entity.Method[post, none, string]
-	pair                            entity.Query[post, otherPost, string] // only if durable
+	pair, attached                  entity.Query[post, otherPost, string] // only if durable
 	byTitle                         entity.Index[string]                  // only if durable
 	comments                        entity.Map[string]
 	news                            entity.Events[string]
@@ -55,7 +55,7 @@ func runBlog(t *testing.T, seed uint64, test func(*testing.T, *blog)) {
 		b.delay = func() time.Duration { return b.upTo(20 * time.Millisecond) }
 		b.declare()
 		h.extra = b.servePosts
-		rule := node.Rule{Users: true, Methods: []string{"post.ListStates", "post.FindStates", "post.WatchEvents", "post.Pair", "post.ReadInTurn"}}
+		rule := node.Rule{Users: true, Methods: []string{"post.ListStates", "post.FindStates", "post.WatchEvents", "post.Pair", "post.Attached", "post.ReadInTurn"}}
 		for _, q := range b.queries {
 			rule.Methods = append(rule.Methods, q.Name())
 		}
@@ -129,6 +129,7 @@ func (b *blog) declare() {
 	if b.durable() {
 		b.queries["Cached"] = entity.NewQuery[none, string](b.posts, "Cached", entity.CachedRead())
 		b.pair = entity.NewQuery[otherPost, string](b.posts, "Pair", entity.Participants(b.posts, "Key"))
+		b.attached = entity.NewQuery[otherPost, string](b.posts, "Attached", entity.Participants(b.attachments, "Key"))
 		b.byTitle = entity.NewIndex(b.posts, "title", 1, func(p *post) (string, bool) { return p.Title, true })
 	}
 }
@@ -161,6 +162,9 @@ func (b *blog) servePosts(n *node.Node) {
 		q.Handle(b.host, func(ctx *entity.Context, p *post, _ *none) (*string, error) { return b.query(ctx, n, name, p) })
 	}
 	if b.durable() {
+		b.attached.Handle(b.host, func(ctx *entity.Context, p *post, _ *otherPost) (*string, error) {
+			return b.query(ctx, n, "Attachment", p)
+		})
 		b.pair.Handle(b.host, func(ctx *entity.Context, p *post, other *otherPost) (*string, error) {
 			title, err := b.queries["Title"].Call(ctx, nil, other.Key, nil)
 			if err != nil {

@@ -71,8 +71,13 @@ func (b *blog) changeSecrets() {
 			}
 			step(b.setPost, key, secret)
 			step(b.setAttachment, key, secret)
-			step(b.setAttachment, key, public)
-			step(b.setPost, key, public)
+			if key == "team-2" { // Only the attachment changes just before the invitation.
+				step(b.setPost, key, public)
+				b.set(b.setAttachment, key, public)
+			} else {
+				step(b.setAttachment, key, public)
+				step(b.setPost, key, public)
+			}
 			step(b.setTeam, key, public)
 		})
 	}
@@ -122,6 +127,10 @@ func (b *blog) readPost(got *received, key string) {
 		b.repeat(maxReadPause, func() {
 			reply, err := b.pair.Call(b.ctx, b.user(), "quiet", &otherPost{key})
 			got.add("a participant", reply, err)
+		})
+		b.repeat(maxReadPause/4, func() {
+			reply, err := b.attached.Call(b.ctx, b.user(), key, &otherPost{key})
+			got.add("a participant without Authorize", reply, err)
 		})
 	}
 }

@@ -244,6 +244,33 @@ for (const storage of ["durable", "memory"] as const) {
   });
 }
 
+for (const via of ["ctx", "client"]) {
+  test(`a nested query through ${via} reveals nothing from after a revocation`, async (t) => {
+    let reached!: (resume: () => void) => void;
+    const paused = new Promise<() => void>((resolve) => {
+      reached = resolve;
+    });
+    const doc = entity("doc", {
+      state: { text: "public" },
+      methods: { Set: (ctx, text: string) => (ctx.state.text = text) },
+      queries: {
+        Authorize: (ctx) => ctx.state.text === "public",
+        async Get(ctx): Promise<string> {
+          if (ctx.caller.role !== "user") return ctx.state.text;
+          await new Promise<void>((resume) => reached(resume));
+          return await (via === "ctx" ? ctx.query("doc.Get", "k") : mesh.call("doc.Get", "k"));
+        },
+      },
+    });
+    const { mesh, tokenOf } = await startOpen(t, doc);
+    const text = mesh.withToken(await tokenOf("ann")).call("doc.Get", "k");
+    const resume = await paused;
+    await mesh.call("doc.Set", "k", "secret");
+    resume();
+    await assert.rejects(text, { status: 403 });
+  });
+}
+
 test("a list that grows by its limit has no gaps while rows move", async (t) => {
   const row = entity("row", {
     state: { rank: 0 },

@@ -24,6 +24,14 @@ func (r run) Presence(ctx context.Context) ([]entityrpc.PresenceEntry, error) {
 	return r.kind.Realtime.Presence(ctx, r.Run)
 }
 
+// Version is what an SDK asks for before a handler uses a client, whose requests go through the gateway.
+func (r run) Version(ctx context.Context) (uint64, error) {
+	if isSDK := r.kind.find(r.kind.fullName(entityrpc.AuthorizeName)).Inline; isSDK {
+		r.NoteUnseenReads()
+	}
+	return r.Run.Version(ctx)
+}
+
 // Query calls a query, or searches an index. ctx must derive from the run, so that the call waits for its commits.
 func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error) {
 	spec, err := dispatch.Untyped(query.Method)

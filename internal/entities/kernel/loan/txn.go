@@ -237,6 +237,15 @@ func (t *Txn) Verify() error {
 	})
 }
 
+// Unchanged reports whether the store still has the versions that a transaction of Service.Read has loaded.
+func (t *Txn) Unchanged() (unchanged bool, _ error) {
+	err := t.withLock(func(w *durable.Workspace) (err error) {
+		unchanged, err = w.Unchanged(t.call, t.entities)
+		return err
+	})
+	return unchanged, err
+}
+
 // CommitReadOnly is Commit for a query. It commits as a failed run does: it checks the versions that were read,
 // and consumes no message.
 func (t *Txn) CommitReadOnly() (*backend.Pending, error) {

@@ -20,9 +20,10 @@ import (
 //
 // Invariant: a run that has set failure gives its caller nothing but that error.
 type confirmation struct {
-	required   atomic.Bool               // see Run.RequireConfirmation
-	laterReads atomic.Int32              // of the current run; all reads of one Check count as one
-	failure    atomic.Pointer[rpc.Error] // of the current run or its participants; only the called entity's call has one
+	required    atomic.Bool               // see Run.RequireConfirmation
+	unseenReads atomic.Bool               // see Run.NoteUnseenReads
+	laterReads  atomic.Int32              // of the current run; all reads of one Check count as one
+	failure     atomic.Pointer[rpc.Error] // of the current run or its participants; only the called entity's call has one
 }
 
 // RequireConfirmation records that a check of the run's state decides what the caller may see. Call it once per run.
@@ -62,28 +63,43 @@ func (r *Run) needsConfirmation() bool {
 	return root.confirmation != nil && (root.confirmation.required.Load() || r.call.confirmation.required.Load())
 }
 
-// confirm checks the run's snapshot, and for a participant also that of the called entity.
+// NoteUnseenReads records that the handler is about to make reads whose ends the node does not see. So one confirmation
+// follows the whole handler.
+func (r *Run) NoteUnseenReads() {
+	if r.needsConfirmation() && !r.IsChecking() {
+		r.call.confirmation.unseenReads.Store(true)
+	}
+}
+
+// confirm checks the snapshot after a later read.
 func (r *Run) confirm() {
-	if r.IsParticipant() {
-		r.Root().confirm()
-	}
-	c := r.call
-	if !c.confirmation.required.Load() {
-		return
-	}
-	c.confirmation.laterReads.Add(1)
 	root := r.Root().call
+	root.confirmation.laterReads.Add(1)
+	if r.IsParticipant() {
+		r.call.confirmation.laterReads.Add(1)
+	}
 	commitChecks := r.HasLoans() && r.Root().txn.checksVersions
 	if commitChecks || r.confirmationFailure() != nil {
 		return
 	}
-	unchanged, err := c.kind.backend.Unchanged(root, []backend.Known{{Call: &c.Call, Key: c.Key, Version: r.input.Version}})
+	unchanged, err := r.Root().isCurrent()
 	switch {
 	case err != nil:
-		root.confirmation.failure.Store(rpc.Errorf(rpc.Unavailable, "cannot confirm the authorization for %s: %v", c, err))
-	case !unchanged[0]:
-		root.confirmation.failure.Store(rpc.Errorf(rpc.Aborted, "%s has changed since its caller was checked", c))
+		root.confirmation.failure.Store(rpc.Errorf(rpc.Unavailable, "cannot confirm the authorization for %s: %v", root, err))
+	case !unchanged:
+		root.confirmation.failure.Store(rpc.Errorf(rpc.Aborted, "%s has changed since its caller was checked", root))
 	}
+}
+
+// isCurrent reports whether no entity of the snapshot has changed. That includes the participants without a check of
+// their own, because the called entity's check guards them.
+func (r *Run) isCurrent() (bool, error) {
+	c := r.call
+	if r.txn != nil {
+		return r.txn.Unchanged()
+	}
+	unchanged, err := c.kind.backend.Unchanged(c, []backend.Known{{Call: &c.Call, Key: c.Key, Version: r.input.Version}})
+	return err == nil && unchanged[0], err
 }
 
 func (r *Run) confirmationFailure() error {
@@ -98,10 +114,16 @@ func (r *Run) confirmationFailure() error {
 // After two later reads, the first may have been a permission that was revoked before the second. So the check runs again.
 // An SDK's check shares the handler's request, which is why the reads of the two are not told apart.
 func (r *Run) confirmResult() error {
+	state := r.call.confirmation
+	unseenReads := state.unseenReads.Swap(false)
+	if unseenReads {
+		r.confirm()
+	}
 	if err := r.confirmationFailure(); err != nil {
 		return err
 	}
-	if r.call.confirmation.laterReads.Load() < 2 || r.prechecked || r.refused {
+	atMostOneRead := state.laterReads.Load() < 2 && !unseenReads
+	if atMostOneRead || !state.required.Load() || r.prechecked || r.refused {
 		return nil
 	}
 	req, err := r.call.request()

@@ -5,61 +5,84 @@ The TypeScript SDK has the same rules, and sdk/conformance/identities.json has t
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 # These match a claim's name as _words_of returns it.
-_IDENTIFIER = "id|uuid|slug|code|key|name|number"
 _TENANT = "org|organi[sz]ation|tenant|workspace|team|account|actor"
-_names_tenant = re.compile(f"(^| )({_TENANT})( ?({_IDENTIFIER}))?$|^(tid|act)$").search
-_names_rights = re.compile("(^| )(roles?|groups?|permissions?)$").search
-
+_ID = "id|[gu]?uid|sub"
+_LABEL = "slug|code|key|name|number"
+_names_tenant = re.compile(f"(^| )({_TENANT})( ?({_ID}|{_LABEL}))?$|^(tid|act)$").search
+_names_rights = re.compile(f"(^| )((role|group|permission|membership)s?|({_TENANT})s)$").search
+_names_picture = re.compile("(^| )(avatar|image|logo|picture)( url)?$").search
 # The members that identify a tenant that is an object, in the order of preference.
-_IDENTIFIERS = ("sub", *_IDENTIFIER.split("|"))
+_IDENTIFIERS = [re.compile(f"(({_TENANT}) ?)?({words})") for words in (_ID, _LABEL)]
+
+# Nobody has verified the claims, so their length and depth must not cause much work.
+_MAX_PATH = 256  # characters
+_MAX_DEPTH = 12
 
 
-def identity_of(claims: dict[str, Any], paths: Sequence[str]) -> str:
+class _Member(NamedTuple):
+    name: str
+    words: str
+    claim: Any
+
+
+def identity_of(claims: dict[str, Any], paths: Sequence[str]) -> str | None:
     """Return a text that is equal for the claims of tokens that may replace each other.
 
-    paths names further claims that count, with dots between the levels.
+    paths names further claims that count, with dots between the levels. Absurd claims give None.
     """
+    if _exceeds_limits(claims, 0, 0):
+        return None
     counted = {"iss", "sub", "o.id", *paths}
 
     def parts_of(value: Any, prefix: str, in_rights: bool) -> Iterator[dict[str, Any]]:
-        if isinstance(value, list):
-            for element in value:
-                yield from parts_of(element, prefix, in_rights)
-        elif isinstance(value, dict):
-            for name, claim in value.items():
-                path = prefix + name
-                words = _words_of(name)
-                if path in counted:
-                    yield {path: claim}
-                elif not in_rights and _names_tenant(words) and not _is_label(words, value):
-                    yield from ({path: id} for id in _ids_of(claim))
-                yield from parts_of(claim, path + ".", in_rights or bool(_names_rights(words)))
+        for element in value if isinstance(value, list) else []:
+            yield from parts_of(element, prefix, in_rights)
+        members = _members_of(value)
+        present = {member.words for member in members}
+        for name, words, claim in members:
+            path = prefix + name
+            is_label_of_id = words.endswith(("name", "slug")) and words[:-4] + "id" in present
+            is_tenant = not in_rights and not is_label_of_id and _names_tenant(words)
+            if path in counted:
+                yield {path: claim}
+            elif is_tenant and (ids := _ids_of(claim)):
+                yield {path: ids}
+            yield from parts_of(claim, path + ".", in_rights or bool(_names_rights(words)))
 
     return _canonical(list(parts_of(claims, "", in_rights=False)))
 
 
-def _is_label(words: str, siblings: dict[str, Any]) -> bool:
-    """Report whether a claim such as org_name only describes the org_id beside it."""
-    id = re.sub("(name|slug)$", "id", words)
-    return id != words and any(value and _words_of(name) == id for name, value in siblings.items())
+def _exceeds_limits(value: Any, path_length: int, depth: int) -> bool:
+    if path_length > _MAX_PATH or depth > _MAX_DEPTH:
+        return True
+    if isinstance(value, list):
+        return any(_exceeds_limits(part, path_length, depth + 1) for part in value)
+    members = value.items() if isinstance(value, dict) else ()
+    return any(_exceeds_limits(part, path_length + len(name), depth + 1) for name, part in members)
 
 
-def _ids_of(claim: Any) -> list[Any]:
+def _members_of(value: Any) -> list[_Member]:
+    """Return the members of an object that are not None, and none for any other value."""
+    members = value.items() if isinstance(value, dict) else ()
+    return [_Member(name, _words_of(name), claim) for name, claim in members if claim is not None]
+
+
+def _ids_of(value: Any) -> list[Any]:
     """Return what identifies a tenant, without such attributes as its logo or the user's role."""
-    if isinstance(claim, list):
-        return [id for element in claim for id in _ids_of(element)]
-    if not isinstance(claim, dict):
-        return [] if claim is None or isinstance(claim, bool) else [claim]
-    members = {name: value for name, value in claim.items() if not _names_rights(_words_of(name))}
-    for wanted in _IDENTIFIERS:
-        for name, value in members.items():
-            if _words_of(name) == wanted:
-                return [value]
-    # Any other member may be the identifier. Keycloak has the tenant's name as a key.
-    return [name if isinstance(value, dict) else {name: value} for name, value in members.items()]
+    if isinstance(value, list):
+        return [id for element in value for id in _ids_of(element)]
+    if not isinstance(value, dict):
+        return [] if isinstance(value, bool) else [value]
+    members = [
+        m for m in _members_of(value) if not _names_rights(m.words) and not _names_picture(m.words)
+    ]
+    matches = ([m for m in members if pattern.fullmatch(m.words)] for pattern in _IDENTIFIERS)
+    # Without a known identifier, any member may be it, or even its name, as in Keycloak.
+    counted = next((some for some in matches if some), members)
+    return [{member.name: _ids_of(member.claim)} for member in counted]
 
 
 def _words_of(name: str) -> str:

@@ -93,7 +93,8 @@ class Caller:
     def _identity(self, bearer: Bearer) -> str | None:
         if not bearer.is_user:
             return None
-        return identity_of(_claims_of(bearer.token or "") or {}, self._identity_claims)
+        claims = _claims_of(bearer.token or "") or {}
+        return identity_of(claims, self._identity_claims) or bearer.token
 
     async def _call_function(self, function: Any, context: Context) -> Any:
         if self._early:

@@ -2,34 +2,37 @@
 // The Python SDK has the same rules, and sdk/conformance/identities.json has the cases for both.
 
 // These match a claim's name as `wordsOf` returns it.
-const identifier = "id|uuid|slug|code|key|name|number";
 const tenant = "org|organi[sz]ation|tenant|workspace|team|account|actor";
-const namesTenant = new RegExp(`(^| )(${tenant})( ?(${identifier}))?$|^(tid|act)$`);
-const namesRights = /(^| )(roles?|groups?|permissions?)$/;
-
+const id = "id|[gu]?uid|sub";
+const label = "slug|code|key|name|number";
+const namesTenant = new RegExp(`(^| )(${tenant})( ?(${id}|${label}))?$|^(tid|act)$`);
+const namesRights = new RegExp(`(^| )((role|group|permission|membership)s?|(${tenant})s)$`);
+const namesPicture = /(^| )(avatar|image|logo|picture)( url)?$/;
 /** The members that identify a tenant that is an object, in the order of preference. */
-const identifiers = ["sub", ...identifier.split("|")];
+const identifiers = [id, label].map((words) => new RegExp(`^((${tenant}) ?)?(${words})$`));
+
+/** Nobody has verified the claims, so their length and depth must not cause much work. */
+const maxPath = 256; // characters
+const maxDepth = 12;
 
 /**
  * Returns a text that is equal for the claims of tokens that may replace each other. `paths` names
- * further claims that count, with dots between the levels.
+ * further claims that count, with dots between the levels. It returns nothing for absurd claims.
  */
-export function identityOf(claims: Record<string, any>, paths: readonly string[]): string {
+export function identityOf(claims: object, paths: readonly string[]): string | undefined {
+  if (exceedsLimits(claims, 0, 0)) return undefined;
   const counted = new Set(["iss", "sub", "o.id", ...paths]);
   const parts: unknown[] = [];
   const visit = (value: unknown, prefix: string, inRights: boolean) => {
-    if (Array.isArray(value)) {
-      for (const element of value) visit(element, prefix, inRights);
-      return;
-    }
-    for (const [name, claim] of isObject(value) ? Object.entries(value) : []) {
+    for (const element of Array.isArray(value) ? value : []) visit(element, prefix, inRights);
+    const members = membersOf(value);
+    const present = new Set(members.map(({ words }) => words));
+    for (const { name, words, claim } of members) {
       const path = prefix + name;
-      const words = wordsOf(name);
-      if (counted.has(path)) {
-        parts.push({ [path]: claim });
-      } else if (!inRights && namesTenant.test(words) && !isLabel(words, value as object)) {
-        for (const id of idsOf(claim)) parts.push({ [path]: id });
-      }
+      const isLabelOfId = /(name|slug)$/.test(words) && present.has(`${words.slice(0, -4)}id`);
+      const isTenant = !inRights && !isLabelOfId && namesTenant.test(words);
+      const ids = counted.has(path) ? [claim] : isTenant ? idsOf(claim) : [];
+      if (ids.length > 0) parts.push({ [path]: ids });
       visit(claim, `${path}.`, inRights || namesRights.test(words));
     }
   };
@@ -37,25 +40,30 @@ export function identityOf(claims: Record<string, any>, paths: readonly string[]
   return canonical(parts);
 }
 
-/** Reports whether a claim such as `org_name` only describes the `org_id` beside it. */
-function isLabel(words: string, siblings: object): boolean {
-  const id = words.replace(/(name|slug)$/, "id");
-  return (
-    id !== words && Object.entries(siblings).some(([name, value]) => value && wordsOf(name) === id)
-  );
+function exceedsLimits(value: unknown, pathLength: number, depth: number): boolean {
+  if (pathLength > maxPath || depth > maxDepth) return true;
+  const members = typeof value === "object" && value ? Object.entries(value) : [];
+  return members.some(([name, part]) => exceedsLimits(part, pathLength + name.length, depth + 1));
+}
+
+/** Returns the members of an object that are not null, and none for any other value. */
+function membersOf(value: unknown) {
+  return Object.entries(isObject(value) ? value : {})
+    .filter(([, claim]) => claim !== null)
+    .map(([name, claim]) => ({ name, words: wordsOf(name), claim }));
 }
 
 /** Returns what identifies a tenant, without such attributes as its logo or the user's role. */
-function idsOf(claim: unknown): unknown[] {
-  if (Array.isArray(claim)) return claim.flatMap(idsOf);
-  if (!isObject(claim)) return claim === null || typeof claim === "boolean" ? [] : [claim];
-  const members = Object.entries(claim).filter(([name]) => !namesRights.test(wordsOf(name)));
-  for (const wanted of identifiers) {
-    const member = members.find(([name]) => wordsOf(name) === wanted);
-    if (member) return [member[1]];
-  }
-  // Any other member may be the identifier. Keycloak has the tenant's name as the key of an object.
-  return members.map(([name, value]) => (isObject(value) ? name : { [name]: value }));
+function idsOf(value: unknown): unknown[] {
+  if (Array.isArray(value)) return value.flatMap(idsOf);
+  if (!isObject(value)) return typeof value === "boolean" ? [] : [value];
+  const members = membersOf(value).filter(
+    ({ words }) => !namesRights.test(words) && !namesPicture.test(words),
+  );
+  const matches = identifiers.map((pattern) => members.filter(({ words }) => pattern.test(words)));
+  // Without a known identifier, any member may be it, or even its name, as in Keycloak.
+  const counted = matches.find((some) => some.length > 0) ?? members;
+  return counted.map(({ name, claim }) => ({ [name]: idsOf(claim) }));
 }
 
 /** Turns "https://example.com/activeOrg_id" into "active org id". */

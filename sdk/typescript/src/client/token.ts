@@ -271,7 +271,7 @@ function bearerOf(value: unknown, options: BearerOptions): Bearer {
   const isUser = token === anonymous || claims !== undefined;
   return {
     token,
-    identity: isUser ? identityOf(claims ?? {}, options.identityClaims) : "an API token",
+    identity: isUser ? (identityOf(claims ?? {}, options.identityClaims) ?? token) : "an API token",
     isUser,
     tokenOnly: options.tokenOnly,
     address: token === anonymous ? options.address : undefined,

@@ -3,6 +3,7 @@ package durable
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/hold"
@@ -106,6 +107,16 @@ func (w *Workspace) Overtaken() bool { return w.overtaken }
 
 // Version returns the last committed version of a copy.
 func (w *Workspace) Version(id store.EntityID) store.Version { return w.copies[id].record.Version }
+
+// Unchanged reports whether the store has the versions of these copies.
+func (w *Workspace) Unchanged(ctx context.Context, entities []store.EntityID) (bool, error) {
+	reads := make([]store.Read, len(entities))
+	for i, id := range entities {
+		reads[i] = store.Read{Entity: id, Known: w.Version(id)}
+	}
+	values, err := w.store.LoadTogether(ctx, reads)
+	return slices.EqualFunc(values, reads, func(v store.Value, r store.Read) bool { return v.Record.Version == r.Known }), err
+}
 
 // Schema returns the last committed schema of a copy.
 func (w *Workspace) Schema(id store.EntityID) uint32 { return w.copies[id].record.Schema }
