@@ -17,6 +17,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/sim/simnet"
 )
 
@@ -37,6 +38,12 @@ type Cluster struct {
 
 	clientCount atomic.Int64
 	tracer      tracer
+
+	// Test sets these before any node starts. Each may be nil.
+	recorder *recorder
+	saved    *scenario.Schedule // replaces the random faults of Chaos
+
+	chaos atomic.Pointer[chaos] // nil until Chaos is called
 
 	mu      sync.Mutex
 	members []*Member
@@ -98,7 +105,7 @@ func (c *Cluster) add() *Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	i := len(c.members)
-	m := &Member{Index: i, Name: nodeName(i), cluster: c, disk: faulty.New()}
+	m := &Member{Index: i, Name: scenario.NodeName(i), cluster: c, disk: faulty.New()}
 	if len(c.cfg.Zones) > 0 {
 		m.Zone = c.cfg.Zones[i%len(c.cfg.Zones)]
 	}
@@ -197,6 +204,10 @@ func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap
 		}
 	}
 	cfg.Interceptors.Server = append(cfg.Interceptors.Server, m.delayHandler)
+	follow := func(*node.Node) {}
+	if c.recorder != nil {
+		follow = c.recorder.newProcess(&cfg).follow
+	}
 	hooks := c.hooks(m)
 	hooks.Disk = m.mount(stack)
 	cfg.Network = simhook.Network{Network: cfg.Network, Seed: m.processSeed(), Hooks: hooks}
@@ -233,6 +244,7 @@ func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap
 		default:
 			m.ready = true
 			m.readyAt = time.Now()
+			c.tasks.Go(func() { follow(n) })
 		}
 	})
 	return nil

@@ -97,8 +97,6 @@ func hostAddr(index, generation int) netip.Addr {
 	return netip.AddrFrom4([4]byte{nodeNet, byte(generation % clientHost), byte(index >> 8), byte(index)})
 }
 
-func nodeName(index int) string { return fmt.Sprintf("n%03d", index) }
-
 // clientAddr returns the address of the k-th host that does not belong to a member.
 func clientAddr(k int) netip.Addr {
 	return netip.AddrFrom4([4]byte{nodeNet, clientHost, byte(k >> 8), byte(k)})

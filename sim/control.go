@@ -11,6 +11,8 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/sim/internal/inject"
+	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/sim/simnet"
 )
 
@@ -115,3 +117,30 @@ func placementOf(n *node.Node) (records placement.Set, digest uint64) {
 
 // DampedUntil returns when the hold-down of a flapping node expires, or the zero time.
 func (Control) DampedUntil(n *node.Node) time.Time { return extension.Of(n).DampedUntil() }
+
+// LinkOf returns DefaultLink with a scenario's settings.
+func (Control) LinkOf(settings *scenario.Link) Link {
+	link := new(DefaultLink()).toSimnet()
+	settings.Apply(&link)
+	return fromSimnet(&link)
+}
+
+// Injector returns an executor of faults for the cluster.
+func (ctl Control) Injector(o inject.Observer) *inject.Injector {
+	return inject.New(faultTarget{ctl.cluster}, o)
+}
+
+// faultTarget adapts a Cluster to inject.Cluster.
+type faultTarget struct{ *Cluster }
+
+func (c faultTarget) Reset(i, j int)    { c.Link(i, j).Reset() }
+func (c faultTarget) HalfOpen(i, j int) { c.Link(i, j).HalfOpen() }
+
+func (c faultTarget) Change(from, to []int, apply func(*simnet.Link)) (undo func()) {
+	return c.change(from, to, apply)
+}
+
+func (c faultTarget) AddNode() (i int, _ error) {
+	i = c.add().Index
+	return i, c.Boot(i)
+}

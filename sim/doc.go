@@ -11,6 +11,9 @@
 //		})
 //	}
 //
+// [Cluster.Chaos] injects random faults instead. The command "meshnode sim test" runs either kind of test with many
+// seeds, shrinks a failure, and replays it exactly.
+//
 // Package entity/entitytest does the same for entities, with the built-in store.
 //
 // # Model
@@ -35,7 +38,7 @@
 // Every decision of the network is a hash of the seed, the link and a packet's number. Every node's
 // random source is seeded from the seed, too. In a native run, the seed does not determine the
 // order in which goroutines run that are ready at the same instant. So two runs with the same seed
-// differ in details. An exact run (meshnode sim --exact) fixes that order too.
+// differ in details. An exact run (meshnode sim test --replay, or meshnode sim --exact) fixes that order too.
 //
 // # Concurrency
 //

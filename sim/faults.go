@@ -121,9 +121,18 @@ func (c *Cluster) ReplaceDisk(i int) (restore func()) {
 	return swap
 }
 
-// delayHandler is the server interceptor that delays the handlers of a paused or slow node.
-func (m *Member) delayHandler(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+// delayHandler is the server interceptor that delays the handlers of a paused or slow node. Once Chaos has
+// begun, it also reports their panics, which the node would only turn into errors.
+func (m *Member) delayHandler(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 	m.host.Work()
+	if x := m.cluster.chaos.Load(); x != nil {
+		defer func() {
+			if value := recover(); value != nil {
+				x.reportPanic("the handler of "+info.Method, value)
+				panic(value)
+			}
+		}()
+	}
 	return next(ctx, req)
 }
 

@@ -48,6 +48,14 @@ func (c *Cluster) Heal() {
 // Change lets apply modify the links from some nodes to others, in this direction only, until undo
 // is called. A nil slice means all hosts, including clients.
 func (c *Cluster) Change(from, to []int, apply func(*Link)) (undo func()) {
+	return c.change(from, to, func(l *simnet.Link) {
+		link := fromSimnet(l)
+		apply(&link)
+		*l = link.toSimnet()
+	})
+}
+
+func (c *Cluster) change(from, to []int, apply func(*simnet.Link)) (undo func()) {
 	match := func(set []int) func(*simnet.Host) bool {
 		if set == nil {
 			return func(*simnet.Host) bool { return true }
@@ -62,11 +70,7 @@ func (c *Cluster) Change(from, to []int, apply func(*Link)) (undo func()) {
 	b := match(to)
 	id := c.net.AddRule(simnet.Rule{
 		Match: func(x, y *simnet.Host) bool { return x != y && a(x) && b(y) },
-		Apply: func(l *simnet.Link) {
-			link := fromSimnet(l)
-			apply(&link)
-			*l = link.toSimnet()
-		},
+		Apply: apply,
 	})
 	return func() { c.net.RemoveRule(id) }
 }

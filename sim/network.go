@@ -1,10 +1,6 @@
 package sim
 
 import (
-	"errors"
-	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/sim/simnet"
@@ -91,56 +87,13 @@ func Pareto(low time.Duration, alpha float64) Dist { return Dist{simnet.Pareto(l
 func (d Dist) Draw(random uint64) time.Duration { return d.d.Draw(random) }
 
 // IsZero reports whether the distribution is the zero value.
-func (d Dist) IsZero() bool { return d == Dist{} }
+func (d Dist) IsZero() bool { return d.d.IsZero() }
 
 // String returns the text that UnmarshalText reads.
-func (d Dist) String() string {
-	switch d.d.Kind {
-	case simnet.KindUniform:
-		return fmt.Sprintf("uniform %v %v", d.d.A, d.d.B)
-	case simnet.KindNormal:
-		return fmt.Sprintf("normal %v %v", d.d.A, d.d.B)
-	case simnet.KindPareto:
-		return fmt.Sprintf("pareto %v %v", d.d.A, d.d.Alpha)
-	}
-	return d.d.A.String()
-}
+func (d Dist) String() string { return d.d.String() }
 
 // MarshalText implements encoding.TextMarshaler.
-func (d Dist) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
-
-var errDist = errors.New(`want "2ms", "uniform 1ms 5ms", "normal 10ms 2ms" or "pareto 1ms 1.5"`)
+func (d Dist) MarshalText() ([]byte, error) { return d.d.MarshalText() }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (d *Dist) UnmarshalText(text []byte) error {
-	f := strings.Fields(string(text))
-	bad := fmt.Errorf("%q is not a duration distribution; %w", text, errDist)
-	times := make([]time.Duration, len(f))
-	for i := range f {
-		t, err := time.ParseDuration(f[i])
-		if err == nil && t >= 0 {
-			times[i] = t
-		} else if i > 0 && !(f[0] == "pareto" && i == 2) || len(f) == 1 {
-			return bad
-		}
-	}
-	switch {
-	case len(f) == 1:
-		*d = Constant(times[0])
-	case len(f) != 3:
-		return bad
-	case f[0] == "uniform" && times[1] <= times[2]:
-		*d = Uniform(times[1], times[2])
-	case f[0] == "normal":
-		*d = Normal(times[1], times[2])
-	case f[0] == "pareto":
-		alpha, err := strconv.ParseFloat(f[2], 64)
-		if err != nil || !(alpha > 0 && alpha <= 100) {
-			return bad
-		}
-		*d = Pareto(times[1], alpha)
-	default:
-		return bad
-	}
-	return nil
-}
+func (d *Dist) UnmarshalText(text []byte) error { return d.d.UnmarshalText(text) }

@@ -1,20 +1,22 @@
-//go:build !wasip1
-
 package sim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/sim/internal/record"
+	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/sim/simtime"
 )
 
 // seedEnv is the environment variable that sets the seed of every Test.
-const seedEnv = "MESHNODE_SIM_SEED"
+const seedEnv = record.SeedEnv
 
 // startTimeout is how long Test waits for its nodes to start, in virtual time.
 const startTimeout = 5 * time.Minute
@@ -22,6 +24,9 @@ const startTimeout = 5 * time.Minute
 // Test runs f in virtual time on a started, converged cluster, and closes the cluster when f
 // returns. It fails the test if a node leaks goroutines or memory. A failing test prints its
 // seed; set the environment variable MESHNODE_SIM_SEED to rerun with it.
+//
+// Without that variable, Test first runs each schedule that "meshnode sim test" has saved in testdata/sim/TESTNAME, as a
+// subtest in a new process.
 //
 // f and the goroutines that it starts must obey the rules of package testing/synctest: no blocking
 // on real sockets or files, and no channels made outside of f. Time also stands still while a goroutine waits for a
@@ -31,53 +36,115 @@ const startTimeout = 5 * time.Minute
 // the detector in virtual time (golang/go issue 76691).
 func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 	t.Helper()
-	cfg.Seed = seedOf(t, cfg.Seed)
-	defer func() {
-		if t.Failed() {
-			t.Log(rerunHint(t, cfg.Seed))
-		}
-	}()
-	var leaked []string
+	if isPlainRun := os.Getenv(seedEnv)+os.Getenv(record.ScheduleEnv)+os.Getenv(record.ModeEnv) == ""; isPlainRun {
+		runSaved(t)
+	}
+	run := newTestRun(t, cfg)
 	defer func() { // deferred here, so that the reported line is the caller's
 		t.Helper()
-		for _, one := range leaked {
+		for _, one := range run.leaked {
 			t.Error("left behind: " + one)
 		}
+		if hint := run.hint(); hint != "" && (run.failed || len(run.leaked) > 0) {
+			t.Log(hint)
+		}
 	}()
-	w := simtime.Watch(cfg.Stall, nil)
+	w := simtime.Watch(run.cfg.Stall, nil)
 	defer w.Stop()
 	simtime.Test(t, func(t *testing.T) {
 		defer w.Pulse()()
-		c, err := New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() {
-			if leaked = c.finish(); c.tracer.failed() != nil {
-				t.Error(c.tracer.failed())
-			}
-		}()
-		ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
-		defer cancel()
-		if err := c.Start(ctx); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := c.WaitConverged(ctx); err != nil {
-			t.Fatal(err)
-		}
-		returned := false
-		defer func() { // a panic exits the process before the test's log is printed
-			if !returned && !t.Failed() && !t.Skipped() {
-				fmt.Fprintln(os.Stderr, rerunHint(t, cfg.Seed))
-			}
-		}()
-		f(t, c)
-		returned = true
+		run.simulate(t, f)
 	})
 }
 
-func rerunHint(t *testing.T, seed uint64) string {
-	return fmt.Sprintf("simulation with seed %d; again: %s=%d go test -count=1 -run '^%s$'", seed, seedEnv, seed, t.Name())
+// testRun is one call of Test.
+type testRun struct {
+	outer *testing.T // of Test's caller
+	cfg   Config
+	mode  record.Mode        // empty unless "meshnode sim test" has started the process
+	saved *scenario.Schedule // may be nil
+
+	// simulate sets these.
+	cluster *Cluster
+	leaked  []string
+	failed  bool // a saved schedule's failure does not count
+}
+
+// searchStall replaces the default of Config.Stall in a search, which runs a failing test many times.
+const searchStall = 10 * time.Second
+
+func newTestRun(t *testing.T, cfg Config) *testRun {
+	t.Helper()
+	run := &testRun{outer: t, cfg: cfg, mode: record.Mode(os.Getenv(record.ModeEnv)), saved: savedSchedule(t)}
+	run.cfg.Seed = seedOf(t, cfg.Seed)
+	if run.saved != nil {
+		run.cfg.Seed = run.saved.Seed
+	}
+	if run.mode != "" {
+		run.cfg.Stall = cmp.Or(cfg.Stall, searchStall)
+		schedule := scenario.Schedule{Test: t.Name(), Seed: run.cfg.Seed, Nodes: cmp.Or(cfg.Nodes, defaultNodes)}
+		printRecord(record.Record{Type: record.Begin, Text: schedule.String()})
+	}
+	if run.mode == record.List {
+		t.SkipNow()
+	}
+	return run
+}
+
+// simulate runs in virtual time.
+func (run *testRun) simulate(t *testing.T, f func(*testing.T, *Cluster)) {
+	failedBefore := run.outer.Failed()
+	defer func() { run.failed = t.Failed() || run.outer.Failed() && !failedBefore }()
+	c, err := New(run.cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	run.cluster = c
+	c.saved = run.saved
+	defer func() {
+		if run.leaked = c.finish(); c.tracer.failed() != nil {
+			t.Error(c.tracer.failed())
+		}
+	}()
+	if run.mode != "" {
+		defer c.startRecorder(run.mode, run.outer.Failed)()
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
+	defer cancel()
+	if err := c.Start(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.WaitConverged(ctx); err != nil {
+		t.Fatal(err)
+	}
+	returned := false
+	defer func() { // a panic exits the process before the test's log is printed
+		if !returned && !t.Failed() && !t.Skipped() {
+			fmt.Fprintln(os.Stderr, run.hint())
+		}
+	}()
+	f(t, c)
+	returned = true
+	if err := c.checkSavedWasUsed(); err != nil {
+		c.failInvalid(t, err)
+	}
+}
+
+// hint returns the faults of a failed test, and the commands that repeat it. It omits what the parent process prints.
+func (run *testRun) hint() string {
+	if run.mode != "" {
+		return ""
+	}
+	var text string
+	if c := run.cluster; c != nil && c.chaos.Load() != nil {
+		text = "the faults, from the start of Chaos:\n" + scenario.FormatTimeline(c.chaos.Load().schedule.Timeline)
+	}
+	if run.saved != nil {
+		return text
+	}
+	pattern := strings.ReplaceAll(record.Pattern(run.outer.Name()), "'", ".")
+	return text + fmt.Sprintf("simulation with seed %d; again: %s=%[1]d go test -count=1 -run '%[3]s'\n"+
+		"to shrink it, and replay it exactly: meshnode sim test . --run '%[3]s' --seed %[1]d --runs 1", run.cfg.Seed, seedEnv, pattern)
 }
 
 // seedOf returns the seed from the environment if set, else the configured seed if nonzero, else

@@ -65,7 +65,7 @@ func TestHelp(t *testing.T) {
 		"queue", "queue cancel", "queue drop", "queue list", "queue retry", "queue show", "queue status",
 		"rebalance", "rebalance pause", "rebalance plan", "rebalance reset", "rebalance resume",
 		"resume", "ring", "rollout", "rollout clear", "rollout set", "rollout status", "route", "run",
-		"sim", "sim compare", "sim fuzz", "sim init", "sim list", "stats",
+		"sim", "sim compare", "sim fuzz", "sim init", "sim list", "sim test", "stats",
 		"store", "store backup", "store backups", "store can-stop", "store compact", "store confirm-time", "store init", "store recover", "store restore", "store status", "store verify", "top", "uncordon",
 		"upgrade", "upgrade finalize", "upgrade status",
 		"user", "user block", "user purge", "user top", "user unblock", "version", "weight",

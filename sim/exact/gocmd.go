@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 )
 
@@ -15,10 +16,14 @@ const modulePath = "github.com/meshnode/meshnode"
 // goCommand runs the go command in dir, for wasip1, and returns its output. It overrides user
 // settings that would change the result.
 func goCommand(ctx context.Context, dir string, args ...string) ([]byte, error) {
+	return goCommandWith(ctx, dir, []string{"GOWORK=off", "GOFLAGS=-mod=readonly", "GOEXPERIMENT="}, args...)
+}
+
+// goCommandWith is goCommand with the user's settings, except those in env.
+func goCommandWith(ctx context.Context, dir string, env []string, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(),
-		"GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0", "GOWORK=off", "GOFLAGS=-mod=readonly", "GOWASM=", "GOEXPERIMENT=")
+	cmd.Env = slices.Concat(os.Environ(), env, []string{"GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0", "GOWASM="})
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout = &stdout
 	cmd.Stderr = &stderr

@@ -9,6 +9,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/tetratelabs/wazero"
@@ -32,6 +33,8 @@ const gcPercent = "400"
 // value runs the program without arguments and input, with seed 0.
 type RunConfig struct {
 	Args   []string // without the program's name
+	Env    []string // each is NAME=VALUE
+	Dir    string   // the program can read this directory, as its root and working directory; empty: none
 	Stdin  io.Reader
 	Seed   uint64
 	Memory uint64 // bytes, rounded down to 64 KiB, at most 4 GiB; 0: DefaultMemory
@@ -62,6 +65,16 @@ func (cfg RunConfig) withDefaults() (RunConfig, error) {
 	return cfg, nil
 }
 
+// Compile does the slow part of p's first Run ahead of time, and keeps the result in DefaultCache.
+func Compile(ctx context.Context, p *Program) error {
+	cfg, _ := RunConfig{}.withDefaults() // The zero value is valid.
+	engine, err := newEngine(ctx, p, cfg)
+	if err == nil {
+		engine.close(ctx)
+	}
+	return err
+}
+
 // Run runs p until it exits. A nil error means exit status 0.
 func Run(ctx context.Context, p *Program, cfg RunConfig) error {
 	cfg, err := cfg.withDefaults()
@@ -84,7 +97,15 @@ func Run(ctx context.Context, p *Program, cfg RunConfig) error {
 }
 
 func (cfg *RunConfig) module(c *clock) wazero.ModuleConfig {
-	return wazero.NewModuleConfig().
+	m := wazero.NewModuleConfig()
+	for _, variable := range cfg.Env {
+		name, value, _ := strings.Cut(variable, "=")
+		m = m.WithEnv(name, value)
+	}
+	if cfg.Dir != "" {
+		m = m.WithFSConfig(wazero.NewFSConfig().WithReadOnlyDirMount(cfg.Dir, "/"))
+	}
+	return m.
 		WithStdin(cfg.Stdin).
 		WithStdout(cfg.Stdout).
 		WithStderr(cfg.Stderr).

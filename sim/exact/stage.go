@@ -22,6 +22,14 @@ const (
 	sockaddrDir    = "sim/exact/sockaddr"
 )
 
+// sockaddrMod is the go.mod of the replacement.
+const sockaddrMod = "module " + sockaddrModule + "\n\ngo 1.26.0\n"
+
+// withSockaddr returns a go.mod that uses the replacement in a directory of its module.
+func withSockaddr(goMod []byte, dir string) []byte {
+	return fmt.Appendf(goMod, "\nreplace %s => %q\n", sockaddrModule, "./"+dir)
+}
+
 // buildFlags are the flags of go build. They are part of the hash.
 var buildFlags = []string{"-trimpath", "-buildvcs=false", "-ldflags=-s -w"}
 
@@ -116,14 +124,13 @@ func (s *sources) copyTo(dir string) error {
 			return err
 		}
 		if name == "go.mod" {
-			data = fmt.Appendf(data, "\nreplace %s => %q\n", sockaddrModule, "./"+sockaddrDir)
+			data = withSockaddr(data, sockaddrDir)
 		}
 		if err := writeFile(filepath.Join(dir, filepath.FromSlash(name)), data); err != nil {
 			return err
 		}
 	}
-	mod := fmt.Appendf(nil, "module %s\n\ngo 1.26.0\n", sockaddrModule)
-	return writeFile(filepath.Join(dir, filepath.FromSlash(sockaddrDir), "go.mod"), mod)
+	return writeFile(filepath.Join(dir, filepath.FromSlash(sockaddrDir), "go.mod"), []byte(sockaddrMod))
 }
 
 func writeFile(name string, data []byte) error {

@@ -159,7 +159,10 @@ func (s *textWriter) compareViolations(a, b *scenario.Result) {
 			}
 			s.painted(red, where+": "+OneLine(broken.Invariant))
 			s.line(fmt.Sprintf("  at %s%s, seed %d", clock(broken.AtS), repeatNote(broken.Count), r.Seed))
-			s.detail(broken, r.Replay)
+			s.detail(broken)
+			if r.Replay != "" {
+				s.line("  replay: " + OneLine(r.Replay))
+			}
 		}
 	}
 	list("broken in A only", a, b, false)

@@ -36,7 +36,7 @@ func TestCompareMarks(t *testing.T) {
 		{"slower", func(r *scenario.Result) { r.Ratio *= 0.8 }, "virtual/wall", true},
 		{"faster", func(r *scenario.Result) { r.Ratio *= 3 }, "virtual/wall", false},
 		{"lost calls", func(r *scenario.Result) { r.Summary.Availability -= 0.01 }, "failed calls", true},
-		{"from none", func(r *scenario.Result) { r.Summary.MovedRequired = r.Summary.MovedPartitions - 4000 }, "needless moves", true},
+		{"from none", func(r *scenario.Result) { r.Summary.MovedRequired = r.Summary.MovedNet - 4000 }, "needless moves", true},
 		{"no crash any more", func(r *scenario.Result) { r.Summary.DetectionS = nil }, "detection time", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -18,9 +18,9 @@ func ExampleText() {
 	lines := strings.Split(strings.TrimSpace(b.String()), "\n")
 	fmt.Println(lines[0])
 	fmt.Println(lines[2])
-	fmt.Println(lines[len(lines)-1])
+	fmt.Println(lines[4])
 	// Output:
+	// PASS: 1 invariant held
 	// steady
 	// seed 7, 3 nodes, 60.0 s virtual in 500 ms wall (120×)
-	// the one invariant held (checked 12,044 times)
 }

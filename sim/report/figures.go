@@ -41,38 +41,46 @@ func figures(r *scenario.Result) []figure {
 	calls := float64(s.Calls)
 	failed := (1 - s.Availability) * calls
 	noSuccess := s.Calls == 0 || s.Calls == uint64(failed+0.5) // no call was answered
+	callsNote := count(failed) + " failed"
+	if s.Abandoned > 0 {
+		callsNote += "; not counted: " + count(float64(s.Abandoned)) + " whose caller was down, paused or slow"
+	}
 	all := []figure{
 		{name: "first agreement", value: s.JoinS, unit: seconds, better: less, note: "from the start until all nodes had one table"},
 	}
 	all = append(all, spread("detection time", s.DetectionS, "from a crash until no live node lists the dead one", "crash", "crashes")...)
-	all = append(all, spread("first to detect", s.FirstDetectionS, "until the first node does not", "crash", "crashes")...)
+	all = append(all, spread("first to detect", s.FirstDetectionS, "from a crash until the first node drops the dead one", "crash", "crashes")...)
 	all = append(all, figure{
 		name: "false positives", value: float64(s.FalsePositives), unit: count, better: less,
 		note: "live, reachable members taken for dead",
 	})
-	all = append(all, spread("convergence", s.ConvergenceS, "from the end of a fault until all agree", "fault", "faults")...)
+	all = append(all, spread("convergence", s.ConvergenceS, "from the end of a fault until all agree", "recovery", "recoveries")...)
 	all = append(all,
-		figure{name: "availability", value: s.Availability, none: s.Calls == 0, unit: percent, note: "calls that were answered"},
-		figure{name: "calls", value: calls, unit: count, note: count(failed) + " failed"},
+		figure{name: "availability", value: s.Availability, none: s.Calls == 0, unit: percent, note: "calls that succeeded"},
+		figure{name: "calls", value: calls, unit: count, note: callsNote},
 		figure{name: "failed calls", value: 1 - s.Availability, none: s.Calls == 0, unit: percentCeil, better: less, minor: true},
 		figure{name: "latency p50", value: s.P50Ms, none: noSuccess, unit: millis, better: less},
 		figure{name: "latency p99", value: s.P99Ms, none: noSuccess, unit: millis, better: less},
 		figure{name: "latency max", value: s.MaxMs, none: noSuccess, unit: millis, better: less},
 		figure{name: "failovers", value: float64(s.Failovers), unit: count, note: "calls served in an owner's place"},
+		figure{name: "keys with two owners", value: float64(s.SplitKeys), unit: count, better: less, note: "served by two nodes that both claimed them"},
 		figure{
 			name: "moved partitions", value: float64(s.MovedPartitions), unit: count, better: less,
-			note: fmt.Sprintf("%s had to move; %s of the key space", count(float64(s.MovedRequired)), plural(s.Partitions, "partition", "partitions")),
+			note: "changes of owner that the average node saw, among " + plural(s.Partitions, "partition", "partitions"),
 		},
-		figure{name: "needless moves", value: float64(s.MovedPartitions) - float64(s.MovedRequired), unit: count, better: less, minor: true},
-		figure{name: "table changes", value: float64(s.TableChanges), unit: count, note: "different tables that all agreed on"},
+		figure{
+			name: "needless moves", value: float64(s.MovedNet) - float64(s.MovedRequired), unit: count, better: less, minor: true,
+			note: "between the tables that all nodes agreed on, where " + count(float64(s.MovedRequired)) + " had to move",
+		},
+		figure{name: "agreed tables", value: float64(s.TableChanges), unit: count, minor: true, note: "new tables that all nodes agreed on"},
 		figure{
 			name: "gossip per node", value: s.GossipBytesPerNode, unit: bytesPerS, better: less,
 			note: "in " + perS(s.PacketsPerNode) + " packets",
 		},
 		figure{name: "packets per node", value: s.PacketsPerNode, unit: perS, better: less, minor: true},
 		figure{name: "calls' bytes per node", value: s.MeshBytesPerNode, unit: bytesPerS, better: less},
-		figure{name: "goroutines", value: float64(s.Goroutines), unit: count, better: less, note: "peak"},
-		figure{name: "heap", value: s.HeapMiB, unit: mebibytes, better: less, note: "at the end"},
+		figure{name: "goroutines", value: float64(s.Goroutines), unit: count, better: less, note: "peak, of the whole simulation"},
+		figure{name: "heap", value: s.HeapMiB, unit: mebibytes, better: less, note: "at the end, of the whole simulation"},
 		figure{name: "wall time", value: r.WallS, unit: seconds, minor: true},
 		figure{name: "virtual/wall", value: r.Ratio, unit: times, better: more, minor: true},
 	)
@@ -108,39 +116,28 @@ func codes(r *scenario.Result) (all []row) {
 	return all
 }
 
-// checks returns the total number of invariant checks, the number of invariants that held, and the
-// names of those that were never checked.
-func checks(r *scenario.Result) (total uint64, held int, never []string) {
+// verdict returns the first line of a report.
+func verdict(r *scenario.Result) string {
+	switch {
+	case r.IsTest && r.Held():
+		return "PASS: " + OneLine(r.Scenario)
+	case r.IsTest:
+		return fmt.Sprintf("FAIL: %s, at %s of virtual time", OneLine(r.Scenario), clock(r.Broken[0].AtS))
+	}
+	var held, unchecked int
 	for _, c := range r.Checked {
-		total += c.Times
 		if c.Times == 0 {
-			never = append(never, c.Invariant)
+			unchecked++
 		} else if !r.Violated(c.Invariant) {
 			held++
 		}
 	}
-	return total, held, never
-}
-
-// allHeld reports whether every invariant was checked and none was violated.
-func allHeld(r *scenario.Result) bool {
-	_, held, _ := checks(r)
-	return r.Held() && held > 0 && held == len(r.Checked)
-}
-
-func verdict(r *scenario.Result) string {
-	total, held, never := checks(r)
-	checked := fmt.Sprintf("checked %s", plural(total, "time", "times"))
-	switch {
-	case !r.Held():
-		return fmt.Sprintf("%s broken, %s held (%s)", plural(len(r.Broken), "invariant", "invariants"), count(float64(held)), checked)
-	case len(r.Checked) == 0:
-		return "no invariant was checked"
-	case len(never) > 0:
-		return fmt.Sprintf("all %s held that this run could check (%s); nothing to check for: %s",
-			plural(held, "invariant", "invariants"), checked, list(never, 20))
-	case held == 1:
-		return fmt.Sprintf("the one invariant held (%s)", checked)
+	text := fmt.Sprintf("PASS: %s held", plural(held, "invariant", "invariants"))
+	if !r.Held() {
+		text = fmt.Sprintf("FAIL: %s broken, %d held", plural(len(r.Broken), "invariant", "invariants"), held)
 	}
-	return fmt.Sprintf("all %d invariants held (%s)", held, checked)
+	if unchecked > 0 {
+		text += fmt.Sprintf(" (%d did not apply)", unchecked)
+	}
+	return text
 }

@@ -30,20 +30,20 @@ const maxRows = 200
 type page struct {
 	*scenario.Result
 
-	Style    template.CSS // our own, so it is not escaped
-	Verdict  string
-	AllHeld  bool // every invariant was checked and held
-	Run      string
-	Tiles    []row
-	Plots    []*plot
-	Timeline *timeline
-	Faults   []row
-	Rest     int // number of faults that are not listed
-	Checks   []invariant
-	Figures  []row
-	Codes    []row
-	Samples  [][]string
-	Every    int // number of samples for each row of Samples
+	Style     template.CSS // our own, so it is not escaped
+	Verdict   string
+	Run       string
+	Tiles     []row
+	Plots     []*plot
+	Timeline  *timeline
+	NodeLanes *nodeLanes // nil unless it is a test
+	Faults    []row
+	Rest      int // number of faults that are not listed
+	Checks    []invariant
+	Figures   []row
+	Codes     []row
+	Samples   [][]string
+	Every     int // number of samples for each row of Samples
 }
 
 // row is a line of a table, or a headline figure at the top of the page.
@@ -84,15 +84,19 @@ func sanitizeRune(r rune) rune {
 
 func newPage(r *scenario.Result) *page {
 	f := newFrame(r)
-	p := &page{
-		AllHeld: allHeld(r),
-		Result:  r, Style: template.CSS(pageCSS), Verdict: verdict(r), Run: runLine(r),
-		Tiles: tiles(r), Plots: plots(f, r), Timeline: f.timeline(r), Checks: invariants(r), Codes: codes(r),
-	}
+	p := &page{Result: r, Style: template.CSS(pageCSS), Verdict: verdict(r), Run: runLine(r), NodeLanes: f.nodeLanes(r)}
 	for _, fault := range r.Faults[:min(len(r.Faults), maxRows)] {
 		p.Faults = append(p.Faults, row{faultTime(fault), fault.Do, faultDetail(fault, 12)})
 	}
 	p.Rest = len(r.Faults) - len(p.Faults)
+	if r.IsTest {
+		return p
+	}
+	p.Tiles = tiles(r)
+	p.Plots = plots(f, r)
+	p.Timeline = f.timeline(r)
+	p.Checks = invariants(r)
+	p.Codes = codes(r)
 	for _, f := range figures(r) {
 		p.Figures = append(p.Figures, row{f.name, f.text(), f.note})
 	}
@@ -106,7 +110,7 @@ func tiles(r *scenario.Result) []row {
 	var out []row
 	for _, name := range []string{
 		"availability", "detection time", "convergence", "false positives",
-		"latency p50", "latency p99", "latency max", "moved partitions", "gossip per node", "virtual/wall",
+		"latency p50", "latency p99", "keys with two owners", "moved partitions", "gossip per node", "virtual/wall",
 	} {
 		f := all[slices.IndexFunc(all, func(f figure) bool { return f.name == name })]
 		if f.name == "virtual/wall" {
@@ -131,7 +135,7 @@ func invariants(r *scenario.Result) []invariant {
 	for _, c := range r.Checked {
 		i := invariant{Name: c.Invariant, Meaning: c.Meaning, Times: count(float64(c.Times)), State: "held"}
 		if c.Times == 0 {
-			i.State = "never looked at"
+			i.State = "did not apply"
 		}
 		if b, ok := broken[c.Invariant]; ok {
 			i.State = "broken at " + clock(b.AtS)

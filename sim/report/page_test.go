@@ -137,7 +137,7 @@ func TestHTMLBroken(t *testing.T) {
 	if !strings.Contains(page, "<td><b>expect availability ≥ 99%</b></td><td>broken at 120.0 s</td>") {
 		t.Error("an expectation that broke is not among the invariants")
 	}
-	if page := html(t, splitBrain()); !strings.Contains(page, "all 7 invariants held (checked 64,701 times)") || strings.Contains(page, "verdict broken") {
+	if page := html(t, splitBrain()); !strings.Contains(page, "7 invariants held") || strings.Contains(page, "verdict broken") {
 		t.Error("a run that held does not say so")
 	}
 }

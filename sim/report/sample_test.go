@@ -52,7 +52,7 @@ func splitBrain() *scenario.Result {
 			ByCode: map[string]int{"OK": 0, "Unavailable": 0, "DeadlineExceeded": 37},
 			P50Ms:  0.61, P99Ms: 8.72, MaxMs: 2011.4, Failovers: 214,
 		},
-		TableStats: scenario.TableStats{MovedPartitions: 23144, MovedRequired: 19861, TableChanges: 5, Partitions: 16384},
+		TableStats: scenario.TableStats{MovedPartitions: 23144, MovedNet: 23144, MovedRequired: 19861, TableChanges: 5, Partitions: 16384},
 		LoadStats: scenario.LoadStats{
 			GossipBytesPerNode: 2104.6, PacketsPerNode: 14.2, MeshBytesPerNode: 30412, Goroutines: 412, HeapMiB: 61.3,
 		},

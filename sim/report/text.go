@@ -26,11 +26,22 @@ const (
 // minimum is 40. The text is plain unless Coloured is given. It returns only write errors.
 func Text(w io.Writer, r *scenario.Result, columns int, styles ...Style) error {
 	s := newTextWriter(columns, styles)
-	s.header(r)
-	s.figures(r)
-	s.codes(r)
+	s.verdict(r)
+	if r.IsTest {
+		s.wrapped("", runLine(r))
+	} else {
+		s.header(r)
+		s.figures(r)
+		s.codes(r)
+	}
 	s.faults(r)
-	s.invariants(r)
+	if !r.Held() {
+		s.lanes(r)
+	}
+	if r.Replay != "" {
+		s.line("")
+		s.line("replay: " + OneLine(r.Replay))
+	}
 	return s.writeTo(w)
 }
 
@@ -127,38 +138,37 @@ func (s *textWriter) faults(r *scenario.Result) {
 // faultDetail lists up to the given number of affected nodes, followed by the fault's parameters.
 func faultDetail(f scenario.FaultRecord, nodes int) string {
 	text := list(f.Nodes, nodes)
+	if len(f.To) > 0 {
+		text += " | " + list(f.To, nodes)
+	}
 	if text != "" && f.Detail != "" {
 		text += ": "
 	}
 	return text + f.Detail
 }
 
-func (s *textWriter) invariants(r *scenario.Result) {
-	s.line("")
+func (s *textWriter) verdict(r *scenario.Result) {
 	if r.Held() {
-		if allHeld(r) {
-			s.painted(green, verdict(r))
-		} else {
-			s.wrapped("", verdict(r))
-		}
-		return
+		s.painted(green, verdict(r))
+	} else {
+		s.painted(red, verdict(r))
 	}
 	for _, b := range r.Broken {
+		if r.IsTest {
+			s.assertion(b.Detail)
+			continue
+		}
 		s.painted(red, "BROKEN "+OneLine(b.Invariant))
 		s.line(fmt.Sprintf("  at %s of virtual time%s, seed %d", clock(b.AtS), repeatNote(b.Count), r.Seed))
-		s.detail(b, r.Replay)
+		s.detail(b)
 	}
 	s.line("")
-	s.wrapped("", verdict(r))
 }
 
-// detail writes the description of a violation and the command that replays it, unless empty.
-func (s *textWriter) detail(b scenario.Violation, replay string) {
+// detail writes the description of a violation, unless it is empty.
+func (s *textWriter) detail(b scenario.Violation) {
 	if text := OneLine(b.Detail); text != "" {
 		s.wrapped("  ", text)
-	}
-	if replay != "" {
-		s.line("  replay: " + OneLine(replay))
 	}
 }
 

@@ -48,10 +48,7 @@ func TestTextUnchecked(t *testing.T) {
 	r := splitBrain()
 	r.Checked[0].Times = 0
 	got := text(t, r, 200)
-	if want := "all 6 invariants held that this run could check"; !strings.Contains(got, want) {
-		t.Errorf("the verdict lacks %q:\n%s", want, got)
-	}
-	if want := "nothing to check for: " + r.Checked[0].Invariant; !strings.Contains(got, want) {
+	if want := "PASS: 6 invariants held (1 did not apply)"; !strings.HasPrefix(got, want) {
 		t.Errorf("the verdict lacks %q:\n%s", want, got)
 	}
 }

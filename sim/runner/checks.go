@@ -14,7 +14,6 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/sim"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
@@ -196,17 +195,6 @@ func (r *run) seeds(i int, cfg *node.Config) {
 		r.cluster.SetDNS(seedName, time.Millisecond, all...)
 		cfg.Seeds = []string{seedName + ":7101"}
 		cfg.Join.Bootstrap = false
-	}
-}
-
-// addNode starts a new node, even if it has to wait for the others to restart.
-func (r *run) addNode() {
-	i, err := r.cluster.Add()
-	if errors.Is(err, sim.ErrDown) {
-		err = r.cluster.Boot(i)
-	}
-	if err != nil {
-		r.check.fail(invAlive, "a new node cannot start: %v", err)
 	}
 }
 

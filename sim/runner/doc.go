@@ -4,8 +4,8 @@
 //	s, err := scenario.Shipped("split-brain")
 //	res, err := runner.Run(s, runner.Options{})
 //
-// To add a kind of fault, add it to kindOf and template.yaml in package scenario, and to run.apply
-// in this package.
+// To add a kind of fault, add it to faultKinds and template.yaml in package scenario, and to package
+// sim/internal/inject. If it needs the scenario's own workload, add it to run.apply instead.
 //
 // # Concurrency
 //

@@ -102,7 +102,7 @@ func (r *run) initStore() {
 func (r *run) applyMistake(i int, do string) (undo func()) {
 	e := r.work.entities
 	restart := func(change func()) {
-		r.restart(i, func(i int) error {
+		r.injector.Restart(i, func(i int) error {
 			change()
 			return r.cluster.Boot(i)
 		})

@@ -73,7 +73,7 @@ func (r *run) changePlacement(ctx context.Context, ev *scenario.Event) {
 				if len(ev.To) == 0 {
 					_, _ = exchangePlacement.Gather(ctx, n, plan)
 				}
-				for _, name := range r.names(ev.To) {
+				for _, name := range scenario.NodeNames(ev.To) {
 					_, _ = exchangePlacement.Call(ctx, n, plan, rpc.Peer(name))
 				}
 			}
@@ -98,7 +98,7 @@ func (r *run) randomPlan(n *node.Node, service string, rnd *rand.Rand) *placemen
 
 // onServicesConverged runs while all live nodes have the tables and records of n. It checks that each table
 // follows from its members, their true versions and the records, and counts the moves that records have caused.
-func (t *tables) onServicesConverged(n *node.Node, live int) {
+func (t *tables) onServicesConverged(n *node.Node) {
 	records, digest := t.run.control.Placement(n)
 	if digest == t.digest {
 		return
@@ -126,7 +126,7 @@ func (t *tables) onServicesConverged(n *node.Node, live int) {
 		wrong, _ := now.Diff(hashed.WithPlan(records.Get(placement.KindPlan, id).Plan.Router(canaries, rollout.Percent)))
 		t.run.check.check(invMoves, len(wrong) == 0, "the table of %s differs from its plan and rollout in %d partitions", s.name, len(wrong))
 		if moves, _ := now.Diff(old); len(moves) > 0 && old.WithPlan(router.Plan{}).Fingerprint() == hashed.Fingerprint() {
-			t.count(len(moves), len(moves), len(moves)*live)
+			t.count(len(moves), len(moves), len(moves))
 		}
 	}
 }

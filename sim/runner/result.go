@@ -58,10 +58,10 @@ func (r *run) checkExpectations(sum *scenario.Summary) {
 		r.check.check(invExpect, sum.FalsePositives <= *e.FalsePositives, "false-positives: %d; want at most %d", sum.FalsePositives, *e.FalsePositives)
 	}
 	if e.P99 > 0 {
-		r.check.check(invExpect, sum.P99Ms <= float64(e.P99.D().Milliseconds()), "p99: %.1f ms; want at most %v", sum.P99Ms, e.P99)
+		r.check.check(invExpect, sum.P99Ms <= 1000*e.P99.D().Seconds(), "p99: %.1f ms; want at most %v", sum.P99Ms, e.P99)
 	}
 	if e.Moved > 0 && sum.MovedRequired > 0 {
-		moved := float64(sum.MovedPartitions) / float64(sum.MovedRequired)
+		moved := float64(sum.MovedNet) / float64(sum.MovedRequired)
 		r.check.check(invExpect, moved <= e.Moved, "moved: %.2f times the required partitions; want at most %v", moved, e.Moved)
 	}
 	if e.Converge > 0 && sum.ConvergenceS != nil {
@@ -79,7 +79,7 @@ func (r *run) result() *scenario.Result {
 		Summary: sum, Series: r.sampler.series, Load: r.work.load,
 	}
 	res.Go = fmt.Sprintf("%s %s/%s", runtime.Version(), runtime.GOOS, runtime.GOARCH)
-	res.Replay = fmt.Sprintf("meshnode sim %s --nodes %d --seed %d", res.Scenario, res.Nodes, res.Seed)
+	res.Replay = fmt.Sprintf("meshnode sim %s --nodes %d --seed %d --exact", res.Scenario, res.Nodes, res.Seed)
 	r.mu.Lock()
 	res.Faults = append([]scenario.FaultRecord{}, r.faults...) // [] instead of null in JSON
 	r.mu.Unlock()
@@ -109,10 +109,14 @@ func (r *run) summary() scenario.Summary {
 		},
 		CallStats: scenario.CallStats{
 			Availability: 1, Calls: uint64(w.total.completed), ByCode: w.byCode, Failovers: w.failovers,
+			Abandoned: w.abandoned, SplitKeys: r.splits.count(),
 			P50Ms: quantile(w.total.millis, 0.5), P99Ms: quantile(w.total.millis, 0.99), MaxMs: quantile(w.total.millis, 1),
 		},
-		TableStats: scenario.TableStats{MovedPartitions: t.moved, MovedRequired: t.required, TableChanges: t.changes},
+		TableStats: scenario.TableStats{MovedNet: t.moved, MovedRequired: t.required, TableChanges: t.changes},
 		LoadStats:  scenario.LoadStats{Goroutines: s.goroutines, HeapMiB: float64(s.heap) / (1 << 20)},
+	}
+	for _, moved := range s.series.Moved {
+		sum.MovedPartitions += uint64(moved)
 	}
 	if w.total.completed > 0 {
 		sum.Availability = 1 - float64(w.total.failed)/float64(w.total.completed)

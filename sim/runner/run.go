@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/sim/internal/inject"
 	"github.com/meshnode/meshnode/sim/internal/promises"
 	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/sim/simtime"
@@ -73,6 +74,7 @@ type run struct {
 	shop     *shopCluster       // nil without Workload.Shop
 	promises *promises.Workload // nil without Workload.Mesh
 	tables   *tables
+	splits   *splitKeys
 	sampler  *sampler
 	book     *addressBook
 	abort    context.CancelFunc // cancels the script
@@ -86,15 +88,15 @@ type run struct {
 
 	damping dampingDeadline
 
-	processes  processes
-	faultTasks sync.WaitGroup // goroutines that revert faults or run extra nodes
+	injector   *inject.Injector
+	faultTasks sync.WaitGroup // goroutines that run operations or extra nodes
 }
 
 // execute runs a scenario. The caller must already be in virtual time.
 func execute(s *scenario.Scenario, plan scenario.Plan, opts *Options) (*scenario.Result, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	r := &run{scenario: s, plan: plan, opts: opts, began: time.Now(), abort: cancel, processes: processes{active: map[int][]*scenario.Event{}}}
+	r := &run{scenario: s, plan: plan, opts: opts, began: time.Now(), abort: cancel}
 	r.trace, r.book = newTrace(opts.Trace), newAddressBook(s)
 	r.check = &checker{start: r.began, times: map[string]uint64{}, first: r.onViolation}
 	r.truth = newGroundTruth(r.began, hasDegradedLinks(s))
@@ -110,6 +112,8 @@ func execute(s *scenario.Scenario, plan scenario.Plan, opts *Options) (*scenario
 	}
 	r.cluster = cluster
 	r.control = sim.NewControl(cluster, r.tables.onView)
+	r.injector = r.control.Injector(r)
+	r.splits = newSplitKeys(cluster)
 	r.sampler = newSampler(r)
 	if s.Workload.Mesh {
 		r.promises = promises.New(promises.Config{Scenario: s, Plan: plan, Cluster: cluster, Control: r.control, Check: r.check.check, Done: r.work.recordRequest})
@@ -123,10 +127,8 @@ func execute(s *scenario.Scenario, plan scenario.Plan, opts *Options) (*scenario
 
 func (r *run) config() sim.Config {
 	s := r.scenario
-	link := sim.DefaultLink()
-	s.Link.Apply(&link)
 	return sim.Config{
-		Nodes: s.Nodes + s.Workload.Clients, Seed: s.Seed, Profile: s.Profile, Link: link, Zones: s.Zones,
+		Nodes: s.Nodes + s.Workload.Clients, Seed: s.Seed, Profile: s.Profile, Link: sim.Control{}.LinkOf(&s.Link), Zones: s.Zones,
 		Table: router.Params{Partitions: s.Partitions}, Stagger: s.Stagger.D(), Seeds: cmp.Or(s.Seeds, defaultSeeds),
 		Setup: r.work.serve, Logger: r.opts.Logger, Trace: r.trace.network,
 		Node: func(i int, cfg *node.Config) {
@@ -169,7 +171,7 @@ const joinTimeout = 10 * time.Minute
 func (r *run) play(ctx context.Context) error {
 	r.truth.begin(nil, true, false, time.Now()) // joining
 	for _, l := range r.plan.Links {
-		r.changeLinks(l.Nodes, l.To, l.Fault.OneWay, l.Fault.Link.Apply)
+		r.injector.Apply(&l)
 	}
 	stopSampling := pause.Every(r.sampler.step, r.sampler.sample)
 	defer stopSampling()
@@ -177,6 +179,7 @@ func (r *run) play(ctx context.Context) error {
 		return err
 	}
 	r.joinS = r.now().Seconds()
+	r.tables.beginCounting()
 	if r.work.entities != nil {
 		r.work.entities.populate()
 	}
@@ -197,7 +200,7 @@ func (r *run) play(ctx context.Context) error {
 		defer cancel()
 		callers.Go(func() { r.promises.Run(script) })
 	}
-	r.playScript(ctx)
+	inject.Play(ctx, r.plan.Events, func(ev *scenario.Event) func() { return r.begin(ctx, ev) })
 	_ = pause.For(ctx, time.Until(r.start.Add(r.scenario.Duration.D())))
 	r.faultTasks.Wait()
 	if r.shop != nil {

@@ -67,6 +67,9 @@ func (s *sampler) sample() {
 	now := time.Now()
 	s.run.reapReplaced()
 	l := s.takeSnapshot(now)
+	for _, service := range s.run.work.services {
+		s.run.splits.sample(service.name)
+	}
 	s.recordDetections(now)
 	s.checkConvergence(&l, now)
 	s.checkNoResurrection(now)
@@ -151,7 +154,7 @@ func (s *sampler) checkConvergence(l *snapshot, now time.Time) {
 	agreed := len(l.tables) == 1 && len(l.digests) == 1 && l.missing == "" && l.notReady == ""
 	if agreed && l.last.Len() > 0 {
 		s.run.tables.onConverged(l.last)
-		s.run.tables.onServicesConverged(l.lastNode, l.live)
+		s.run.tables.onServicesConverged(l.lastNode)
 		s.agreedAt = now
 	}
 	since, quiet := s.run.truth.quietSince()
@@ -159,7 +162,7 @@ func (s *sampler) checkConvergence(l *snapshot, now time.Time) {
 		return
 	}
 	if agreed {
-		if s.markConverged(since) {
+		if s.markConverged(since) && s.run.truth.hadFault() {
 			s.converged = append(s.converged, now.Sub(since).Seconds())
 			s.run.checkHeal(now.Sub(since), true)
 		}
@@ -239,7 +242,7 @@ func (s *sampler) append(l *snapshot) {
 	x.P50Ms = append(x.P50Ms, quantile(t.millis, 0.5))
 	x.P99Ms = append(x.P99Ms, quantile(t.millis, 0.99))
 	x.MaxMs = append(x.MaxMs, quantile(t.millis, 1))
-	x.Moved = append(x.Moved, s.run.tables.takeMoved(l.live))
+	x.Moved = append(x.Moved, s.run.tables.takeMoved())
 	x.GossipPerSec = append(x.GossipPerSec, l.gossip)
 }
 

@@ -98,7 +98,7 @@ func (c *shopCluster) servers() []int {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.releases)), func(i int) bool { return i >= c.run.cluster.Len() })
 }
 
-func (c *shopCluster) Servers() []string { return c.run.names(c.servers()) }
+func (c *shopCluster) Servers() []string { return scenario.NodeNames(c.servers()) }
 
 func (c *shopCluster) Gateway(pick int) *node.Node {
 	r := c.run
@@ -126,7 +126,7 @@ func (c *shopCluster) Deploy(ctx context.Context, name string, release shop.Rele
 func (c *shopCluster) Add(release shop.Release) (name string, remove func()) {
 	i := c.run.cluster.Len()
 	c.install(i, release)
-	c.run.addNode()
+	c.run.injector.Apply(&scenario.Event{Do: "add"})
 	return c.run.cluster.Member(i).Name, func() {
 		c.stop(&scenario.Event{Do: "stop", Nodes: []int{i}})
 		c.mu.Lock()
@@ -138,6 +138,6 @@ func (c *shopCluster) Add(release shop.Release) (name string, remove func()) {
 // stop stops a node gracefully, and starts it again at once unless ev is permanent.
 func (c *shopCluster) stop(ev *scenario.Event) {
 	c.run.truth.begin(ev.Nodes, true, true, time.Now())
-	c.run.stopNodes(ev)()
+	c.run.injector.Apply(ev)()
 	c.run.truth.end(ev.Nodes, true, time.Now())
 }

@@ -25,8 +25,9 @@ type tables struct {
 	changes        int
 	moved          uint64
 	required       uint64
-	seen           int // partitions moved in the tables of all nodes since the last sample, summed
-	interval       int // partitions moved between agreed tables since the last sample
+	// sampled has the table of each followed node at the last sample. It is nil until the nodes have joined.
+	sampled map[int]*router.Table
+	planned int // partitions that plans and rollouts have moved since the last sample
 }
 
 type nodeService struct {
@@ -72,32 +73,52 @@ func (t *tables) onView(i int, old, next *router.Table) {
 	if next.Len() <= old.Len() {
 		t.countFalsePositives(i, old, next)
 	}
-	if t.run.cluster.Len() > maxPerNodeMoves || old.Len() == 0 {
-		return
-	}
-	if moves, err := next.Diff(old); err == nil {
-		t.mu.Lock()
-		t.seen += len(moves)
-		t.mu.Unlock()
-	}
 }
 
-// maxPerNodeMoves is the largest cluster in which moves are counted in each node's table. In larger
-// clusters, only moves between converged tables are counted.
-const maxPerNodeMoves = 24
+// maxFollowed is the largest cluster in which the moves in each node's table are counted. In a larger one, computing all
+// those tables would take most of the run, so the first ready node stands for all.
+const maxFollowed = 24
 
-// takeMoved returns the number of partitions moved since its last call: the average over the nodes'
-// tables or, above maxPerNodeMoves nodes, the number between converged tables.
-func (t *tables) takeMoved(live int) int {
+// beginCounting excludes the moves of the start.
+func (t *tables) beginCounting() {
+	t.mu.Lock()
+	t.sampled = map[int]*router.Table{}
+	t.mu.Unlock()
+	t.takeMoved()
+}
+
+// takeMoved returns how many partitions have changed their owner since its last call, in the average node's table.
+func (t *tables) takeMoved() int {
+	c := t.run.cluster
+	current := map[int]*router.Table{}
+	for i := range c.Len() {
+		if ready, _ := t.run.control.Ready(i); ready {
+			if n := c.Node(i); n != nil && !c.Member(i).Paused() {
+				current[i] = n.ClusterTable()
+			}
+		}
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	seen := t.seen
-	agreed := t.interval
-	t.seen, t.interval = 0, 0
-	if t.run.cluster.Len() > maxPerNodeMoves {
-		return agreed
+	if t.sampled == nil {
+		return 0
 	}
-	return seen / max(live, 1)
+	var moved, followed int
+	for i := 0; i < c.Len() && (followed == 0 || c.Len() <= maxFollowed); i++ {
+		old, now := t.sampled[i], current[i]
+		if old == nil || now == nil {
+			continue
+		}
+		followed++
+		if old != now {
+			moves, _ := now.Diff(old) // All tables have the same partitions.
+			moved += len(moves)
+		}
+	}
+	moved = moved/max(followed, 1) + t.planned
+	t.sampled = current
+	t.planned = 0
+	return moved
 }
 
 // countFalsePositives counts the members that node i has removed from its table without cause.
@@ -272,15 +293,14 @@ func (t *tables) onConverged(now *router.Table) {
 		len(moves), required, old.Len(), now.Len())
 }
 
-// count records a change between two agreed tables. unseen are its moves, on all nodes, that onView misses.
-func (t *tables) count(moved, required, unseen int) {
+// count records a change between two agreed tables. planned are its moves that the cluster's table does not show.
+func (t *tables) count(moved, required, planned int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.changes++
 	t.moved += uint64(moved)
 	t.required += uint64(required)
-	t.interval += moved
-	t.seen += unseen
+	t.planned += planned
 }
 
 // checkDeterministic checks that the converged table equals one built from scratch from its

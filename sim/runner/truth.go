@@ -14,6 +14,7 @@ import (
 type groundTruth struct {
 	mu            sync.Mutex
 	active        int
+	begun         int // faults so far, of which the first stands for the start of the nodes
 	lastChange    time.Time
 	links         bool          // whether the last change reverted a link fault
 	degradedLinks bool          // whether the links are permanently degraded
@@ -55,6 +56,7 @@ func (t *groundTruth) hostLocked(i int) *host {
 func (t *groundTruth) begin(nodes []int, lasting, onProcess bool, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.begun++
 	if lasting {
 		t.active++
 	}
@@ -160,6 +162,12 @@ func (t *groundTruth) changeLocked(i int, now time.Time) *host {
 	h.lastFault = now
 	h.lastHalt = now
 	return h
+}
+
+func (t *groundTruth) hadFault() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.begun > 1
 }
 
 // quietSince returns the time since which no fault has been active. ok is false while one is.

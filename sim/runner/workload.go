@@ -49,6 +49,7 @@ type workload struct {
 	total     tally
 	inFlight  int
 	failovers uint64
+	abandoned int
 
 	calls sync.WaitGroup
 }
@@ -130,6 +131,7 @@ func (w *workload) countLoad(name string) {
 func (w *workload) execute(ctx context.Context, i int, n *node.Node, req *workRequest, writes bool) {
 	info, _ := rpc.InfoFrom(ctx)
 	w.run.checkOwner(i, n, info, req.Key)
+	w.run.splits.served(i, info)
 	if info.Failover {
 		w.mu.Lock()
 		w.failovers++
@@ -286,11 +288,8 @@ func (w *workload) recordAbandoned() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.inFlight--
-	w.byCode[callerGone]++
+	w.abandoned++
 }
-
-// callerGone is the status code under which recordAbandoned counts calls.
-const callerGone = "CallerGone"
 
 // take returns the tally since its last call and starts a new one.
 func (w *workload) take() tally {

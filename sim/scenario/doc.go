@@ -6,7 +6,8 @@
 //	res, err := runner.Run(s, runner.Options{})
 //
 // [Template] documents every setting, and docs/reference/scenarios.md explains the invariants. [Shrink]
-// minimizes a scenario that violates one.
+// minimizes a scenario that violates one. A [Schedule] is the timeline of a Go test, which shares the
+// generator and the shrinker.
 //
 // This package is unstable: it serves the command meshnode sim, and any minor version may change
 // it.

@@ -10,10 +10,20 @@ import (
 	"github.com/goccy/go-yaml"
 )
 
-// Nodes selects nodes: numbers and ranges ("3", "0-4"), "first", "last", parts of all ("1/3", the
+// Nodes selects nodes: numbers, names and ranges ("3", "n003", "0-4"), "first", "last", parts of all ("1/3", the
 // last third), "zone:a", "random:2" (drawn from the seed), "all", or a list of these. A scenario
 // that uses parts works with any number of nodes.
 type Nodes []string
+
+// NodeName returns the name of the node with an index.
+func NodeName(index int) string { return fmt.Sprintf("n%03d", index) }
+
+func NodeNames(indices []int) (names []string) {
+	for _, i := range indices {
+		names = append(names, NodeName(i))
+	}
+	return names
+}
 
 // UnmarshalYAML reads a scalar or a list.
 func (n *Nodes) UnmarshalYAML(text []byte) error {
@@ -28,7 +38,7 @@ func (n *Nodes) UnmarshalYAML(text []byte) error {
 	*n = nil
 	for _, one := range list {
 		word := strings.TrimSpace(fmt.Sprint(one))
-		if _, err := pick(word, 1<<16, nil, nil); err != nil {
+		if _, err := pick(word, 1<<16, 1<<16, nil, nil); err != nil {
 			return err
 		}
 		*n = append(*n, word)
@@ -55,11 +65,12 @@ func quoted(word string) string {
 	return strconv.Quote(word)
 }
 
-// resolve returns the indices that n selects among count nodes, in ascending order.
-func (n Nodes) resolve(count int, zoneOf func(int) string, rnd *rand.Rand) ([]int, error) {
+// resolve returns the indices that n selects among count nodes, in ascending order. A number or a name may also
+// select a client or an added node, below existing.
+func (n Nodes) resolve(count, existing int, zoneOf func(int) string, rnd *rand.Rand) ([]int, error) {
 	var all []int
 	for _, word := range n {
-		some, err := pick(word, count, zoneOf, rnd)
+		some, err := pick(word, count, existing, zoneOf, rnd)
 		if err != nil {
 			return nil, err
 		}
@@ -71,7 +82,7 @@ func (n Nodes) resolve(count int, zoneOf func(int) string, rnd *rand.Rand) ([]in
 
 // pick returns the indices that one selector matches. If zoneOf or rnd is nil, zone: or random:
 // selectors respectively are only checked and match nothing.
-func pick(word string, count int, zoneOf func(int) string, rnd *rand.Rand) ([]int, error) {
+func pick(word string, count, existing int, zoneOf func(int) string, rnd *rand.Rand) ([]int, error) {
 	kind, arg, _ := strings.Cut(word, ":")
 	switch {
 	case word == "all":
@@ -109,7 +120,7 @@ func pick(word string, count int, zoneOf func(int) string, rnd *rand.Rand) ([]in
 		}
 		return span(count-max(1, count*a/b), count), nil
 	}
-	return pickRange(word, count)
+	return pickRange(word, existing)
 }
 
 func pickRange(word string, count int) ([]int, error) {
@@ -117,10 +128,10 @@ func pickRange(word string, count int) ([]int, error) {
 	if !ok {
 		to = from
 	}
-	a, err1 := strconv.Atoi(from)
-	b, err2 := strconv.Atoi(to)
+	a, err1 := strconv.Atoi(strings.TrimPrefix(from, "n"))
+	b, err2 := strconv.Atoi(strings.TrimPrefix(to, "n"))
 	if err1 != nil || err2 != nil || a < 0 || b < a {
-		return nil, fmt.Errorf(`%q names no nodes; want numbers, ranges (0-4), first, last, a part (1/3), zone:NAME, random:K or all`, word)
+		return nil, fmt.Errorf(`%q names no nodes; want numbers, names (n003), ranges (0-4), first, last, a part (1/3), zone:NAME, random:K or all`, word)
 	}
 	if b >= count {
 		return nil, fmt.Errorf("%q: there are %d nodes, 0 to %d", word, count, count-1)

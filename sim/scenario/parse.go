@@ -6,12 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/goccy/go-yaml"
 
-	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 // ErrScenario is wrapped by all errors about an invalid scenario. The message names the setting
@@ -24,45 +25,70 @@ const maxFile = 1 << 20
 // Parse reads and validates a scenario in YAML. Unknown fields, wrong types and out-of-range values
 // are errors that wrap ErrScenario.
 func Parse(r io.Reader) (*Scenario, error) {
+	s, err := read[Scenario](r)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrScenario, err)
+	}
+	return s, s.Validate()
+}
+
+// read decodes a file with one YAML document. Its error names the line.
+func read[T any](r io.Reader) (*T, error) {
 	text, err := io.ReadAll(io.LimitReader(r, maxFile+1))
 	if err != nil {
 		return nil, err
 	}
 	if len(text) > maxFile {
-		return nil, fmt.Errorf("%w: more than %d bytes", ErrScenario, maxFile)
+		return nil, fmt.Errorf("more than %d bytes", maxFile)
 	}
-	s := &Scenario{}
-	dec := yaml.NewDecoder(bytes.NewReader(text), yaml.Strict(), yaml.DisallowUnknownField())
-	if err := dec.Decode(s); err != nil {
-		if errors.Is(err, io.EOF) {
-			return nil, fmt.Errorf("%w: it is empty", ErrScenario)
-		}
-		return nil, fmt.Errorf("%w: %s", ErrScenario, withPosition(err, text))
+	value := new(T)
+	if err := decode(text, value); err != nil {
+		return nil, withPosition(err, text, func(changed []byte) error { return decode(changed, new(T)) })
 	}
-	if err := dec.Decode(&Scenario{}); !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("%w: more than one document", ErrScenario)
-	}
-	return s, s.Validate()
+	return value, nil
 }
 
-// withPosition formats a YAML error with its line number. Errors from this package's unmarshalers
-// have no position but quote the bad value, so it searches the file for that value.
-func withPosition(err error, file []byte) string {
-	text := yaml.FormatError(err, false, false)
-	var line, column int
-	if n, _ := fmt.Sscanf(text, "[%d:%d]", &line, &column); n == 2 {
-		_, what, _ := strings.Cut(text, "] ")
-		return fmt.Sprintf("line %d, column %d: %s", line, column, what)
+func decode(text []byte, into any) error {
+	dec := yaml.NewDecoder(bytes.NewReader(text), yaml.Strict(), yaml.DisallowUnknownField())
+	if err := dec.Decode(into); errors.Is(err, io.EOF) {
+		return errors.New("it is empty")
+	} else if err != nil {
+		return errors.New(yaml.FormatError(err, false, false))
 	}
-	if _, rest, ok := strings.Cut(text, `"`); ok {
-		value, _, _ := strings.Cut(rest, `"`)
-		for i, l := range strings.Split(string(file), "\n") {
-			if value != "" && strings.Contains(l, value) {
-				return fmt.Sprintf("line %d: %s", i+1, text)
-			}
+	if err := dec.Decode(new(any)); !errors.Is(err, io.EOF) {
+		return errors.New("more than one document")
+	}
+	return nil
+}
+
+// withPosition adds the line to an error of decode.
+//
+// The error of an unmarshaler has no position, but quotes the bad value. The same text may be valid elsewhere, as 5 is for
+// nodes but not for a duration. So each occurrence is marked in turn, until the error quotes the mark.
+func withPosition(err error, file []byte, decode func([]byte) error) error {
+	var line, column int
+	if n, _ := fmt.Sscanf(err.Error(), "[%d:%d]", &line, &column); n == 2 {
+		_, what, _ := strings.Cut(err.Error(), "] ")
+		return fmt.Errorf("line %d, column %d: %s", line, column, what)
+	}
+	parts := strings.SplitN(err.Error(), `"`, 3)
+	if len(parts) < 3 || parts[1] == "" {
+		return err
+	}
+	const mark = "x"
+	value := parts[1]
+	marked := parts[0] + `"` + value + mark + `"` + parts[2]
+	for end, tries := 0, maxFile/len(file); tries > 0; tries-- {
+		next := bytes.Index(file[end:], []byte(value))
+		if next < 0 {
+			break
+		}
+		end += next + len(value)
+		if again := decode(slices.Concat(file[:end], []byte(mark), file[end:])); again != nil && again.Error() == marked {
+			return fmt.Errorf("line %d: %w", 1+bytes.Count(file[:end], []byte("\n")), err)
 		}
 	}
-	return text
+	return err
 }
 
 // Write writes the scenario as YAML that Parse can read.
@@ -141,7 +167,7 @@ func (l *Link) check(where string) error {
 }
 
 // Apply copies the nonzero settings of l to a simulated link.
-func (l *Link) Apply(to *sim.Link) {
+func (l *Link) Apply(to *simnet.Link) {
 	to.Latency = cmp.Or(l.Latency, to.Latency)
 	to.Loss = cmp.Or(l.Loss, to.Loss)
 	to.Duplicate = cmp.Or(l.Duplicate, to.Duplicate)

@@ -93,14 +93,14 @@ func TestNodes(t *testing.T) {
 			t.Errorf("%s: %v", c.text, err)
 			continue
 		}
-		got, err := n.resolve(9, zone, nil)
+		got, err := n.resolve(9, 9, zone, nil)
 		if err != nil || !slices.Equal(got, c.want) {
 			t.Errorf("%s is %v, %v; want %v", c.text, got, err, c.want)
 		}
 	}
 	random := Nodes{"random:4"}
-	a, _ := random.resolve(9, zone, rand.New(rand.NewPCG(1, 1)))
-	b, _ := random.resolve(9, zone, rand.New(rand.NewPCG(1, 1)))
+	a, _ := random.resolve(9, 9, zone, rand.New(rand.NewPCG(1, 1)))
+	b, _ := random.resolve(9, 9, zone, rand.New(rand.NewPCG(1, 1)))
 	if len(a) != 4 || !slices.Equal(a, b) {
 		t.Errorf("random: %v and %v", a, b)
 	}

@@ -17,24 +17,35 @@ type faultKind struct {
 	nodes   bool // Fault.Nodes is required
 	lasting bool // Fault.For is allowed
 	durable bool // Workload.Durable is required
+	// builtin means that the fault needs the workload or the checks of a scenario, so a test's Schedule cannot have it.
+	builtin bool
 }
 
-func kindOf(name string) (k faultKind, ok bool) {
-	switch name {
-	case "crash", "power-off", "stop", "pause", "slow", "slow-disk", "isolate", "clock", "partition", "cut", "link":
-		return faultKind{nodes: true, lasting: true}, true
-	case "wrong-store", "new-disk":
-		return faultKind{nodes: true, lasting: true, durable: true}, true
-	case "lose-majority":
-		return faultKind{lasting: true, durable: true}, true
-	case "restart", "move", "impostor", "reset", "half-open", "plan", "rollout":
-		return faultKind{nodes: true}, true
-	case "add":
-		return faultKind{}, true
-	case "unreachable":
-		return faultKind{lasting: true}, true
+// faultKinds returns the kinds by their value of Fault.Do.
+func faultKinds() map[string]faultKind {
+	kinds := map[string]faultKind{}
+	add := func(kind faultKind, names ...string) {
+		for _, name := range names {
+			kinds[name] = kind
+		}
 	}
-	return faultKind{lasting: true}, IsShopEvent(name)
+	add(faultKind{nodes: true, lasting: true}, "crash", "power-off", "stop", "pause", "slow", "slow-disk", "isolate", "clock", "partition", "cut", "link")
+	add(faultKind{nodes: true}, "restart", "move", "reset", "half-open")
+	add(faultKind{}, "add")
+	add(faultKind{builtin: true, nodes: true, lasting: true, durable: true}, "wrong-store", "new-disk")
+	add(faultKind{builtin: true, lasting: true, durable: true}, "lose-majority")
+	add(faultKind{builtin: true, nodes: true}, "impostor", "plan", "rollout")
+	add(faultKind{builtin: true, lasting: true}, append(shopEvents(), "unreachable")...)
+	return kinds
+}
+
+// faultNames lists the kinds that the scenario can have, for an error.
+func (s *Scenario) faultNames() string {
+	kinds := faultKinds()
+	maps.DeleteFunc(kinds, func(name string, k faultKind) bool {
+		return k.builtin && s.ofTest || k.durable && !s.Workload.Durable || IsShopEvent(name) && s.Workload.Shop == 0
+	})
+	return strings.Join(slices.Sorted(maps.Keys(kinds)), ", ")
 }
 
 // Plan is a validated scenario with all node selectors resolved, ready for package runner.
@@ -57,11 +68,11 @@ func (s *Scenario) Plan() (p Plan, err error) {
 	}
 	for i, l := range s.Links {
 		rnd := rand.New(rand.NewPCG(s.Seed, ^uint64(i))) // the timeline uses the streams from 0 up
-		ev := Event{Do: "link", Fault: &Fault{Link: l.Link, OneWay: l.OneWay}}
-		if ev.Nodes, err = l.From.resolve(s.Nodes, s.zoneOf, rnd); err != nil {
+		ev := Event{Do: "link", Fault: &Fault{To: l.To, Link: l.Link, OneWay: l.OneWay}}
+		if ev.Nodes, err = l.From.resolve(s.Nodes, s.nodesBefore(0), s.zoneOf, rnd); err != nil {
 			return p, fmt.Errorf("%w: links: from: %w", ErrScenario, err)
 		}
-		if ev.To, err = l.To.resolve(s.Nodes, s.zoneOf, rnd); err != nil {
+		if ev.To, err = l.To.resolve(s.Nodes, s.nodesBefore(0), s.zoneOf, rnd); err != nil {
 			return p, fmt.Errorf("%w: links: to: %w", ErrScenario, err)
 		}
 		p.Links = append(p.Links, ev)
@@ -106,10 +117,10 @@ func (s *Scenario) events() ([]Event, error) {
 const maxEvents = 10_000
 
 func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
-	k, ok := kindOf(f.Do)
+	k, ok := faultKinds()[f.Do]
 	switch {
-	case !ok:
-		return nil, fmt.Errorf("unknown fault %q", f.Do)
+	case !ok, k.builtin && s.ofTest:
+		return nil, fmt.Errorf("unknown fault %q; want one of %s", f.Do, s.faultNames())
 	case k.nodes && len(f.Nodes) == 0:
 		return nil, fmt.Errorf("nodes: required")
 	case f.For != 0 && !k.lasting:
@@ -134,11 +145,11 @@ func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
 	if err := f.Link.check("link"); err != nil {
 		return nil, err
 	}
-	nodes, err := f.Nodes.resolve(s.Nodes, s.zoneOf, rnd)
+	nodes, err := f.Nodes.resolve(s.Nodes, s.nodesBefore(f.At), s.zoneOf, rnd)
 	if err != nil {
 		return nil, err
 	}
-	to, err := f.To.resolve(s.Nodes, s.zoneOf, rnd)
+	to, err := f.To.resolve(s.Nodes, s.nodesBefore(f.At), s.zoneOf, rnd)
 	if err != nil {
 		return nil, err
 	}
@@ -162,6 +173,22 @@ func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
 		}
 	}
 	return events, nil
+}
+
+// nodesBefore counts the nodes and clients that exist before a time of the script.
+func (s *Scenario) nodesBefore(at Duration) int {
+	count := s.Nodes + s.Workload.Clients
+	for _, f := range s.Timeline {
+		if f.Do != "add" || f.Count < 1 {
+			continue
+		}
+		for i := range min(max(f.Times, 1)*f.Count, maxEvents) {
+			if f.At+f.Every*Duration(i/f.Count)+f.Each*Duration(i%f.Count) < at {
+				count++
+			}
+		}
+	}
+	return count
 }
 
 func newEvent(at time.Duration, f *Fault, nodes, to []int) Event {
@@ -209,7 +236,7 @@ func (s *Scenario) resolveServices() (map[string][]int, error) {
 		if name == "" || len(name) > 64 || unprintable || wire.ServiceOf(name+".Read") != name {
 			return nil, fmt.Errorf("services: bad name %q", name)
 		}
-		nodes, err := s.Services[name].resolve(total, s.zoneOf, nil)
+		nodes, err := s.Services[name].resolve(total, total, s.zoneOf, nil)
 		if err != nil {
 			return nil, fmt.Errorf("services.%s: %w", name, err)
 		}

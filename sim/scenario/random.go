@@ -9,7 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 // Random generates a scenario from a seed: a small mesh under load with one to eight faults, in
@@ -81,7 +81,7 @@ func randomVariant(seed uint64) *Scenario {
 		Duration: Duration(time.Duration(20+rnd.IntN(20)) * time.Second), Partitions: 1024,
 		Workload: Workload{
 			Rate: 100 + 100*float64(rnd.IntN(3)), Writes: 0.5, Keys: Keys{Count: 200},
-			Work: sim.Uniform(0, time.Duration(1+rnd.IntN(20))*time.Millisecond),
+			Work: simnet.Uniform(0, time.Duration(1+rnd.IntN(20))*time.Millisecond),
 		},
 	}
 	if rnd.IntN(3) == 0 {
@@ -92,7 +92,7 @@ func randomVariant(seed uint64) *Scenario {
 		s.Workload.Clients = 1 + rnd.IntN(2)
 	}
 	if rnd.IntN(4) == 0 {
-		s.Link.Latency = sim.Pareto(500*time.Microsecond, 2.5)
+		s.Link.Latency = simnet.Pareto(500*time.Microsecond, 2.5)
 	}
 	if rnd.IntN(5) == 0 {
 		s.Link.Loss = 0.01
@@ -102,7 +102,7 @@ func randomVariant(seed uint64) *Scenario {
 	}
 	s.Expect.FalsePositives = new(int) // no healthy node may be declared dead, even briefly
 	for range 1 + rnd.IntN(8) {
-		s.Timeline = append(s.Timeline, s.randomFault(rnd))
+		s.Timeline = append(s.Timeline, s.randomFault(rnd, mixedFaults()))
 	}
 	s.Join = s.randomJoin(rand.New(rand.NewPCG(seed, 0x6a6f696e)))
 	if rnd.IntN(3) == 0 {
@@ -183,67 +183,6 @@ func (s *Scenario) randomJoin(rnd *rand.Rand) string {
 	return ""
 }
 
-// randomFault generates one fault. All but "unreachable" are reverted before the script finishes.
-func (s *Scenario) randomFault(rnd *rand.Rand) Fault {
-	span := s.Duration.D() * 3 / 4
-	between := func(low, high time.Duration) Duration {
-		return Duration((low + time.Duration(rnd.Int64N(int64(high-low)))).Round(time.Millisecond))
-	}
-	f := Fault{At: between(time.Second, span)}
-	rest := s.Duration.D() - f.At.D()
-	f.For = Duration(min(between(50*time.Millisecond, 12*time.Second).D(), rest*3/4).Round(time.Millisecond))
-	one := func() Nodes { return Nodes{fmt.Sprint(rnd.IntN(s.Nodes))} }
-	f.Nodes = one()
-	switch kind := rnd.IntN(14); kind {
-	case 0, 1:
-		f.Do = "crash"
-	case 2:
-		f.Do = "power-off"
-	case 3:
-		f.Do, f.For = "restart", 0
-	case 4:
-		f.Do, f.For = "move", 0
-	case 5:
-		f.Do = "stop"
-	case 6, 7:
-		f.Do = "pause"
-	case 8:
-		f.Do, f.Work = "slow", between(time.Millisecond, 20*time.Millisecond)
-	case 9:
-		f.Do, f.Nodes = "partition", Nodes{fmt.Sprintf("0-%d", rnd.IntN(s.Nodes-1))}
-	case 10:
-		f.Do, f.To, f.OneWay = "cut", one(), rnd.IntN(2) == 0
-	case 11:
-		switch f.Do = "link"; rnd.IntN(4) {
-		case 0:
-			f.Link = Link{NoUDP: true}
-		case 1:
-			f.Link, f.To = Link{NoTCP: true}, one()
-		default:
-			f.Link = Link{Loss: float64(1+rnd.IntN(5)) / 10, Latency: sim.Pareto(2*time.Millisecond, 1.5)}
-		}
-	case 12:
-		f.Do, f.For = "reset", 0
-		if rnd.IntN(2) == 0 {
-			f.Do = "half-open"
-		}
-	case 13:
-		f.Do = "isolate"
-		if rnd.IntN(3) == 0 {
-			f.Do, f.For = "impostor", 0
-		}
-		if rnd.IntN(3) == 0 {
-			// With the lan profile, finding the members and being rejected takes up to 7 s.
-			f.Do = "unreachable"
-			f.For = max(f.For, Duration(10*time.Second))
-			if rnd.IntN(2) == 0 {
-				f.Nodes = nil
-			}
-		}
-	}
-	return f
-}
-
 const entitiesEvery = 4
 
 // randomEntities returns a scenario in which entities are called while nodes join and leave. Each
@@ -253,8 +192,8 @@ func randomEntities(seed uint64) *Scenario {
 	rnd := rand.New(rand.NewPCG(seed, 0x656e7469))
 	s := &Scenario{
 		Name: fmt.Sprintf("random-%d", seed), Seed: seed, Nodes: 3 + rnd.IntN(3), Profile: membership.Local, Partitions: 256,
-		Link:     Link{Latency: sim.Uniform(200*time.Microsecond, logUniform(rnd, time.Millisecond, 15*time.Millisecond).D())},
-		Workload: Workload{Entities: true, Rate: 30, Writes: 0.7, Keys: Keys{Count: 200}, Work: sim.Uniform(0, 20*time.Millisecond)},
+		Link:     Link{Latency: simnet.Uniform(200*time.Microsecond, logUniform(rnd, time.Millisecond, 15*time.Millisecond).D())},
+		Workload: Workload{Entities: true, Rate: 30, Writes: 0.7, Keys: Keys{Count: 200}, Work: simnet.Uniform(0, 20*time.Millisecond)},
 	}
 	if rnd.IntN(4) == 0 {
 		s.Profile = membership.LAN
@@ -309,7 +248,7 @@ func (s *Scenario) randomDisruption(rnd *rand.Rand, at Duration) Fault {
 		f.Link = Link{Loss: float64(1+rnd.IntN(5)) / 10, Duplicate: 0.05, Reorder: 0.3, Jitter: Duration(80 * time.Millisecond)}
 	case 4:
 		f.Do = "link"
-		f.Link = Link{Bandwidth: 2000 << rnd.IntN(5), Latency: sim.Constant(logUniform(rnd, 10*time.Millisecond, 300*time.Millisecond).D())}
+		f.Link = Link{Bandwidth: 2000 << rnd.IntN(5), Latency: simnet.Constant(logUniform(rnd, 10*time.Millisecond, 300*time.Millisecond).D())}
 	case 5:
 		f.Do, f.Nodes = "partition", Nodes{fmt.Sprintf("0-%d", rnd.IntN(s.Nodes-1))}
 	case 6:

@@ -22,7 +22,37 @@ type Result struct {
 	Series  Series        `json:"series"`
 	// Load has the calls that each node executed in each LoadStep, by name. Trailing zeros are left out.
 	Load map[string][]int `json:"load,omitempty"`
+
+	// IsTest means that Scenario names a Go test. Its result has Lanes instead of Checked, Summary, Series and Load. The
+	// Invariant of its violation identifies the failure, such as by the line of the assertion.
+	IsTest bool   `json:"is_test,omitempty"`
+	Lanes  []Lane `json:"lanes,omitempty"`
 }
+
+// Lane is what happened on one node, in chronological order.
+type Lane struct {
+	Node   string      `json:"node"`
+	Events []NodeEvent `json:"events"`
+}
+
+// NodeEvent is an entry of a Lane. Similar calls that follow each other share one entry, with the text of the first.
+type NodeEvent struct {
+	Type   EventType `json:"type"`
+	AtS    float64   `json:"at_s"`
+	UntilS float64   `json:"until_s,omitempty"`
+	Text   string    `json:"text"`
+	Count  int       `json:"count,omitempty"` // of calls
+}
+
+type EventType string
+
+const (
+	FaultEvent      EventType = "fault"
+	MembershipEvent EventType = "membership"
+	OwnershipEvent  EventType = "ownership"
+	FailedCallEvent EventType = "failed call" // that the node has made
+	FailoverEvent   EventType = "failover"    // a retry or another owner's call that the node has served
+)
 
 // LoadStep is the resolution of Result.Load, in seconds. Shorter steps would show mostly noise.
 const LoadStep = 3
@@ -59,6 +89,7 @@ type FaultRecord struct {
 	AtS    float64  `json:"at_s"`
 	UntilS float64  `json:"until_s,omitempty"` // 0 for permanent and instantaneous faults
 	Nodes  []string `json:"nodes,omitempty"`
+	To     []string `json:"to,omitempty"` // the other end of the links; empty for all others
 	Detail string   `json:"detail,omitempty"`
 }
 
@@ -86,11 +117,16 @@ type CallStats struct {
 	P99Ms        float64        `json:"p99_ms"`       //
 	MaxMs        float64        `json:"max_ms"`       //
 	Failovers    uint64         `json:"failovers"`    // calls served by a fallback owner
+	// Abandoned calls count in none of the above, because their caller was down, leaving, paused or slow.
+	Abandoned int `json:"abandoned"`
+	// SplitKeys were served by two nodes while each took itself for the owner.
+	SplitKeys int `json:"split_keys"`
 }
 
 type TableStats struct {
-	MovedPartitions uint64 `json:"moved_partitions"` // by all changes of the table
-	MovedRequired   uint64 `json:"moved_required"`   // of these, from members that left or to new ones, or by a plan or rollout
+	MovedPartitions uint64 `json:"moved_partitions"` // the sum of Series.Moved
+	MovedNet        uint64 `json:"moved_net"`        // between the tables that all nodes agreed on
+	MovedRequired   uint64 `json:"moved_required"`   // of MovedNet, from members that left or to new ones, or by a plan or rollout
 	TableChanges    int    `json:"table_changes"`    // different tables that all nodes agreed on
 	Partitions      int    `json:"partitions"`       // partitions of the key space
 }

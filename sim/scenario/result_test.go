@@ -34,9 +34,9 @@ func TestResultKeys(t *testing.T) {
 		},
 		{
 			slices.Sorted(maps.Keys(summary)),
-			"availability by_code calls convergence_s detection_s failovers false_positives first_detection_s " +
-				"goroutines gossip_bytes_per_s heap_mib join_s max_ms mesh_bytes_per_s moved_partitions moved_required " +
-				"p50_ms p99_ms packets_per_s partitions table_changes",
+			"abandoned availability by_code calls convergence_s detection_s failovers false_positives first_detection_s " +
+				"goroutines gossip_bytes_per_s heap_mib join_s max_ms mesh_bytes_per_s moved_net moved_partitions moved_required " +
+				"p50_ms p99_ms packets_per_s partitions split_keys table_changes",
 		},
 	} {
 		if got := strings.Join(test.got, " "); got != test.want {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 // shopFaults are the faults that RandomShop draws.
@@ -26,7 +26,7 @@ func IsShopEvent(do string) bool { return slices.Contains(shopEvents(), do) }
 // checkShopEvent checks an entry of the timeline against what the shop's audit assumes.
 func (s *Scenario) checkShopEvent(i int) error {
 	f := &s.Timeline[i]
-	kind, _ := kindOf(f.Do)
+	kind := faultKinds()[f.Do]
 	isRepeated := f.Times > 1 || slices.ContainsFunc(s.Timeline[:i], func(earlier Fault) bool { return earlier.Do == f.Do })
 	switch {
 	case s.Workload.Shop == 0 && IsShopEvent(f.Do):
@@ -86,7 +86,7 @@ func (s *Scenario) aimFault(rnd *rand.Rand, f *Fault) {
 			f.To = Nodes{fmt.Sprint((victim + 1) % s.Nodes)}
 		}
 	case "link":
-		f.Link.Latency = sim.Constant(logUniform(rnd, 10*time.Millisecond, 400*time.Millisecond).D())
+		f.Link.Latency = simnet.Constant(logUniform(rnd, 10*time.Millisecond, 400*time.Millisecond).D())
 	case "slow-disk":
 		f.Work = logUniform(rnd, 20*time.Millisecond, 2*time.Second)
 		if rnd.IntN(2) == 0 {

@@ -100,13 +100,21 @@ func shrinkSteps() []shrinkStep {
 		}},
 		{"one node less", func(s *Scenario) bool {
 			s.Nodes--
-			return s.Nodes >= 2
+			return s.Nodes >= 2 && !s.ofTest
 		}},
 		{"half the load", func(s *Scenario) bool {
 			s.Workload.Rate = float64(int(s.Workload.Rate / 2))
 			return s.Workload.Rate >= 10
 		}},
 		{"no load", dropLoad},
+		{"one node instead of a rolling restart", func(s *Scenario) bool {
+			i := slices.IndexFunc(s.Timeline, func(f Fault) bool { return f.Do == "stop" && f.Each > 0 })
+			if i >= 0 {
+				s.Timeline[i].Nodes = Nodes{"0"}
+				s.Timeline[i].Each = 0
+			}
+			return i >= 0
+		}},
 		{"earlier", func(s *Scenario) bool {
 			first := s.Duration
 			for _, f := range s.Timeline {
@@ -125,7 +133,7 @@ func shrinkSteps() []shrinkStep {
 		{"shorter", func(s *Scenario) bool {
 			last := Duration(time.Second)
 			for _, f := range s.Timeline {
-				last = max(last, f.At+f.For)
+				last = max(last, s.endOf(f))
 			}
 			shorter := last + Duration(2*time.Second)
 			less := shorter < s.Duration

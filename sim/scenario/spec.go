@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 // Scenario describes a mesh, a timeline of faults and the expected results. The struct tags give
@@ -52,19 +52,21 @@ type Scenario struct {
 	Timeline []Fault  `yaml:"timeline,omitempty"`
 	// Expect sets limits that the run must meet in addition to the invariants.
 	Expect Expect `yaml:"expect,omitempty"`
+
+	ofTest bool // it comes from a Schedule, so a test supplies the nodes and the load
 }
 
 // Link describes one direction between two hosts.
 type Link struct {
-	Latency   sim.Dist `yaml:"latency,omitempty"`   // one way
-	Loss      float64  `yaml:"loss,omitempty"`      // fraction of packets lost, 0 to 1
-	Duplicate float64  `yaml:"duplicate,omitempty"` // fraction of packets duplicated, 0 to 1
-	Reorder   float64  `yaml:"reorder,omitempty"`   // fraction of packets reordered, 0 to 1
-	Jitter    Duration `yaml:"jitter,omitempty"`    // how long reordered packets are held back
-	Bandwidth int64    `yaml:"bandwidth,omitempty"` // bytes per second; 0 means no limit
-	NoUDP     bool     `yaml:"no-udp,omitempty"`    // drop all packets
-	NoTCP     bool     `yaml:"no-tcp,omitempty"`    // block all streams
-	NoDial    bool     `yaml:"no-dial,omitempty"`   // block new connections, but not the answers to those from the other side
+	Latency   simnet.Dist `yaml:"latency,omitempty"`   // one way
+	Loss      float64     `yaml:"loss,omitempty"`      // fraction of packets lost, 0 to 1
+	Duplicate float64     `yaml:"duplicate,omitempty"` // fraction of packets duplicated, 0 to 1
+	Reorder   float64     `yaml:"reorder,omitempty"`   // fraction of packets reordered, 0 to 1
+	Jitter    Duration    `yaml:"jitter,omitempty"`    // how long reordered packets are held back
+	Bandwidth int64       `yaml:"bandwidth,omitempty"` // bytes per second; 0 means no limit
+	NoUDP     bool        `yaml:"no-udp,omitempty"`    // drop all packets
+	NoTCP     bool        `yaml:"no-tcp,omitempty"`    // block all streams
+	NoDial    bool        `yaml:"no-dial,omitempty"`   // block new connections, but not the answers to those from the other side
 }
 
 // LinkRule describes links that differ from Scenario.Link. It applies in both directions unless
@@ -100,7 +102,7 @@ type Workload struct {
 	// Timeout is the timeout of each call. 0 means 2 s.
 	Timeout Duration `yaml:"timeout,omitempty"`
 	// Work is how long a handler takes. The zero value means no time.
-	Work sim.Dist `yaml:"work,omitempty"`
+	Work simnet.Dist `yaml:"work,omitempty"`
 }
 
 // Keys describes a set of keys and how often each is used.

@@ -28,8 +28,8 @@ link:
   # bandwidth: 1000000   # bytes a second
   # no-udp: true         # no packet passes; no-tcp: no stream passes; no-dial: no new one
 
-# Links that differ, both ways unless one-way is true. Nodes are named by numbers and
-# ranges (3, 0-4), first, last, a part of all (1/3: the last third), zone:a, random:2
+# Links that differ, both ways unless one-way is true. Nodes are named by numbers, names and
+# ranges (3, n003, 0-4), first, last, a part of all (1/3: the last third), zone:a, random:2
 # (by the seed), all, or a list of these.
 # links:
 #   - {from: "zone:a", to: "zone:b", link: {latency: pareto 40ms 12}}

@@ -17,16 +17,16 @@ import (
 
 // The names of the invariants, as they appear in results.
 const (
-	invMoney    = "money"
-	invStock    = "stock"
-	invHistory  = "history"
-	invEffects  = "effects"
-	invEarly    = "early"
-	invHeld     = "held"
-	invIndex    = "index"
-	invViewers  = "viewers"
-	invTenants  = "tenants"
-	invRecovery = "recovery"
+	invMoney    = "money-adds-up"
+	invStock    = "stock-adds-up"
+	invHistory  = "history-is-linearizable"
+	invEffects  = "effects-have-one-id"
+	invEarly    = "no-early-timers"
+	invHeld     = "pauses-and-limits-hold"
+	invIndex    = "indexes-converge"
+	invViewers  = "viewers-converge"
+	invTenants  = "tenants-are-isolated"
+	invRecovery = "shop-recovers"
 )
 
 // Invariants lists what a shop checks.

@@ -1,7 +1,11 @@
 package simnet
 
 import (
+	"errors"
+	"fmt"
 	"math"
+	"strconv"
+	"strings"
 	"time"
 )
 
@@ -96,3 +100,58 @@ func roll(link, seq, kind uint64) uint64 { return mix(link ^ mix(seq<<rollBits|k
 
 // chance maps the random number r to true with probability p.
 func chance(p float64, r uint64) bool { return p > 0 && unit(r) < p }
+
+// IsZero reports whether the distribution is the zero value.
+func (d Dist) IsZero() bool { return d == Dist{} }
+
+// String returns the text that UnmarshalText reads.
+func (d Dist) String() string {
+	switch d.Kind {
+	case KindUniform:
+		return fmt.Sprintf("uniform %v %v", d.A, d.B)
+	case KindNormal:
+		return fmt.Sprintf("normal %v %v", d.A, d.B)
+	case KindPareto:
+		return fmt.Sprintf("pareto %v %v", d.A, d.Alpha)
+	}
+	return d.A.String()
+}
+
+// MarshalText implements encoding.TextMarshaler.
+func (d Dist) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
+
+var errDist = errors.New(`want "2ms", "uniform 1ms 5ms", "normal 10ms 2ms" or "pareto 1ms 1.5"`)
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (d *Dist) UnmarshalText(text []byte) error {
+	f := strings.Fields(string(text))
+	bad := fmt.Errorf("%q is not a duration distribution; %w", text, errDist)
+	times := make([]time.Duration, len(f))
+	for i := range f {
+		t, err := time.ParseDuration(f[i])
+		if err == nil && t >= 0 {
+			times[i] = t
+		} else if i > 0 && !(f[0] == "pareto" && i == 2) || len(f) == 1 {
+			return bad
+		}
+	}
+	switch {
+	case len(f) == 1:
+		*d = Constant(times[0])
+	case len(f) != 3:
+		return bad
+	case f[0] == "uniform" && times[1] <= times[2]:
+		*d = Uniform(times[1], times[2])
+	case f[0] == "normal":
+		*d = Normal(times[1], times[2])
+	case f[0] == "pareto":
+		alpha, err := strconv.ParseFloat(f[2], 64)
+		if err != nil || !(alpha > 0 && alpha <= 100) {
+			return bad
+		}
+		*d = Pareto(times[1], alpha)
+	default:
+		return bad
+	}
+	return nil
+}

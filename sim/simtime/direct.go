@@ -2,6 +2,11 @@
 
 package simtime
 
+import "testing"
+
+// Test runs f. The host's clock is already virtual.
+func Test(t *testing.T, f func(t *testing.T)) { f(t) }
+
 // Run runs f. The host's clock is already virtual. Run returns an error if f panics.
 func Run(f func()) error { return catch(f) }
 

@@ -53,7 +53,9 @@ func Watch(limit time.Duration, stalled func(err error, stacks []byte)) *Watchdo
 		limit = DefaultStall
 	}
 	w := &Watchdog{limit: limit, stalled: stalled, end: make(chan struct{})}
-	w.done.Go(w.monitor)
+	if Virtual { // Otherwise there is no real time to measure, and the host has the watchdog.
+		w.done.Go(w.monitor)
+	}
 	return w
 }
 

@@ -30,7 +30,7 @@ func runScenario(t *testing.T, name string, flags ...string) (traceHash string) 
 		Summary   struct {
 			Availability float64
 			P99          float64 `json:"p99_ms"`
-			Moved        int     `json:"moved_partitions"`
+			Moved        int     `json:"moved_net"`
 			Required     int     `json:"moved_required"`
 		}
 	}](t, r.Stdout)

@@ -5,7 +5,11 @@ package sim
 import (
 	"cmp"
 	"os"
+	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/meshnode/meshnode/tests/fixture"
 )
 
 // SIM_NODES overrides the size of the cluster.
@@ -25,5 +29,37 @@ func TestSimExactTraceDependsOnlyOnSeed(t *testing.T) {
 	}
 	if trace("--seed", "2") == first {
 		t.Errorf("another seed gave the same trace %q", first)
+	}
+}
+
+func TestSimTestFindsPlantedBugs(t *testing.T) {
+	type outcome struct {
+		Failure struct {
+			Message, File string
+			Seed, Faults  int
+		}
+		Result struct {
+			TraceHash string `json:"trace_hash"`
+		}
+	}
+	dir := bugsModule(t)
+	run := func(t *testing.T, flags ...string) outcome {
+		t.Helper()
+		r := fixture.Execute(t, fixture.Meshnode(t), append([]string{"sim", "test", dir, "-o", "json"}, flags...)...)
+		return fixture.DecodeJSON[outcome](t, r.Stdout)
+	}
+	for test, message := range map[string]string{
+		"TestMerge": "has lost", "TestCache": "is stale", "TestCounter": "has counted", "TestQuorum": "has gone back", "TestShard": "is scraped by",
+	} {
+		t.Run(test, func(t *testing.T) {
+			found := run(t, "--run", test)
+			t.Logf("%+v", found)
+			if !strings.Contains(found.Failure.Message, message) || found.Failure.Faults > 3 || found.Result.TraceHash == "" {
+				t.Fatalf("want an exact run with %q, and at most 3 faults", message)
+			}
+			if again := run(t, "--replay", found.Failure.File, "--logs", filepath.Join(t.TempDir(), "logs")); again != found {
+				t.Errorf("the replay differs: %+v", again)
+			}
+		})
 	}
 }

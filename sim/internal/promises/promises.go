@@ -19,13 +19,13 @@ import (
 
 // The names of the invariants.
 const (
-	invOrder     = "order"
-	invEpoch     = "epoch"
-	invAvailable = "available"
-	invHandoff   = "handoff"
-	invFollow    = "follow"
-	invCodes     = "codes"
-	invEviction  = "eviction"
+	invOrder     = "no-late-attempts"
+	invEpoch     = "epochs-bound-staleness"
+	invAvailable = "reachable-servers-answer"
+	invHandoff   = "state-follows-keys"
+	invFollow    = "streams-follow-keys"
+	invCodes     = "outages-return-unavailable"
+	invEviction  = "no-false-eviction"
 )
 
 // Invariants describes what the workload checks.

@@ -6,9 +6,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"runtime"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -43,14 +40,11 @@ only joining and recovery, in several times as many scenarios.
 The exit status is 1 if an invariant broke.`
 
 type fuzzFlags struct {
-	runs    int
-	minutes float64
-	seed    uint64
-	out     string
-	workers int
-	set     []string
-	shop    bool
-	mesh    bool
+	searchFlags
+	out  string
+	set  []string
+	shop bool
+	mesh bool
 }
 
 func (f *fuzzFlags) generate(seed uint64) (*scenario.Scenario, error) {
@@ -88,11 +82,8 @@ func newSimFuzz(a *cli.App) *cobra.Command {
 		RunE: cli.Action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return runFuzz(ctx, a, &f) }),
 	}
 	flags := cmd.Flags()
-	flags.IntVar(&f.runs, "runs", 1000, "run at most `n` scenarios")
-	flags.Float64Var(&f.minutes, "minutes", 5, "stop after this many `minutes`")
-	flags.Uint64Var(&f.seed, "seed", 1, "first `seed`; each further scenario uses the next one")
+	f.add(cmd, 1000, 5)
 	flags.StringVar(&f.out, "out", "", "write the minimized failing scenario to `file`; defaults to sim-fuzz-SEED.yaml")
-	flags.IntVar(&f.workers, "workers", 0, "number of worker `processes`; 0 uses one per CPU")
 	flags.StringArrayVar(&f.set, "set", nil, "override a setting of every scenario as `path=value`; repeatable")
 	flags.BoolVar(&f.shop, "shop", false, "run only scenarios of the shop, which uses all features at once")
 	flags.BoolVar(&f.mesh, "mesh", false, "run only scenarios of plain keyed calls under lasting faults")
@@ -114,9 +105,8 @@ type fuzzJSON struct {
 }
 
 func runFuzz(ctx context.Context, a *cli.App, f *fuzzFlags) error {
-	f.workers = cmp.Or(f.workers, runtime.GOMAXPROCS(0))
-	if f.runs < 1 || f.minutes <= 0 || f.workers < 1 {
-		return cli.Usagef("--runs, --minutes and --workers must be above 0")
+	if err := f.complete(); err != nil {
+		return err
 	}
 	pool, err := startWorkers(a, f.workers)
 	if err != nil {
@@ -124,25 +114,44 @@ func runFuzz(ctx context.Context, a *cli.App, f *fuzzFlags) error {
 	}
 	defer pool.close()
 	began := time.Now()
-	var state searchState
-	s, r, err := searchReproducible(ctx, a, pool, f, &state)
+	out := fuzzJSON{Broken: []scenario.Violation{}}
+	search := &search{searchFlags: f.searchFlags, progress: newProgressLine(a), run: pool.run}
+	search.runSeed = func(ctx context.Context, seed uint64) (*scenario.Scenario, *scenario.Result, error) {
+		s, err := f.generate(seed)
+		if err != nil {
+			return nil, nil, err
+		}
+		r, err := pool.run(ctx, s)
+		return s, r, err
+	}
+	search.observe = func(s *scenario.Scenario, r *scenario.Result) {
+		if s.Workload.Shop > 0 {
+			out.Overlaps = cmp.Or(out.Overlaps, scenario.NewOverlaps())
+			out.Overlaps.Add(r.Faults)
+		}
+	}
+	found, err := search.findReproducible(ctx)
 	if err != nil {
 		return err
 	}
-	render.Progress(a.Stderr, "")
-	out := fuzzJSON{Runs: state.runs, VirtualS: state.virtual.Seconds(), Broken: []scenario.Violation{}, Overlaps: state.overlaps}
-	if r != nil {
-		s, r = shrink(ctx, a, pool, s, r)
+	out.Runs = search.completed
+	out.VirtualS = search.virtualS
+	var r *scenario.Result
+	if found != nil {
+		found = search.shrink(ctx, found)
+		s := found.scenario
+		r = found.result
 		out.Broken = r.Broken
 		out.Seed = s.Seed
 		out.Faults = len(s.Timeline)
-		out.Again = countReproductions(ctx, pool, s, r.Broken[0].Invariant)
+		out.Again = found.again
 		out.File = cmp.Or(f.out, fmt.Sprintf("sim-fuzz-%d.yaml", s.Seed))
 		if err := writeScenario(out.File, s, r); err != nil {
 			return err
 		}
-		r.Replay = "meshnode sim " + render.ShellQuote(out.File)
+		r.Replay = "meshnode sim " + render.ShellQuote(out.File) + " --exact"
 	}
+	search.progress.clear()
 	out.WallS = time.Since(began).Seconds()
 	return showFuzz(a, &out, r)
 }
@@ -154,11 +163,11 @@ func showFuzz(a *cli.App, out *fuzzJSON, r *scenario.Result) error {
 		total += "\n" + out.Overlaps.String()
 	}
 	if r == nil {
-		return a.Print(out, total, "all invariants held in all of them")
+		return a.Print(out, "PASS: all invariants held", total)
 	}
-	err := a.Print(out, total,
-		fmt.Sprintf("seed %d broke %s; with %s left: %s", out.Seed, out.Broken[0].Invariant, render.Plural(out.Faults, "fault", "faults"), out.File),
-		fmt.Sprintf("it broke in %d of %d more runs", out.Again, reruns), "")
+	err := a.Print(out,
+		fmt.Sprintf("FAIL: seed %d broke %s; with %s left: %s", out.Seed, out.Broken[0].Invariant, render.Plural(out.Faults, "fault", "faults"), out.File),
+		fmt.Sprintf("it broke in %d of %d more runs", out.Again, reruns), total, "")
 	if err == nil && !a.JSON() {
 		err = report.Text(a.Stdout, r, 100)
 	}
@@ -177,143 +186,4 @@ func writeScenario(path string, s *scenario.Scenario, r *scenario.Result) error 
 		return err
 	}
 	return os.WriteFile(path, b.Bytes(), 0o644)
-}
-
-// searchState accumulates progress across calls of search.
-type searchState struct {
-	started  atomic.Int64 // number of scenarios started
-	runs     int
-	virtual  time.Duration
-	found    []violation // violations that have not been rerun yet
-	overlaps *scenario.Overlaps
-}
-
-func (state *searchState) count(s *scenario.Scenario, r *scenario.Result) {
-	state.runs++
-	state.virtual += time.Duration(r.VirtualS * float64(time.Second))
-	if s.Workload.Shop > 0 {
-		state.overlaps = cmp.Or(state.overlaps, scenario.NewOverlaps())
-		state.overlaps.Add(r.Faults)
-	}
-}
-
-type violation struct {
-	scenario *scenario.Scenario
-	result   *scenario.Result
-}
-
-// reruns is how often a failing scenario is repeated to measure its reproducibility. maxCandidates
-// limits how many failing scenarios are compared.
-const (
-	reruns        = 5
-	maxCandidates = 6
-)
-
-// searchReproducible searches for a scenario that breaks an invariant in every rerun. If it reaches
-// maxCandidates or the search limits first, it returns the most reproducible one. The scenario and
-// result are nil if no invariant broke.
-func searchReproducible(ctx context.Context, a *cli.App, pool *workerPool, f *fuzzFlags, state *searchState) (s *scenario.Scenario, r *scenario.Result, err error) {
-	limited, cancel := context.WithTimeout(ctx, time.Duration(f.minutes*float64(time.Minute)))
-	defer cancel()
-	for best, tried := -1, 0; best < reruns && tried < maxCandidates; tried++ {
-		if len(state.found) == 0 {
-			err = search(limited, a, pool, f, state)
-		}
-		if len(state.found) == 0 {
-			break
-		}
-		next := state.found[0]
-		state.found = state.found[1:]
-		if again := countReproductions(ctx, pool, next.scenario, next.result.Broken[0].Invariant); again > best {
-			s = next.scenario
-			r = next.result
-			best = again
-		}
-	}
-	if s != nil {
-		err = nil // report the violation even if the search then failed
-	}
-	return s, r, err
-}
-
-func countReproductions(ctx context.Context, pool *workerPool, s *scenario.Scenario, invariant string) int {
-	var (
-		broke atomic.Int64
-		all   sync.WaitGroup
-	)
-	for range reruns {
-		all.Go(func() {
-			if r, err := pool.run(ctx, s); err == nil && r.Violated(invariant) {
-				broke.Add(1)
-			}
-		})
-	}
-	all.Wait()
-	return int(broke.Load())
-}
-
-// search runs random scenarios until one breaks an invariant or a limit is reached. It resumes from
-// state and updates it.
-func search(ctx context.Context, a *cli.App, pool *workerPool, f *fuzzFlags, state *searchState) error {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	var (
-		mu     sync.Mutex
-		failed error
-		all    sync.WaitGroup
-	)
-	for range f.workers {
-		all.Go(func() {
-			for ctx.Err() == nil {
-				k := state.started.Add(1)
-				if k > int64(f.runs) {
-					return
-				}
-				seed := f.seed + uint64(k) - 1
-				var r *scenario.Result
-				s, err := f.generate(seed)
-				if err == nil {
-					r, err = pool.run(ctx, s)
-				}
-				mu.Lock()
-				switch {
-				case err != nil && ctx.Err() != nil:
-				case err != nil:
-					failed = fmt.Errorf("seed %d: %w", seed, err)
-					stop()
-				default:
-					state.count(s, r)
-					render.Progress(a.Stderr, fmt.Sprintf("%s %d of %d scenarios", render.ProgressBar(float64(state.runs)/float64(f.runs)), state.runs, f.runs))
-					if len(r.Broken) > 0 {
-						state.found = append(state.found, violation{s, r})
-						stop()
-					}
-				}
-				mu.Unlock()
-			}
-		})
-	}
-	all.Wait()
-	return failed
-}
-
-const shrinkTimeout = 3 * time.Minute
-
-// shrink minimizes a scenario that broke an invariant. It returns the minimized scenario and the
-// result of the last run that broke the same invariant.
-func shrink(ctx context.Context, a *cli.App, pool *workerPool, s *scenario.Scenario, r *scenario.Result) (*scenario.Scenario, *scenario.Result) {
-	ctx, cancel := context.WithTimeout(ctx, shrinkTimeout)
-	defer cancel()
-	invariant := r.Broken[0].Invariant
-	last := r
-	run := func(ctx context.Context, c *scenario.Scenario) (*scenario.Result, error) {
-		r, err := pool.run(ctx, c)
-		if err == nil && r.Violated(invariant) {
-			last = r
-		}
-		return r, err
-	}
-	small := scenario.Shrink(ctx, s, invariant, run, func(step string) { render.Progress(a.Stderr, "minimizing: "+step) })
-	render.Progress(a.Stderr, "")
-	return small, last
 }

@@ -16,7 +16,7 @@ func TestSimFuzz(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "found.yaml")
 	r := meshnode.Run(t, "", "sim", "fuzz", "--runs", "50", "--seed", "6", "--workers", "1", "--set", "expect.detect=1ms", "--out", file, "-o", "json")
 	found := clitest.Decode[fuzzJSON](t, r.Stdout)
-	if r.Status != cli.ExitFailure || found.Faults > 5 || len(found.Broken) == 0 || found.Broken[0].Invariant != "expectation" {
+	if r.Status != cli.ExitFailure || found.Faults > 5 || len(found.Broken) == 0 || found.Broken[0].Invariant != "expectations-met" {
 		t.Fatalf("status %d, %+v %s", r.Status, found, r.Stderr)
 	}
 	// Goroutine scheduling varies between runs, so the minimized scenario does not fail every time.

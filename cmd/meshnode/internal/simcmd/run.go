@@ -94,27 +94,30 @@ func replayCommand(name string, s *scenario.Scenario, f *simFlags) string {
 	for _, one := range f.set {
 		command += " --set " + render.ShellQuote(one)
 	}
-	if f.exact {
-		command += " --exact"
-	}
-	return command
+	return command + " --exact"
 }
 
 // showResult prints r, also as HTML to the file page if set. It fails if an invariant broke.
 func showResult(a *cli.App, r *scenario.Result, page string) error {
-	if page != "" {
-		var b bytes.Buffer
-		if err := report.HTML(&b, r); err != nil {
-			return err
-		}
-		if err := os.WriteFile(page, b.Bytes(), 0o644); err != nil {
-			return err
-		}
+	if err := writePage(r, page); err != nil {
+		return err
 	}
 	if err := printResult(a, r, page); err != nil || r.Held() {
 		return err
 	}
 	return &cli.Failure{Code: rpc.Internal, Logged: !a.JSON(), Err: fmt.Errorf("%s of %s broke: %s", render.Plural(len(r.Broken), "invariant", "invariants"), r.Scenario, r.Broken[0].Invariant)}
+}
+
+// writePage writes r as HTML, unless path is empty.
+func writePage(r *scenario.Result, path string) error {
+	if path == "" {
+		return nil
+	}
+	var b bytes.Buffer
+	if err := report.HTML(&b, r); err != nil {
+		return err
+	}
+	return os.WriteFile(path, b.Bytes(), 0o644)
 }
 
 func printResult(a *cli.App, r *scenario.Result, page string) error {
@@ -129,7 +132,7 @@ func printResult(a *cli.App, r *scenario.Result, page string) error {
 		return err
 	}
 	if page != "" {
-		return a.PrintLines("", "plots: "+page)
+		return a.PrintLines("report: " + page)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 
 const simLong = `Simulates a whole cluster in this process, on a simulated network and in virtual time.
 The nodes run the same code as 'meshnode run'. A simulated minute takes about a second,
-and a failure can be reproduced from its seed.
+and a failure can be reproduced from its seed. To test your own Go code, see 'meshnode sim test'.
 
 SCENARIO is a built-in scenario (see 'meshnode sim list') or a YAML file. The simulator
 checks invariants throughout the run: for example, the nodes eventually agree, only a
@@ -36,6 +36,7 @@ const simExample = `  meshnode sim split-brain
   meshnode sim crash-one --nodes 100 --seed 7 --html report.html
   meshnode sim init > mine.yaml && meshnode sim mine.yaml --set workload.rate=500
   meshnode sim pause --exact -o json | jq -r .trace_hash
+  meshnode sim test . --run TestVisits
   meshnode sim fuzz --runs 100`
 
 type simFlags struct {
@@ -76,7 +77,7 @@ func Commands(a *cli.App) []*cobra.Command {
 	flags.StringVar(&f.log, "logs", "", "write all nodes' logs to `file`, with virtual timestamps; incompatible with --exact")
 	flags.BoolVar(&f.exact, "exact", false, "run deterministically: the same seed gives a byte-identical trace; needs Go and a checkout of meshnode")
 	a.OutputFlag(cmd)
-	cmd.AddCommand(newSimList(a), newSimInit(a), newSimFuzz(a), newSimCompare(a), newSimWorker(a))
+	cmd.AddCommand(newSimTest(a), newSimList(a), newSimInit(a), newSimFuzz(a), newSimCompare(a), newSimWorker(a))
 	return []*cobra.Command{cmd}
 }
 

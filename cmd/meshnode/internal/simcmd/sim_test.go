@@ -58,7 +58,7 @@ func TestSimJSON(t *testing.T) {
 	if broken, ok := r["broken"].([]any); !ok || len(broken) != 0 {
 		t.Errorf("broken: %v", r["broken"])
 	}
-	if r["seed"] != 9.0 || r["nodes"] != 3.0 || r["replay"] != "meshnode sim steady --nodes 3 --seed 9 --duration 5s" {
+	if r["seed"] != 9.0 || r["nodes"] != 3.0 || r["replay"] != "meshnode sim steady --nodes 3 --seed 9 --duration 5s --exact" {
 		t.Errorf("seed %v, nodes %v, replay %v", r["seed"], r["nodes"], r["replay"])
 	}
 }
@@ -72,7 +72,7 @@ func TestSimReportsBrokenInvariant(t *testing.T) {
 		t.Errorf("status %d\n%s%s", r.Status, r.Stdout, r.Stderr)
 	}
 	r = meshnode.Run(t, "", append(args, "-o", "json")...)
-	if r.Status != cli.ExitFailure || !strings.Contains(r.Stdout, `"invariant": "expectation"`) || !strings.Contains(r.Stderr, "error") {
+	if r.Status != cli.ExitFailure || !strings.Contains(r.Stdout, `"invariant": "expectations-met"`) || !strings.Contains(r.Stderr, "error") {
 		t.Errorf("status %d\n%s", r.Status, r.Stderr)
 	}
 }

@@ -5,7 +5,7 @@
   package: sim/runner
   test: TestInvariantsHold/eventful
   tags: long
-  reports: agreement at
+  reports: tables-converge at
   edits:
     - file: node/internal/routing/view.go
       old: r.wantsTable(next, owners) {
@@ -17,7 +17,7 @@
   test: TestInvariantsHold/eventful
   tags: long
   runs: 3
-  reports: ownership at
+  reports: only-owners-serve at
   edits:
     - file: node/internal/server/serve.go
       old: Owner(partition); owner != s.cfg.Name {
@@ -29,7 +29,7 @@
   test: TestInvariantsHold/eventful
   tags: long
   runs: 3
-  reports: once at
+  reports: at-most-once at
   edits:
     - file: node/internal/caller/retry.go
       old: cc.fillRetryPolicy(&e) if e.idempotent
@@ -44,7 +44,7 @@
   test: TestInvariantsHold/eventful
   tags: long
   runs: 3
-  reports: alive at
+  reports: live-members-listed at
   edits:
     - file: membership/gossip/delegate.go
       old: if err == nil && d.c.tombstoned(
@@ -66,7 +66,7 @@
   package: sim/runner
   test: TestShippedOthers/unreachable-address
   tags: long
-  reports: flapping at
+  reports: tables-stay-stable at
   edits:
     - file: membership/internal/discovery/reach.go
       old: p peer) error { if c.cfg.Reach == nil {
@@ -77,7 +77,7 @@
   package: sim/runner
   test: TestShippedOthers/first-restarts
   tags: long
-  reports: alone at
+  reports: no-second-cluster at
   edits:
     - file: membership/internal/discovery/bootstrap.go
       old: 'case !alone:'
@@ -92,7 +92,7 @@
   test: TestInvariantsHold/missed-leave
   tags: long
   runs: 3
-  reports: grave at
+  reports: departed-members-stay-gone at
   edits:
     - file: membership/gossip/departures.go
       old: c.tombstones.Add(time.Now(), m.Since, m.Boot)
@@ -103,7 +103,7 @@
   package: sim/runner
   test: TestInvariantsHold/blocked-tcp
   tags: long
-  reports: blocked at
+  reports: blocked-tcp-reported at
   edits:
     - file: node/internal/builtin/members.go
       old: found[i] = s.Router.Links.StateOf(p)
@@ -116,7 +116,7 @@
   package: sim/runner
   test: TestInvariantsHold/two-services
   tags: long
-  reports: served at
+  reports: only-servers-called at
   edits:
     - file: node/internal/routing/placement.go
       old: there, can := kind.Has(service)
@@ -128,7 +128,7 @@
   test: TestInvariantsHold/long-partition
   tags: long
   runs: 3
-  reports: expectation at
+  reports: expectations-met at
   edits:
     - file: membership/internal/discovery/discovery.go
       old: wait := d.c.tune.HealInterval
@@ -143,7 +143,7 @@
   test: TestShippedOthers/ghosts
   tags: long
   runs: 5
-  reports: expectation at
+  reports: expectations-met at
   edits:
     - file: membership/internal/discovery/heal.go
       old: limit -= len(seeds) + len(recent)
@@ -161,7 +161,7 @@
   test: TestShippedOthers/tcp-only
   tags: long
   runs: 5
-  reports: alive at
+  reports: live-members-listed at
   edits:
     - file: membership/gossip/updates.go
       old: pushPullNode(m member.Info) bool {

@@ -15,7 +15,7 @@
   package: sim/runner
   test: TestMeshKeepsItsPromises
   tags: long
-  reports: broke order
+  reports: broke no-late-attempts
   edits: *no-lease
 
 - name: retry-overtakes
@@ -43,7 +43,7 @@
   package: sim/runner
   test: TestMeshKeepsItsPromises
   tags: long
-  reports: broke epoch
+  reports: broke epochs-bound-staleness
   edits: *silent-takeover
 
 - name: handoff-needs-its-link
@@ -65,7 +65,7 @@
   package: sim/runner
   test: TestMeshKeepsItsPromises
   tags: long
-  reports: broke (available|handoff)
+  reports: broke (reachable-servers-answer|state-follows-keys)
   edits: *handoff-needs-its-link
 
 - name: dialing-proves-callable
@@ -93,7 +93,7 @@
   package: sim/runner
   test: TestMeshKeepsItsPromises
   tags: long
-  reports: broke available
+  reports: broke reachable-servers-answer
   edits: *damping-ignores-services
 
 - name: dead-service-is-unknown
@@ -111,7 +111,7 @@
   package: sim/runner
   test: TestMeshKeepsItsPromises
   tags: long
-  reports: broke codes
+  reports: broke outages-return-unavailable
   edits: *dead-service-is-unknown
 
 - name: follow-needs-a-handoff
@@ -129,7 +129,7 @@
   package: sim/runner
   test: TestMeshKeepsItsPromises
   tags: long
-  reports: broke (follow|handoff)
+  reports: broke (streams-follow-keys|state-follows-keys)
   edits: *follow-needs-a-handoff
 
 - name: verdicts-are-gossiped
@@ -147,7 +147,7 @@
   package: sim/runner
   test: TestMeshKeepsItsPromises
   tags: long
-  reports: broke eviction
+  reports: broke no-false-eviction
   edits: *verdicts-are-gossiped
 
 - name: shard-ignores-held-keys

@@ -5,7 +5,7 @@
   package: sim/runner
   test: TestShopSurvivesEverything
   tags: long
-  reports: broke early
+  reports: broke no-early-timers
   edits:
     - file: internal/storage/storeclient/clock.go
       old: 'func (c *Client) DataTime(t time.Time) time.Time { clock := c.wallClock.Load()'
@@ -17,7 +17,7 @@
   test: TestShopSurvivesEverything
   tags: long
   runs: 2
-  reports: broke held
+  reports: broke pauses-and-limits-hold
   edits:
     - file: internal/entities/kernel/runtime/rollout.go
       old: 'if schema <= r.input.Schema ||'
@@ -28,7 +28,7 @@
   package: sim/runner
   test: TestShopSurvivesEverything
   tags: long
-  reports: broke tenants
+  reports: broke tenants-are-isolated
   edits:
     - file: internal/call/policy/policy.go
       old: 'participants = r.Keys'
@@ -39,7 +39,7 @@
   package: sim/runner
   test: TestShopSurvivesEverything
   tags: long
-  reports: broke tenants
+  reports: broke tenants-are-isolated
   edits:
     - file: internal/entities/access/guard.go
       old: 'case m.Internal && !dispatch.IsApp(*caller):'
@@ -50,7 +50,7 @@
   package: sim/runner
   test: TestShopSurvivesEverything
   tags: long
-  reports: broke tenants
+  reports: broke tenants-are-isolated
   edits:
     - file: internal/entities/kernel/runtime/query.go
       old: 'if r.reads != nil && !r.IsChecking() {'
@@ -61,7 +61,7 @@
   package: sim/runner
   test: TestShopSurvivesEverything
   tags: long
-  reports: broke stock
+  reports: broke stock-adds-up
   edits:
     - file: internal/entities/workflows/machine/cancel.go
       old: 'm.cancellation.requested && !o.Shield'
@@ -72,7 +72,7 @@
   package: sim/runner
   test: TestShopSurvivesEverything
   tags: long
-  reports: broke effects
+  reports: broke effects-have-one-id
   edits:
     - file: internal/entities/workflows/engine/methods.go
       old: 'if !ok { seed = rand.Text()'

@@ -1,0 +1,139 @@
+package gotest
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/meshnode/meshnode/sim/internal/record"
+	"github.com/meshnode/meshnode/sim/scenario"
+)
+
+// Hang is the Invariant of a test that did not end, or whose virtual time stood still.
+const Hang = "hang"
+
+var (
+	// loggedLine starts a message of t.Log or t.Error.
+	loggedLine = regexp.MustCompile(`^ +(\S+\.go):(\d+): ?(.*)`)
+	// numbers match what differs between two occurrences of one panic.
+	numbers = regexp.MustCompile(`0x[0-9a-f]+|\d+`)
+	logCall = regexp.MustCompile(`\.Logf?\(`)
+)
+
+// message is the output of one t.Log or t.Error.
+type message struct {
+	file  string
+	line  int
+	text  []string
+	atS   float64
+	dated bool // atS is that of the next record, and not yet of the previous one
+}
+
+// failureFinder finds the first failure in a test's output, and gives it a name that is the same whenever it recurs.
+//
+// Invariant: messages has none that was followed by a later instant at which the test had not failed.
+type failureFinder struct {
+	messages []*message
+	current  *message // gets the next indented line; may be nil
+	failed   bool     // a record has said so
+	crash    []string // the output from an unrecovered panic on
+	crashAtS float64
+}
+
+func (f *failureFinder) addLine(line string, now float64) {
+	const (
+		continuation  = "        "
+		maxCrashLines = 50_000 // A timeout prints all goroutines of all nodes.
+	)
+	start := loggedLine.FindStringSubmatch(line)
+	switch {
+	case f.crash != nil || strings.HasPrefix(line, "panic: ") || strings.HasPrefix(line, "fatal error: "):
+		f.crash = append(f.crash[:min(len(f.crash), maxCrashLines)], line)
+		f.crashAtS = now
+	case f.current != nil && strings.HasPrefix(line, continuation):
+		if len(f.current.text) < maxTextLines {
+			f.current.text = append(f.current.text, line[len(continuation):])
+		}
+	case start != nil:
+		number, _ := strconv.Atoi(start[2]) // It has only digits.
+		f.current = &message{file: start[1], line: number, text: []string{start[3]}, atS: now}
+		isRepeat := slices.ContainsFunc(f.messages, func(m *message) bool { return !m.dated && m.place() == f.current.place() })
+		if !isRepeat && len(f.messages) < maxMessages {
+			f.messages = append(f.messages, f.current)
+		}
+	default:
+		f.current = nil
+	}
+}
+
+func (f *failureFinder) addRecord(rec record.Record) {
+	for _, m := range f.messages {
+		if !m.dated {
+			m.atS, m.dated = rec.AtS, true
+		}
+	}
+	f.failed = f.failed || rec.Failed
+	if !f.failed { // t.Error prints before it fails the test, so a message of this instant may still be an error.
+		f.messages = slices.DeleteFunc(f.messages, func(m *message) bool { return m.atS < rec.AtS })
+	}
+}
+
+// find returns the failure. dir has the sources of the test.
+func (f *failureFinder) find(dir string) (_ scenario.Violation, found bool) {
+	errors := slices.DeleteFunc(slices.Clone(f.messages), func(m *message) bool {
+		precedesFailure := m.dated && !f.failed
+		return precedesFailure || m.isLog(dir)
+	})
+	switch {
+	case len(errors) > 0:
+		return errors[0].violation(), true
+	case f.crash != nil:
+		return f.crashViolation(), true
+	case len(f.messages) > 0: // as from t.Log and t.Fail
+		return f.messages[len(f.messages)-1].violation(), true
+	}
+	return scenario.Violation{}, false
+}
+
+func (m *message) place() string { return m.file + ":" + strconv.Itoa(m.line) }
+
+// isLog reads the source, because nothing else tells a log from an error that follows in the same instant.
+func (m *message) isLog(dir string) bool {
+	source, _ := os.ReadFile(filepath.Join(dir, filepath.Base(m.file))) // It may be in another package.
+	lines := strings.Split(string(source), "\n")
+	return m.line >= 1 && m.line <= len(lines) && logCall.MatchString(lines[m.line-1])
+}
+
+func (m *message) violation() scenario.Violation {
+	v := scenario.Violation{Invariant: m.place(), AtS: m.atS, Detail: strings.Join(m.text, "\n")}
+	switch first := m.text[0]; {
+	case strings.HasPrefix(first, "panic: "): // Chaos has recovered it.
+		v.Invariant = numbers.ReplaceAllString(first, "N")
+	case strings.HasPrefix(first, "left behind: "):
+		v.Invariant = "leak"
+	default:
+		v.Detail = m.place() + ": " + v.Detail
+	}
+	return v
+}
+
+func (f *failureFinder) crashViolation() scenario.Violation {
+	title, _, _ := strings.Cut(f.crash[0], " [recovered")
+	v := scenario.Violation{Invariant: numbers.ReplaceAllString(title, "N"), AtS: f.crashAtS}
+	if strings.HasPrefix(title, "panic: test timed out") || strings.HasPrefix(title, "panic: virtual time has stood still") {
+		v.Invariant = Hang
+	}
+
+	// Of many goroutines, those in the test's own files say the most.
+	const maxStacks = 3
+	paragraphs := strings.Split(strings.Join(f.crash, "\n"), "\n\n")
+	stacks := paragraphs[1:]
+	if own := slices.DeleteFunc(slices.Clone(stacks), func(s string) bool { return !strings.Contains(s, "_test.go:") }); len(own) > 0 {
+		stacks = own
+	}
+	v.Detail = strings.Join(slices.Concat(paragraphs[:1], stacks[:min(len(stacks), maxStacks)]), "\n\n")
+	return v
+}

@@ -1,0 +1,154 @@
+package gotest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/sim/internal/record"
+	"github.com/meshnode/meshnode/sim/scenario"
+)
+
+// A test may print without end, so these limit what is kept of it.
+const (
+	maxLine      = 1 << 20 // bytes
+	maxTextLines = 200     // of all other output than records, and of one message
+	maxMessages  = 1000
+)
+
+// output parses what a test prints, as it arrives. It is not safe for concurrent use.
+type output struct {
+	dir   string    // of the test's sources
+	logs  io.Writer // may be nil
+	began time.Time
+
+	partial   []byte               // the incomplete last line
+	lines     []string             // the last ones that are no records
+	records   uint64               // how many there were
+	now       float64              // of the latest record, in virtual seconds
+	schedules []*scenario.Schedule // one per simulation
+	invalid   error
+	faults    []scenario.FaultRecord
+	lanes     lanes
+	failure   failureFinder
+}
+
+func newOutput(dir string, logs io.Writer) *output {
+	return &output{dir: dir, logs: logs, began: time.Now(), faults: []scenario.FaultRecord{}, lanes: lanes{}}
+}
+
+func (o *output) Write(data []byte) (int, error) {
+	for part := range bytes.Lines(data) {
+		o.partial = append(o.partial, part...)
+		if part[len(part)-1] == '\n' || len(o.partial) > maxLine {
+			o.addLine(strings.TrimRight(string(o.partial), "\r\n"))
+			o.partial = o.partial[:0]
+		}
+	}
+	return len(data), nil
+}
+
+func (o *output) addLine(line string) {
+	var rec record.Record
+	if _, encoded, found := strings.Cut(line, record.Prefix); found && json.Unmarshal([]byte(encoded), &rec) == nil {
+		o.addRecord(rec)
+		return
+	}
+	const maxShown = 2000 // bytes
+	line = strings.Clone(line[:min(len(line), maxShown)])
+	o.lines = append(o.lines[max(0, len(o.lines)-maxTextLines):], line)
+	o.failure.addLine(line, o.now)
+	if o.logs != nil && strings.HasPrefix(line, " ") {
+		entry, _ := json.Marshal(map[string]string{"test": strings.TrimSpace(line)}) // It is a string.
+		o.log(string(entry))
+	}
+}
+
+// log writes a JSON object with the time of the report. The caller's writer must remember its own errors.
+func (o *output) log(entry string) {
+	fmt.Fprintf(o.logs, "{\"at_s\":%.6f,%s\n", o.now, strings.TrimPrefix(strings.TrimSpace(entry), "{"))
+}
+
+func (o *output) addRecord(rec record.Record) {
+	o.records++
+	o.now = rec.AtS
+	if rec.Type != record.Begin {
+		o.failure.addRecord(rec)
+	}
+	switch rec.Type {
+	case record.Begin, record.Chaos:
+		s, err := scenario.ParseSchedule(strings.NewReader(rec.Text))
+		if err != nil {
+			o.invalid = fmt.Errorf("cannot read the test's schedule; use the command of the release that its module requires: %w", err)
+		} else if n := len(o.schedules); rec.Type == record.Chaos && n > 0 {
+			o.schedules[n-1] = s
+		} else {
+			o.schedules = append(o.schedules, s)
+		}
+	case record.Invalid:
+		o.invalid = errors.New(rec.Text)
+	case record.Fault:
+		o.faults = append(o.faults, *cmp.Or(rec.Fault, new(scenario.FaultRecord)))
+	case record.Event:
+		if !rec.Failed { // Chaos then ends all faults at once, which explains nothing.
+			o.lanes.add(rec)
+		}
+	case record.Log:
+		if o.logs != nil {
+			o.log(rec.Text)
+		}
+	case record.Tick:
+	}
+}
+
+// text returns the end of the output.
+func (o *output) text() string {
+	return strings.TrimSpace(strings.Join(o.lines, "\n") + "\n" + string(o.partial))
+}
+
+// result interprets the output of a process that has ended. exit is nil if its status was 0.
+func (o *output) result(ctx context.Context, test string, exit error) (*scenario.Result, error) {
+	switch {
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case o.invalid != nil:
+		return nil, o.invalid
+	case len(o.schedules) == 0 && exit != nil:
+		return nil, fmt.Errorf("%s fails before its simulation (%w):\n%s", test, exit, o.text())
+	case len(o.schedules) == 0 || o.schedules[0].Test != test:
+		return nil, fmt.Errorf("the package has no test %s that calls sim.Test or entitytest.Test", test)
+	case len(o.schedules) > 1:
+		return nil, fmt.Errorf("%s runs %d simulations; give each a subtest of its own", test, len(o.schedules))
+	case exit == nil && strings.Contains(o.text(), "--- SKIP: "+test+" "):
+		return nil, fmt.Errorf("%s has skipped itself:\n%s", test, o.text())
+	}
+	s := o.schedules[0]
+	r := &scenario.Result{
+		IsTest: true, Scenario: test, Seed: s.Seed, Nodes: s.Nodes, VirtualS: o.now, WallS: time.Since(o.began).Seconds(),
+		Broken: []scenario.Violation{}, Faults: o.faults, Lanes: o.lanes.withFaults(o.faults),
+	}
+	r.Ratio = r.VirtualS / max(r.WallS, 1e-9)
+	if exit != nil || o.failure.failed { // A TestMain may drop the status.
+		r.Broken = append(r.Broken, o.violation(exit))
+	}
+	return r, nil
+}
+
+func (o *output) violation(exit error) scenario.Violation {
+	v, found := o.failure.find(o.dir)
+	switch {
+	case found:
+	case errors.Is(exit, errTimeout):
+		v = scenario.Violation{Invariant: Hang, AtS: o.now, Detail: "the test has not ended within --timeout"}
+	default:
+		v = scenario.Violation{Invariant: fmt.Sprint(exit), AtS: o.now, Detail: o.text()}
+	}
+	v.Count = 1
+	return v
+}

@@ -1,0 +1,38 @@
+package gotest
+
+import (
+	"errors"
+	"io"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"github.com/meshnode/meshnode/sim/internal/record"
+)
+
+func TestFailureIsTheFirstError(t *testing.T) {
+	const (
+		begin  = record.Prefix + `{"type":"begin","text":"{test: TestX, seed: 1, nodes: 3}"}` + "\n"
+		passes = record.Prefix + `{"type":"tick","at_s":1}` + "\n"
+		later  = record.Prefix + `{"type":"tick","at_s":2}` + "\n"
+		failed = record.Prefix + `{"type":"tick","at_s":3,"failed":true}` + "\n"
+	)
+	for _, test := range []struct{ name, output, want string }{
+		{"after a log", "    x_test.go:5: hello\n" + passes + later + "    x_test.go:9: wrong\n    x_test.go:10: too\n" + failed, "x_test.go:9"},
+		{"panic", "    x_test.go:5: hello\n" + passes + "panic: index 7 [recovered]\n\ngoroutine 1\n", "panic: index N"},
+		{"leak", passes + "    x_test.go:3: left behind: a goroutine\n", "leak"},
+		{"timeout", passes + "panic: test timed out after 30s\n", Hang},
+		{"silent exit", passes, "exit status 1"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			out := newOutput(t.TempDir(), nil)
+			if _, err := io.Copy(out, iotest.OneByteReader(strings.NewReader(begin+test.output))); err != nil {
+				t.Fatal(err)
+			}
+			r, err := out.result(t.Context(), "TestX", errors.New("exit status 1"))
+			if err != nil || !r.Violated(test.want) {
+				t.Errorf("want %q, got %+v, %v", test.want, r, err)
+			}
+		})
+	}
+}

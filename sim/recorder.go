@@ -1,0 +1,189 @@
+package sim
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim/internal/record"
+	"github.com/meshnode/meshnode/sim/scenario"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// recorder prints what happens in a test, for the report of "meshnode sim test". It is safe for concurrent use.
+//
+// Invariant: it prints nothing if it is nil, or after the test's function has ended.
+type recorder struct {
+	failed func() bool
+	now    func() time.Duration
+	ended  atomic.Bool
+}
+
+func (r *recorder) print(rec record.Record) {
+	if r == nil || r.ended.Load() {
+		return
+	}
+	rec.AtS = r.now().Seconds()
+	rec.Failed = r.failed()
+	printRecord(rec)
+}
+
+func printRecord(rec record.Record) {
+	text, _ := json.Marshal(rec) // It has only strings and finite numbers.
+	fmt.Fprintf(os.Stdout, "%s%s\n", record.Prefix, text)
+}
+
+func (r *recorder) event(node string, event scenario.EventType, text string) {
+	r.print(record.Record{Type: record.Event, Node: node, Event: event, Text: text})
+}
+
+// Write takes one entry of the nodes' logger.
+func (r *recorder) Write(entry []byte) (int, error) {
+	r.print(record.Record{Type: record.Log, Text: string(entry)})
+	return len(entry), nil
+}
+
+// startRecorder records the nodes that start from now on, until stop is called.
+func (c *Cluster) startRecorder(mode record.Mode, failed func() bool) (stop func()) {
+	r := &recorder{failed: failed, now: c.Now}
+	c.recorder = r
+	if mode == record.Logs {
+		c.cfg.Logger = zerolog.New(r).Level(zerolog.DebugLevel)
+	}
+	tick := func() {
+		var bytes uint64
+		for i := range c.Len() {
+			sent := c.Member(i).Traffic()
+			bytes += sent.PacketBytes + sent.GossipBytes + sent.MeshBytes
+		}
+		r.print(record.Record{Type: record.Tick, Text: fmt.Sprint(bytes)})
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	c.tasks.Go(func() {
+		for pause.For(ctx, max(100*time.Millisecond, c.Now()/1000)) { // A test may skip days.
+			tick()
+		}
+	})
+	return func() {
+		tick()
+		cancel()
+		r.ended.Store(true)
+	}
+}
+
+// processRecorder records one process of a node.
+type processRecorder struct {
+	*recorder
+	name     string
+	services sync.Map // has the name of each service to which the process has made or served a keyed call
+}
+
+func (r *recorder) newProcess(cfg *node.Config) *processRecorder {
+	p := &processRecorder{recorder: r, name: cfg.Name}
+	cfg.Interceptors.Client = append(slices.Clip(cfg.Interceptors.Client), p.interceptCall)
+	cfg.Interceptors.Server = append(cfg.Interceptors.Server, p.interceptHandler)
+	return p
+}
+
+// noteCall reports whether a method is the application's, and remembers the service of a keyed call.
+func (p *processRecorder) noteCall(method string, keyed bool) (isApplications bool) {
+	if strings.HasPrefix(method, "mesh.") {
+		return false
+	}
+	if keyed {
+		p.services.LoadOrStore(wire.ServiceOf(method), nil)
+	}
+	return true
+}
+
+func (p *processRecorder) call(event scenario.EventType, method, key, outcome, detail string) {
+	text := method
+	if key != "" {
+		text += fmt.Sprintf(" %.64q", key)
+	}
+	p.print(record.Record{Type: record.Event, Node: p.name, Event: event, Group: method + outcome, Text: text + ": " + outcome + detail})
+}
+
+func (p *processRecorder) interceptCall(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+	isApplications := p.noteCall(call.Spec.Name(), call.Dest.Kind == rpc.ToKey)
+	err := next(ctx, call)
+	if err != nil && isApplications {
+		e := rpc.AsError(err)
+		p.call(scenario.FailedCallEvent, call.Spec.Name(), call.Dest.Key, e.Code.String(), fmt.Sprintf(": %.200s", e.Message))
+	}
+	return err
+}
+
+func (p *processRecorder) interceptHandler(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+	switch {
+	case !p.noteCall(info.Method, info.Keyed):
+	case info.Attempt > 0:
+		p.call(scenario.FailoverEvent, info.Method, info.Key(), "served a retry, although an earlier attempt may have run", "")
+	case info.Failover:
+		p.call(scenario.FailoverEvent, info.Method, info.Key(), "served in the owner's place", "")
+	}
+	return next(ctx, req)
+}
+
+// follow records the changes of a ready node's view, until the node is done.
+func (p *processRecorder) follow(n *node.Node) {
+	members := n.Members()
+	tables := map[string]*router.Table{"": n.ClusterTable()}
+	p.event(p.name, scenario.MembershipEvent, "started, and sees "+strings.Join(members.Names(), ", "))
+	for {
+		changed := n.Changed()
+		latest := n.Members()
+		for _, e := range latest.EventsSince(members) {
+			if e.Type != membership.Updated && e.Member.Name != p.name {
+				p.event(p.name, scenario.MembershipEvent, fmt.Sprintf("%s %s", e.Member.Name, e.Type))
+			}
+		}
+		members = latest
+		tables = p.recordOwnership(n, tables)
+		select {
+		case <-changed:
+		case <-n.Done():
+			p.event(p.name, scenario.MembershipEvent, "exited")
+			return
+		}
+	}
+}
+
+// recordOwnership compares the node's tables with earlier ones, and returns them by service. The cluster's table is that
+// of "". A service gets an event of its own only if it differs from the cluster.
+func (p *processRecorder) recordOwnership(n *node.Node, before map[string]*router.Table) map[string]*router.Table {
+	now := map[string]*router.Table{"": n.ClusterTable()}
+	for service := range p.services.Range {
+		now[service.(string)] = n.TableOf(service.(string))
+	}
+	for _, service := range slices.Sorted(maps.Keys(now)) {
+		table := now[service]
+		old := cmp.Or(before[service], before[""])
+		followsCluster := table.Fingerprint() == now[""].Fingerprint() && old.Fingerprint() == before[""].Fingerprint()
+		if table.Fingerprint() == old.Fingerprint() || service != "" && followsCluster {
+			continue
+		}
+		share := 100 * float64(len(table.Owned(p.name))) / float64(table.Params().Partitions)
+		text := fmt.Sprintf("owns %.0f %% of the keys", share)
+		if service != "" {
+			text += " of " + service
+		}
+		p.print(record.Record{Type: record.Event, Node: p.name, Event: scenario.OwnershipEvent, Group: service, Text: text})
+	}
+	return now
+}

@@ -1,0 +1,94 @@
+package sim
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/sim/internal/record"
+	"github.com/meshnode/meshnode/sim/scenario"
+)
+
+// runSaved runs each of the test's saved schedules as a subtest. Each gets a process of its own, because the test's
+// variables must start as they did when the schedule was found.
+func runSaved(t *testing.T) {
+	t.Helper()
+	test := t.Name()
+	files, _ := filepath.Glob(filepath.Join(scenario.ScheduleDir(test), "*.yaml")) // The directory's name is escaped.
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			t.Helper()
+			if err := runInProcess(t, test, file); err != nil {
+				t.Errorf("%s: %v\nreplay: meshnode sim test . --replay %[1]s", filepath.ToSlash(file), err)
+			}
+		})
+	}
+}
+
+func runInProcess(t *testing.T, test, file string) error {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	saved, err := scenario.ParseSchedule(bytes.NewReader(text))
+	if err != nil {
+		return err
+	}
+	if saved.Test != test {
+		return errUnfit(fmt.Errorf("it is for %s", saved.Test))
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(t.Context(), self, "-test.run", record.Pattern(test), "-test.paniconexit0")
+	if deadline, ok := t.Deadline(); ok { // A hang must not outlive this process.
+		cmd.Args = append(cmd.Args, "-test.timeout", (time.Until(deadline) * 9 / 10).String())
+	}
+	cmd.Env = append(os.Environ(), record.ScheduleEnv+"="+saved.String(), "GOMAXPROCS=1") // as in the search
+	if output, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%w\n%s", err, bytes.TrimSpace(output))
+	}
+	return nil
+}
+
+// savedSchedule returns the schedule that this process shall run for the test, or nil.
+func savedSchedule(t *testing.T) *scenario.Schedule {
+	t.Helper()
+	text := os.Getenv(record.ScheduleEnv)
+	if text == "" {
+		return nil
+	}
+	saved, err := scenario.ParseSchedule(strings.NewReader(text))
+	if err != nil {
+		t.Fatalf("%s: %v", record.ScheduleEnv, err)
+	}
+	if saved.Test != t.Name() { // a parent or a subtest of that test
+		return nil
+	}
+	return saved
+}
+
+func errUnfit(why error) error {
+	return fmt.Errorf("the saved schedule no longer fits the test: %w; edit the file, or delete it and search again", why)
+}
+
+// checkSavedWasUsed fails if the test's function has returned without running what was saved.
+func (c *Cluster) checkSavedWasUsed() error {
+	switch {
+	case c.saved == nil || c.chaos.Load() != nil:
+		return nil
+	case c.saved.Duration > 0:
+		return errUnfit(errors.New("the test does not call Chaos"))
+	}
+	if err := c.saved.CheckFit(c.cfg.Nodes, nil); err != nil {
+		return errUnfit(err)
+	}
+	return nil
+}

@@ -1,0 +1,96 @@
+package scenario
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/goccy/go-yaml"
+)
+
+// Schedule is one run of a Go test that uses package sim. "meshnode sim test" saves it in the test's ScheduleDir.
+//
+// Invariant: Duration is 0 if and only if the test does not call Chaos, or has failed before that.
+type Schedule struct {
+	Test    string `yaml:"test"`
+	Failure string `yaml:"failure,omitempty"` // what the test has reported; only for readers
+	Seed    uint64 `yaml:"seed"`
+	// Scheduler is the seed under which the test fails in package exact. 0 means that none is known.
+	Scheduler uint64   `yaml:"scheduler,omitempty"`
+	Nodes     int      `yaml:"nodes"` // when Chaos begins
+	Duration  Duration `yaml:"duration,omitempty"`
+	Timeline  []Fault  `yaml:"timeline,omitempty"`
+}
+
+// ScheduleDir returns the directory of a test's saved schedules, relative to that of its package.
+func ScheduleDir(test string) string {
+	dir := filepath.Join("testdata", "sim")
+	for name := range strings.SplitSeq(test, "/") {
+		dir = filepath.Join(dir, strings.ReplaceAll(url.QueryEscape(name), ".", "%2E"))
+	}
+	return dir
+}
+
+// ParseSchedule reads and validates a schedule in YAML.
+func ParseSchedule(r io.Reader) (*Schedule, error) {
+	s, err := read[Schedule](r)
+	switch {
+	case err != nil:
+		return nil, err
+	case s.Test == "":
+		return nil, errors.New("test: want the name of a Go test")
+	case s.Duration == 0 && len(s.Timeline) == 0:
+		return s, nil
+	}
+	return s, s.Scenario().Validate()
+}
+
+// Scenario returns the schedule in the form that can be planned and shrunk. It has no workload.
+func (s *Schedule) Scenario() *Scenario {
+	return &Scenario{Name: s.Test, Seed: s.Seed, Nodes: s.Nodes, Duration: s.Duration, Timeline: s.Timeline, ofTest: true}
+}
+
+// Schedule reverses Schedule.Scenario.
+func (s *Scenario) Schedule() *Schedule {
+	return &Schedule{Test: s.Name, Seed: s.Seed, Nodes: s.Nodes, Duration: s.Duration, Timeline: s.Timeline}
+}
+
+// CheckFit fails unless a test can run the schedule, given its nodes and the ChaosKinds that it allows.
+func (s *Schedule) CheckFit(nodes int, kinds []string) error {
+	if s.Nodes != nodes {
+		return fmt.Errorf("it is for %d nodes, but the test has %d", s.Nodes, nodes)
+	}
+	for _, f := range s.Timeline {
+		needed := chaosKindsOf(f)
+		if len(needed) > 0 && !slices.ContainsFunc(needed, func(kind string) bool { return slices.Contains(kinds, kind) }) {
+			return fmt.Errorf("the test does not allow its %s at %v", needed[0], f.At)
+		}
+	}
+	return nil
+}
+
+// String returns the YAML that ParseSchedule reads, with one line per fault.
+func (s *Schedule) String() string {
+	head := *s
+	head.Timeline = nil
+	text, _ := yaml.Marshal(head) // All its types can be encoded.
+	if len(s.Timeline) == 0 {
+		return string(text)
+	}
+	return string(text) + "timeline:\n" + FormatTimeline(s.Timeline)
+}
+
+// FormatTimeline returns one line of YAML per fault.
+func FormatTimeline(timeline []Fault) string {
+	var lines strings.Builder
+	for _, f := range timeline {
+		text, _ := yaml.MarshalWithOptions(f, yaml.Flow(true)) // All its types can be encoded.
+		fmt.Fprintf(&lines, "  - %s\n", bytes.TrimSpace(text))
+	}
+	return lines.String()
+}
