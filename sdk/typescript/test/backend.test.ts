@@ -188,6 +188,7 @@ for (const runtime of process.env.RUNTIMES?.split(",") ?? ["node"]) {
 test("a token from a file loses its newline before any transport gets it", async () => {
   const { callersOf } = await import(new URL("../dist/client/token.js", import.meta.url).href);
   for (const source of ["secret\n", async () => "secret\r\n"]) {
-    assert.equal((await callersOf(source)().bearer()).token, "secret");
+    const callers = callersOf(source, { identityClaims: [], tokenOnly: false });
+    assert.equal((await callers().bearer()).token, "secret");
   }
 });
