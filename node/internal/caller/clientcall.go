@@ -70,13 +70,8 @@ func (cc *clientCall) run(ctx context.Context) error {
 	served, _ := rpc.InfoFrom(ctx)
 	cc.nested = served != nil && served.Attempt > 0
 	cc.priority = rpcwire.PriorityOf(call, served)
-	if rpcstate.OfCall(call).PlusLatency {
-		cc.addLatencyToTimeout()
-	}
 	cc.origin = rpcwire.OriginOf(ctx, call, served)
-	cc.deadline, cc.remaining, cc.began = rpcwire.DeadlineOf(ctx, call, c.cfg.Calls.Timeout, c.router.Started)
-	_, bounded := ctx.Deadline()
-	cc.unbounded = call.Spec.IsStream() && !bounded && call.Timeout == 0 && call.Spec.Policy().Timeout == 0
+	cc.setDeadline(ctx)
 	defer cc.release()
 	if ctx.Err() != nil {
 		return cc.contextError(ctx)
@@ -126,6 +121,18 @@ func (cc *clientCall) run(ctx context.Context) error {
 	}
 	cc.record(err)
 	return err
+}
+
+// setDeadline starts the call's clock. Only a stream can be without a deadline.
+func (cc *clientCall) setDeadline(ctx context.Context) {
+	c := cc.caller
+	call := cc.call
+	if rpcstate.OfCall(call).PlusLatency {
+		cc.addLatencyToTimeout()
+	}
+	cc.deadline, cc.remaining, cc.began = rpcwire.DeadlineOf(ctx, call, c.cfg.Calls.Timeout, c.router.Started)
+	_, bounded := ctx.Deadline()
+	cc.unbounded = call.Spec.IsStream() && !bounded && call.Timeout == 0 && call.Spec.Policy().Timeout == 0
 }
 
 // record counts a call that has ended, unless it delivers a message or a timer. Those have metrics of their own. They
