@@ -25,7 +25,7 @@ const startTimeout = 5 * time.Minute
 // returns. It fails the test if a node leaks goroutines or memory. A failing test prints its
 // seed; set the environment variable MESHNODE_SIM_SEED to rerun with it.
 //
-// Without that variable, Test first runs each schedule that "meshnode sim test" has saved in testdata/sim/TESTNAME, as a
+// Whatever the seed, Test first runs each schedule that "meshnode sim test" has saved in testdata/sim/TESTNAME, as a
 // subtest in a new process.
 //
 // f and the goroutines that it starts must obey the rules of package testing/synctest: no blocking
@@ -36,7 +36,7 @@ const startTimeout = 5 * time.Minute
 // the detector in virtual time (golang/go issue 76691).
 func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 	t.Helper()
-	if isPlainRun := os.Getenv(seedEnv)+os.Getenv(record.ScheduleEnv)+os.Getenv(record.ModeEnv) == ""; isPlainRun {
+	if isPlainRun := os.Getenv(record.ScheduleEnv)+os.Getenv(record.ModeEnv) == ""; isPlainRun {
 		runSaved(t)
 	}
 	run := newTestRun(t, cfg)
