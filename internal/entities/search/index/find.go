@@ -77,6 +77,8 @@ func Find(
 			continue
 		case q.Limit < entityrpc.PageSize && found.Page[0].Value != found.Page[q.Limit-1].Value:
 			// Read again with a higher limit. Advancing could miss an entity that moves to an earlier value between two reads.
+			// The rarer the matches, the higher the limit, so that few entries are read twice.
+			q.Limit *= (limit + 1) / max(len(matches), 1)
 		default:
 			reply.Entities = matches
 			q.After = skipOtherKeys(found.Page[q.Limit-1], req)
