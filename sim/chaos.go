@@ -20,7 +20,7 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// Fault is a kind of fault that Chaos can inject. Each fault ends, and a node that it has stopped starts again.
+// Fault is a kind of fault that Chaos can inject. Every fault except FaultJoin is reverted, and stopped nodes restart.
 type Fault string
 
 const (
@@ -36,7 +36,7 @@ const (
 	FaultPowerLoss Fault = scenario.PowerLoss
 	// FaultPause freezes a node, sometimes until it is declared dead; see Cluster.Pause.
 	FaultPause Fault = scenario.Pause
-	// FaultPartition splits the nodes into two sides.
+	// FaultPartition splits the nodes into two sides. A node that joins meanwhile reaches both.
 	FaultPartition Fault = scenario.Partition
 	// FaultCut blocks the link between two nodes, in one direction or in both.
 	FaultCut Fault = scenario.Cut
@@ -58,7 +58,8 @@ type ChaosConfig struct {
 }
 
 const (
-	// operationGrace is how long the last operations may run before their context is canceled, and again after that.
+	// operationGrace is how long the last operations may run before their context is canceled. Chaos then waits as
+	// long again for them to return.
 	operationGrace = 2 * time.Minute
 	// recoveryTimeout limits the wait for convergence. It outlasts the damping of a node that has crashed repeatedly.
 	recoveryTimeout = 30 * time.Minute
@@ -78,7 +79,7 @@ const (
 //
 // The faults depend only on the seed, cfg, the profile and the number of nodes. A failing test prints them. Use
 // "meshnode sim test" to search many seeds, shrink a failure and replay it exactly. Call Chaos at most once per Test,
-// from the goroutine of its function.
+// from the goroutine that runs Test's f.
 func (c *Cluster) Chaos(t *testing.T, cfg ChaosConfig, op func(ctx context.Context, n *node.Node)) {
 	t.Helper()
 	x := &chaos{cluster: c, t: t, op: op, interval: cmp.Or(cfg.Interval, 100*time.Millisecond)}
@@ -101,7 +102,7 @@ func (c *Cluster) Chaos(t *testing.T, cfg ChaosConfig, op func(ctx context.Conte
 	c.MustConverge(t, recoveryTimeout)
 }
 
-// failInvalid ends a test that cannot run. Unlike a failure, "meshnode sim test" does not shrink that.
+// failInvalid ends a test that cannot run. "meshnode sim test" reports the error without shrinking.
 func (c *Cluster) failInvalid(t *testing.T, err error) {
 	t.Helper()
 	c.recorder.print(record.Record{Type: record.Invalid, Text: err.Error()})
@@ -169,12 +170,12 @@ func (cfg ChaosConfig) kinds(nodes int) (kinds []string, _ error) {
 	return kinds, nil
 }
 
-// play injects the events beside the operations, and reports whether those have all returned. It ends early if the test fails.
+// play injects the faults while the operations run, and reports whether all operations returned. It ends early if the test fails.
 func (x *chaos) play(events []scenario.Event) (returned bool) {
 	c := x.cluster
-	operating, cancelOperations := context.WithCancel(x.t.Context())
+	opCtx, cancelOperations := context.WithCancel(x.t.Context())
 	defer cancelOperations()
-	running, stop := context.WithCancel(operating)
+	loopCtx, stop := context.WithCancel(opCtx)
 	defer stop()
 
 	var loops sync.WaitGroup
@@ -184,14 +185,14 @@ func (x *chaos) play(events []scenario.Event) (returned bool) {
 			i := started
 			loops.Go(func() {
 				defer stop()
-				x.loop(running, operating, i)
+				x.loop(loopCtx, opCtx, i)
 			})
 		}
 	}
 	startLoops()
-	end := time.Now().Add(x.schedule.Duration.D())
+	deadline := time.Now().Add(x.schedule.Duration.D())
 	injector := Control{c}.Injector(x)
-	inject.Play(running, events, func(ev *scenario.Event) (end func()) {
+	inject.Play(loopCtx, events, func(ev *scenario.Event) (end func()) {
 		fault := ev.Record(c.Now())
 		switch ev.Do {
 		case "add":
@@ -207,26 +208,31 @@ func (x *chaos) play(events []scenario.Event) (returned bool) {
 		}
 		return undo
 	})
-	pause.For(running, time.Until(end))
+	pause.For(loopCtx, time.Until(deadline))
 	stop()
 
 	defer time.AfterFunc(operationGrace, cancelOperations).Stop()
-	waiting, allReturned := context.WithCancel(context.Background())
+	allReturned := make(chan struct{})
 	go func() {
 		loops.Wait()
-		allReturned()
+		close(allReturned)
 	}()
-	return !pause.For(waiting, 2*operationGrace)
+	select {
+	case <-allReturned:
+		return true
+	case <-time.After(2 * operationGrace):
+		return false
+	}
 }
 
-// loop starts operations on node i until running is done, or the test has failed. Their contexts derive from operating.
-func (x *chaos) loop(running, operating context.Context, i int) {
+// loop starts operations on node i until loopCtx is done, or the test has failed. Their contexts derive from opCtx.
+func (x *chaos) loop(loopCtx, opCtx context.Context, i int) {
 	c := x.cluster
 	rnd := rand.New(rand.NewPCG(c.cfg.Seed, uint64(i)))
-	for pause.For(running, 1+time.Duration(rnd.ExpFloat64()*float64(x.interval))) && !x.t.Failed() {
+	for pause.For(loopCtx, 1+time.Duration(rnd.ExpFloat64()*float64(x.interval))) && !x.t.Failed() {
 		ready, _ := Control{c}.Ready(i)
 		if n := c.Node(i); ready && n != nil && x.op != nil && !c.Member(i).Paused() {
-			x.operate(operating, n)
+			x.operate(opCtx, n)
 		}
 	}
 }

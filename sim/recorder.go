@@ -101,7 +101,7 @@ func (r *recorder) newProcess(cfg *node.Config) *processRecorder {
 }
 
 // noteCall reports whether a method is the application's, and remembers the service of a keyed call.
-func (p *processRecorder) noteCall(method string, keyed bool) (isApplications bool) {
+func (p *processRecorder) noteCall(method string, keyed bool) (isUserMethod bool) {
 	if strings.HasPrefix(method, "mesh.") {
 		return false
 	}
@@ -120,9 +120,9 @@ func (p *processRecorder) call(event scenario.EventType, method, key, outcome, d
 }
 
 func (p *processRecorder) interceptCall(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-	isApplications := p.noteCall(call.Spec.Name(), call.Dest.Kind == rpc.ToKey)
+	isUserMethod := p.noteCall(call.Spec.Name(), call.Dest.Kind == rpc.ToKey)
 	err := next(ctx, call)
-	if err != nil && isApplications {
+	if err != nil && isUserMethod {
 		e := rpc.AsError(err)
 		p.call(scenario.FailedCallEvent, call.Spec.Name(), call.Dest.Key, e.Code.String(), fmt.Sprintf(": %.200s", e.Message))
 	}
@@ -164,8 +164,8 @@ func (p *processRecorder) follow(n *node.Node) {
 	}
 }
 
-// recordOwnership compares the node's tables with earlier ones, and returns them by service. The cluster's table is that
-// of "". A service gets an event of its own only if it differs from the cluster.
+// recordOwnership compares the node's tables with earlier ones, and returns them by service. The key "" holds the cluster's
+// table. A service gets an event of its own only if it differs from the cluster.
 func (p *processRecorder) recordOwnership(n *node.Node, before map[string]*router.Table) map[string]*router.Table {
 	now := map[string]*router.Table{"": n.ClusterTable()}
 	for service := range p.services.Range {

@@ -24,14 +24,14 @@ func runSaved(t *testing.T) {
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			t.Helper()
-			if err := runInProcess(t, test, file); err != nil {
+			if err := runInSubprocess(t, test, file); err != nil {
 				t.Errorf("%s: %v\nreplay: meshnode sim test . --replay %[1]s", filepath.ToSlash(file), err)
 			}
 		})
 	}
 }
 
-func runInProcess(t *testing.T, test, file string) error {
+func runInSubprocess(t *testing.T, test, file string) error {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return err
@@ -47,12 +47,16 @@ func runInProcess(t *testing.T, test, file string) error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(t.Context(), self, "-test.run", record.Pattern(test), "-test.paniconexit0")
+	cmd := exec.CommandContext(t.Context(), self, "-test.run", record.Pattern(test), "-test.v", "-test.paniconexit0")
 	if deadline, ok := t.Deadline(); ok { // A hang must not outlive this process.
 		cmd.Args = append(cmd.Args, "-test.timeout", (time.Until(deadline) * 9 / 10).String())
 	}
 	cmd.Env = append(os.Environ(), record.ScheduleEnv+"="+saved.String(), "GOMAXPROCS=1") // as in the search
-	if output, err := cmd.CombinedOutput(); err != nil {
+	output, err := cmd.CombinedOutput()
+	if err == nil && !bytes.Contains(output, []byte("--- PASS: "+test+" ")) {
+		err = errors.New("the test has not passed in a process of its own, which gets the environment but no flags")
+	}
+	if err != nil {
 		return fmt.Errorf("%w\n%s", err, bytes.TrimSpace(output))
 	}
 	return nil

@@ -43,10 +43,10 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 	defer func() { // deferred here, so that the reported line is the caller's
 		t.Helper()
 		for _, one := range run.leaked {
-			t.Error("left behind: " + one)
+			t.Error(record.LeakPrefix + one)
 		}
 		if hint := run.hint(); hint != "" && (run.failed || len(run.leaked) > 0) {
-			t.Log(hint)
+			fmt.Fprintln(t.Output(), hint)
 		}
 	}()
 	w := simtime.Watch(run.cfg.Stall, nil)

@@ -29,16 +29,17 @@ type message struct {
 	line  int
 	text  []string
 	atS   float64
-	dated bool // atS is that of the next record, and not yet of the previous one
+	dated bool // a record has followed this message, and atS is that record's time
 }
 
 // failureFinder finds the first failure in a test's output, and gives it a name that is the same whenever it recurs.
 //
-// Invariant: messages has none that was followed by a later instant at which the test had not failed.
+// Invariant: a message is dropped once a record with a later time shows that the test had not failed, because that
+// message was only a log.
 type failureFinder struct {
 	messages []*message
 	current  *message // gets the next indented line; may be nil
-	failed   bool     // a record has said so
+	failed   bool     // a record had Failed set
 	crash    []string // the output from an unrecovered panic on
 	crashAtS float64
 }
@@ -112,7 +113,7 @@ func (m *message) violation() scenario.Violation {
 	switch first := m.text[0]; {
 	case strings.HasPrefix(first, "panic: "): // Chaos has recovered it.
 		v.Invariant = numbers.ReplaceAllString(first, "N")
-	case strings.HasPrefix(first, "left behind: "):
+	case strings.HasPrefix(first, record.LeakPrefix):
 		v.Invariant = "leak"
 	default:
 		v.Detail = m.place() + ": " + v.Detail

@@ -81,7 +81,9 @@ func (p *Package) Close() { _ = os.RemoveAll(filepath.Dir(p.binary)) }
 // matching tests run once. It fails if there is no simulation.
 func (p *Package) Simulations(ctx context.Context, pattern string) (tests []string, _ error) {
 	out := newOutput(p.Dir, nil)
-	if err := p.execute(ctx, out, pattern, record.ModeEnv+"="+string(record.List)); err != nil {
+	lister := *p
+	lister.timeout = max(p.timeout, 10*time.Minute) // as in go test, because the other tests run too
+	if err := lister.execute(ctx, out, pattern, record.ModeEnv+"="+string(record.List)); err != nil {
 		return nil, cmp.Or(ctx.Err(), fmt.Errorf("the tests fail even without their simulations; fix them, or select others with --run:\n%s", out.text()))
 	}
 	for _, s := range out.schedules {
@@ -168,7 +170,7 @@ func modeVariable(withLogs bool) string {
 	return record.ModeEnv + "=" + string(record.Events)
 }
 
-// scheduleVariable omits the fields that are only for readers, because even their length would change an exact run.
+// scheduleVariable omits the fields that the test does not use, because even their length would change an exact run.
 func scheduleVariable(s *scenario.Schedule) string {
-	return record.ScheduleEnv + "=" + s.Scenario().Schedule().String()
+	return record.ScheduleEnv + "=" + s.Canonical()
 }

@@ -15,8 +15,8 @@ const (
 	maxEvents = 2000
 	// maxGap is the longest pause between two calls that share an event, in seconds.
 	maxGap = 3
-	// settling is the time within which a share of the keys replaces the previous one, in seconds.
-	settling = 0.5
+	// mergeWindow is the time within which consecutive ownership or membership events are merged, in seconds.
+	mergeWindow = 0.5
 )
 
 // lanes collects the events of each node, by its name.
@@ -42,9 +42,9 @@ func (l lanes) add(rec record.Record) {
 		return
 	case isCall:
 		event.Count = 1
-	case rec.Event == scenario.OwnershipEvent && follows(settling):
+	case rec.Event == scenario.OwnershipEvent && follows(mergeWindow):
 		events = slices.Delete(events, i, i+1)
-	case rec.Event == scenario.MembershipEvent && follows(settling) && len(events[i].Text) < 200:
+	case rec.Event == scenario.MembershipEvent && follows(mergeWindow) && len(events[i].Text) < 200:
 		events[i].Text += "; " + rec.Text
 		return
 	}

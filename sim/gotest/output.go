@@ -85,7 +85,7 @@ func (o *output) addRecord(rec record.Record) {
 	case record.Begin, record.Chaos:
 		s, err := scenario.ParseSchedule(strings.NewReader(rec.Text))
 		if err != nil {
-			o.invalid = fmt.Errorf("cannot read the test's schedule; use the command of the release that its module requires: %w", err)
+			o.invalid = fmt.Errorf("cannot read the test's schedule; install the version of meshnode that your go.mod requires: %w", err)
 		} else if n := len(o.schedules); rec.Type == record.Chaos && n > 0 {
 			o.schedules[n-1] = s
 		} else {
@@ -96,7 +96,7 @@ func (o *output) addRecord(rec record.Record) {
 	case record.Fault:
 		o.faults = append(o.faults, *cmp.Or(rec.Fault, new(scenario.FaultRecord)))
 	case record.Event:
-		if !rec.Failed { // Chaos then ends all faults at once, which explains nothing.
+		if !rec.Failed { // Later events come from Chaos reverting all faults.
 			o.lanes.add(rec)
 		}
 	case record.Log:

@@ -26,7 +26,7 @@ func (s *textWriter) lanes(r *scenario.Result) {
 		s.painted(bold, OneLine(lane.Node))
 		omitted := max(0, len(lane.Events)-maxLaneLines)
 		if omitted > 0 {
-			s.line("  … " + plural(omitted, "earlier event", "earlier events") + "; --html has all")
+			s.line("  … " + plural(omitted, "earlier event", "earlier events") + "; --html shows more")
 		}
 		for _, e := range eventRows(lane.Events[omitted:]) {
 			s.wrapped("  "+right(e.Name, 15)+"  "+left(OneLine(e.Value), 11)+"  ", OneLine(e.Note))

@@ -20,20 +20,20 @@ type splitKeys struct {
 
 	mu     sync.Mutex
 	tables map[string][]*router.Table // of the latest sample, by service and node; nil for a node that is down
-	latest map[serviceKey]ownersCall
+	latest map[serviceKey]servedCall
 	split  map[serviceKey]bool
 }
 
 type serviceKey struct{ service, key string }
 
-// ownersCall is a call that a node has served as the owner, with the tables that all nodes had then.
-type ownersCall struct {
+// servedCall is a call that a node has served as the owner, with the tables that all nodes had then.
+type servedCall struct {
 	node   int
 	tables []*router.Table
 }
 
 func newSplitKeys(c *sim.Cluster) *splitKeys {
-	return &splitKeys{cluster: c, tables: map[string][]*router.Table{}, latest: map[serviceKey]ownersCall{}, split: map[serviceKey]bool{}}
+	return &splitKeys{cluster: c, tables: map[string][]*router.Table{}, latest: map[serviceKey]servedCall{}, split: map[serviceKey]bool{}}
 }
 
 func (s *splitKeys) tableOf(i int, service string) *router.Table {
@@ -55,8 +55,8 @@ func (s *splitKeys) sample(service string) {
 	}
 }
 
-// served records a call on node i. Its key is split if the previous call's node still claims it, and node i did so at the
-// previous call. A key that merely moves fails one of these conditions.
+// served records a call on node i. The key has two owners if the node that served the previous call still claims the
+// key, and node i already claimed the key at that call. A key that merely moves fails one of these conditions.
 func (s *splitKeys) served(i int, info *rpc.Info) {
 	if info.Failover {
 		return
@@ -68,7 +68,7 @@ func (s *splitKeys) served(i int, info *rpc.Info) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	previous := s.latest[id]
-	s.latest[id] = ownersCall{i, s.tables[id.service]}
+	s.latest[id] = servedCall{i, s.tables[id.service]}
 	if previous.node == i || i >= len(previous.tables) {
 		return
 	}

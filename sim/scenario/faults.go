@@ -14,7 +14,7 @@ import (
 const (
 	Join           = "join"
 	Leave          = "leave"
-	RollingRestart = "restart"
+	RollingRestart = "rolling-restart"
 	Crash          = "crash"
 	PowerLoss      = "power-loss"
 	Pause          = "pause"
@@ -24,7 +24,7 @@ const (
 	Latency        = "latency"
 )
 
-// ChaosKinds returns those kinds.
+// ChaosKinds returns all kinds of faults that Chaos can inject.
 func ChaosKinds() []string {
 	return []string{Join, Leave, RollingRestart, Crash, PowerLoss, Pause, Partition, Cut, Loss, Latency}
 }
@@ -111,7 +111,6 @@ func mixedFaults() []string {
 }
 
 // randomFault generates a fault of one of the kinds, which are those of mixedFaults or ChaosKinds.
-// All but "unreachable" are reverted before the script finishes.
 func (s *Scenario) randomFault(rnd *rand.Rand, kinds []string) Fault {
 	span := s.Duration.D() * 3 / 4
 	between := func(low, high time.Duration) Duration {
@@ -158,7 +157,10 @@ func (s *Scenario) randomNetworkFault(rnd *rand.Rand, kind string, f Fault) Faul
 		f.Do = "link"
 		f.Link.Latency = simnet.Uniform(time.Millisecond, logUniform(rnd, 20*time.Millisecond, time.Second).D())
 	case Partition:
-		f.Do, f.Nodes = "partition", Nodes{fmt.Sprintf("0-%d", rnd.IntN(s.Nodes-1))}
+		f.Do, f.Nodes = "partition", Nodes{"0"}
+		if last := rnd.IntN(s.Nodes - 1); last > 0 {
+			f.Nodes = Nodes{fmt.Sprint("0-", last)}
+		}
 	case Cut:
 		f.Do, f.To, f.OneWay = "cut", one(), rnd.IntN(2) == 0
 	case "link":

@@ -55,7 +55,10 @@ func (s *Schedule) Scenario() *Scenario {
 	return &Scenario{Name: s.Test, Seed: s.Seed, Nodes: s.Nodes, Duration: s.Duration, Timeline: s.Timeline, ofTest: true}
 }
 
-// Schedule reverses Schedule.Scenario.
+// Canonical is String without Failure and Scheduler, which the test's process does not use.
+func (s *Schedule) Canonical() string { return s.Scenario().Schedule().String() }
+
+// Schedule reverses Schedule.Scenario, except for Failure and Scheduler.
 func (s *Scenario) Schedule() *Schedule {
 	return &Schedule{Test: s.Name, Seed: s.Seed, Nodes: s.Nodes, Duration: s.Duration, Timeline: s.Timeline}
 }
@@ -68,7 +71,7 @@ func (s *Schedule) CheckFit(nodes int, kinds []string) error {
 	for _, f := range s.Timeline {
 		needed := chaosKindsOf(f)
 		if len(needed) > 0 && !slices.ContainsFunc(needed, func(kind string) bool { return slices.Contains(kinds, kind) }) {
-			return fmt.Errorf("the test does not allow its %s at %v", needed[0], f.At)
+			return fmt.Errorf("ChaosConfig.Faults does not allow the %s at %v", f.Do, f.At)
 		}
 	}
 	return nil

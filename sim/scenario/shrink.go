@@ -18,9 +18,8 @@ const shrinkTries = 3
 const confirmTries = 4
 
 // Shrink minimizes a scenario while it still violates the invariant. It tries no load first, then
-// fewer faults, fewer nodes, less load and a shorter script. It calls progress, if not nil, after
-// each reduction. If ctx is done, Shrink returns the smallest scenario found so far.
-func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner, progress func(string)) *Scenario {
+// fewer faults, fewer nodes, less load and a shorter script. If ctx is done, Shrink returns the smallest scenario found so far.
+func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner) *Scenario {
 	best := s.clone()
 	accepted := []*Scenario{best}
 	violates := func(c *Scenario, tries int) bool {
@@ -35,25 +34,22 @@ func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner, prog
 		}
 		return true
 	}
-	accept := func(c *Scenario, what string) bool {
+	accept := func(c *Scenario) bool {
 		if ctx.Err() != nil || !violates(c, shrinkTries) {
 			return false
 		}
 		best = c
 		accepted = append(accepted, c)
-		if progress != nil {
-			progress(what)
-		}
 		return true
 	}
 	if c := best.clone(); dropLoad(c) { // calls take most of the time of a run
-		accept(c, "no load")
+		accept(c)
 	}
 	for smaller := true; smaller && ctx.Err() == nil; {
 		smaller = shrinkFaults(&best, accept)
 		for _, step := range shrinkSteps() {
 			c := best.clone()
-			if step.change(c) && accept(c, step.name) {
+			if step(c) && accept(c) {
 				smaller = true
 			}
 		}
@@ -66,12 +62,12 @@ func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner, prog
 
 // shrinkFaults offers accept copies of *best with fewer faults: half of them removed at a time,
 // then a quarter, down to single ones. accept updates *best. smaller reports whether it ever did.
-func shrinkFaults(best **Scenario, accept func(*Scenario, string) bool) (smaller bool) {
+func shrinkFaults(best **Scenario, accept func(*Scenario) bool) (smaller bool) {
 	for size := (len((*best).Timeline) + 1) / 2; size > 0; size /= 2 {
 		for at := 0; at < len((*best).Timeline); {
 			c := (*best).clone()
 			c.Timeline = slices.Delete(c.Timeline, at, min(at+size, len(c.Timeline)))
-			if accept(c, "fewer faults") {
+			if accept(c) {
 				smaller = true
 				continue
 			}
@@ -81,41 +77,37 @@ func shrinkFaults(best **Scenario, accept func(*Scenario, string) bool) (smaller
 	return smaller
 }
 
-type shrinkStep struct {
-	name   string
-	change func(*Scenario) bool // returns false if there is nothing to change
-}
-
-func shrinkSteps() []shrinkStep {
-	return []shrinkStep{
-		{"no clients", func(s *Scenario) bool {
+// shrinkSteps returns the other reductions. Each reports whether it has changed the scenario.
+func shrinkSteps() []func(*Scenario) bool {
+	return []func(*Scenario) bool{
+		func(s *Scenario) bool { // no clients
 			had := s.Workload.Clients > 0
 			s.Workload.Clients = 0
 			return had
-		}},
-		{"perfect links", func(s *Scenario) bool {
+		},
+		func(s *Scenario) bool { // perfect links
 			had := s.Link != Link{}
 			s.Link = Link{}
 			return had
-		}},
-		{"one node less", func(s *Scenario) bool {
+		},
+		func(s *Scenario) bool { // one node less
 			s.Nodes--
 			return s.Nodes >= 2 && !s.ofTest
-		}},
-		{"half the load", func(s *Scenario) bool {
+		},
+		func(s *Scenario) bool { // half the load
 			s.Workload.Rate = float64(int(s.Workload.Rate / 2))
 			return s.Workload.Rate >= 10
-		}},
-		{"no load", dropLoad},
-		{"one node instead of a rolling restart", func(s *Scenario) bool {
+		},
+		dropLoad,
+		func(s *Scenario) bool { // one node instead of a rolling restart
 			i := slices.IndexFunc(s.Timeline, func(f Fault) bool { return f.Do == "stop" && f.Each > 0 })
 			if i >= 0 {
 				s.Timeline[i].Nodes = Nodes{"0"}
 				s.Timeline[i].Each = 0
 			}
 			return i >= 0
-		}},
-		{"earlier", func(s *Scenario) bool {
+		},
+		func(s *Scenario) bool { // earlier
 			first := s.Duration
 			for _, f := range s.Timeline {
 				first = min(first, f.At)
@@ -129,8 +121,8 @@ func shrinkSteps() []shrinkStep {
 			}
 			s.Duration -= by
 			return true
-		}},
-		{"shorter", func(s *Scenario) bool {
+		},
+		func(s *Scenario) bool { // shorter
 			last := Duration(time.Second)
 			for _, f := range s.Timeline {
 				last = max(last, s.endOf(f))
@@ -139,7 +131,7 @@ func shrinkSteps() []shrinkStep {
 			less := shorter < s.Duration
 			s.Duration = min(s.Duration, shorter)
 			return less
-		}},
+		},
 	}
 }
 

@@ -59,7 +59,6 @@ func TestShrink(t *testing.T) {
 	t.Parallel()
 	s := parse(t, large)
 	before := text(t, s)
-	var steps []string
 	small := scenario.Shrink(t.Context(), s, "agreement", func(_ context.Context, s *scenario.Scenario) (*scenario.Result, error) {
 		bug := slices.ContainsFunc(s.Timeline, func(f scenario.Fault) bool { return f.Do == "power-off" })
 		switch {
@@ -69,7 +68,7 @@ func TestShrink(t *testing.T) {
 			return broken("ownership"), nil // another bug is not the one that is looked for
 		}
 		return broken("agreement"), nil
-	}, func(step string) { steps = append(steps, step) })
+	})
 
 	if len(small.Timeline) != 1 || small.Timeline[0].Do != "power-off" || small.Timeline[0].At.D() != time.Second {
 		t.Errorf("the faults are %+v", small.Timeline)
@@ -79,9 +78,6 @@ func TestShrink(t *testing.T) {
 	}
 	if w := small.Workload; w.Clients != 0 || w.Rate < 10 || w.Rate >= 20 {
 		t.Errorf("the load is %+v", w)
-	}
-	if !slices.Contains(steps, "fewer faults") || !slices.Contains(steps, "one node less") {
-		t.Errorf("the steps were %q", steps)
 	}
 	if after := text(t, s); after != before {
 		t.Errorf("Shrink has changed its argument to\n%s", after)
@@ -104,7 +100,7 @@ func TestShrinkNeedsReliableBugs(t *testing.T) {
 			return nil, errors.New("no memory")
 		},
 	} {
-		if got := text(t, scenario.Shrink(t.Context(), s, "agreement", run, nil)); got != before {
+		if got := text(t, scenario.Shrink(t.Context(), s, "agreement", run)); got != before {
 			t.Errorf("%s: it became\n%s", name, got)
 		}
 	}
@@ -113,7 +109,7 @@ func TestShrinkNeedsReliableBugs(t *testing.T) {
 	scenario.Shrink(ctx, s, "agreement", func(context.Context, *scenario.Scenario) (*scenario.Result, error) {
 		t.Error("a run after the end of the context")
 		return broken(""), nil
-	}, nil)
+	})
 }
 
 // Validate names the invalid setting.

@@ -57,9 +57,25 @@ func TestSimTestFindsPlantedBugs(t *testing.T) {
 			if !strings.Contains(found.Failure.Message, message) || found.Failure.Faults > 3 || found.Result.TraceHash == "" {
 				t.Fatalf("want an exact run with %q, and at most 3 faults", message)
 			}
-			if again := run(t, "--replay", found.Failure.File, "--logs", filepath.Join(t.TempDir(), "logs")); again != found {
-				t.Errorf("the replay differs: %+v", again)
+			for i := range 10 {
+				flags := []string{"--replay", found.Failure.File}
+				if i%2 == 0 {
+					flags = append(flags, "--logs", filepath.Join(t.TempDir(), "logs"))
+				}
+				if again := run(t, flags...); again != found {
+					t.Errorf("replay %d differs: %+v", i, again)
+				}
 			}
 		})
+	}
+}
+
+// SIM_RUNS overrides the number of seeds.
+func TestSimTestPassesTheFixedVersions(t *testing.T) {
+	dir := bugsModule(t)
+	meshnode := fixture.Meshnode(t)
+	t.Setenv("GOFLAGS", os.Getenv("GOFLAGS")+" -tags=fixed")
+	for _, test := range []string{"TestMerge", "TestCache", "TestCounter", "TestQuorum", "TestShard"} {
+		t.Log(fixture.MustExecute(t, meshnode, "sim", "test", dir, "--run", test, "--runs", cmp.Or(os.Getenv("SIM_RUNS"), "20")))
 	}
 }

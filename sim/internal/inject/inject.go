@@ -79,7 +79,7 @@ func Play(ctx context.Context, events []scenario.Event, begin func(*scenario.Eve
 	}
 }
 
-// Apply applies a fault and returns a function that reverts it, or nil. Call that only if the event HasEnd.
+// Apply applies a fault and returns a function that reverts it, or nil. Call undo only if the event HasEnd.
 func (in *Injector) Apply(ev *scenario.Event) (undo func()) {
 	each := func(f func(i int)) {
 		for _, i := range ev.Nodes {
@@ -135,8 +135,10 @@ func (in *Injector) applyLinkFault(ev *scenario.Event) (undo func()) {
 		return nil
 	case "link":
 		return in.changeLinks(ev.Nodes, others, ev.Fault.OneWay, ev.Fault.Link.Apply)
+	case "cut", "partition":
+		return in.changeLinks(ev.Nodes, others, ev.Fault.OneWay, cutLink)
 	}
-	return in.changeLinks(ev.Nodes, others, ev.Fault.OneWay, cutLink)
+	panic("inject: unknown fault " + ev.Do) // Scenario.Plan accepts only known ones.
 }
 
 func cutLink(l *simnet.Link) { l.Cut = true }

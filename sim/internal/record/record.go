@@ -28,6 +28,9 @@ const (
 // Prefix precedes the JSON of a Record, which ends its line.
 const Prefix = "\x1emeshnode-sim "
 
+// LeakPrefix starts the error with which a test reports a leak.
+const LeakPrefix = "left behind: "
+
 // Type says what a Record means, and which fields it has.
 type Type string
 
@@ -38,7 +41,7 @@ const (
 	Fault   Type = "fault"   // has Fault
 	Event   Type = "event"   // has Node, Event and Text, and may have Group
 	Log     Type = "log"     // Text is a node's log entry, in JSON
-	Tick    Type = "tick"    // Text is the number of bytes that the nodes have sent
+	Tick    Type = "tick"    // advances the clock; Text is the number of bytes sent, so that the trace hash covers the traffic
 )
 
 // Record is one line.

@@ -21,23 +21,10 @@ const (
 	schedulerTimeout = 2 * time.Minute
 )
 
-func loadSchedule(path string) (*scenario.Schedule, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	s, err := scenario.ParseSchedule(file)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	return s, nil
-}
-
 // replayFile runs a saved schedule. Any edit of the sources changes the order of goroutines, so one exact run that passes
 // proves no fix. The schedule must then pass natively too.
 func (t *tester) replayFile(ctx context.Context) error {
-	schedule, err := loadSchedule(t.replay)
+	schedule, err := parseFile(t.replay, scenario.ParseSchedule)
 	if err != nil {
 		return err
 	}
@@ -45,13 +32,13 @@ func (t *tester) replayFile(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", t.replay, err)
 	}
-	var exact *scenario.Result
+	var exactResult *scenario.Result
 	if schedule.Scheduler == 0 {
 		t.out.NotExact = "the file has no scheduler seed"
-	} else if exact, err = t.runExact(ctx, schedule); err != nil {
+	} else if exactResult, err = t.runExact(ctx, schedule); err != nil {
 		t.out.NotExact = err.Error()
-	} else if !exact.Held() {
-		t.setResult(exact, schedule, t.replay)
+	} else if !exactResult.Held() {
+		t.setResult(exactResult, schedule, t.replay)
 		return nil
 	}
 	for runs := 1; runs < reruns && native.Held(); runs++ {
@@ -62,12 +49,14 @@ func (t *tester) replayFile(ctx context.Context) error {
 	if !native.Held() {
 		f := &finding{scenario: schedule.Scenario(), result: native}
 		t.newSearch(schedule.Test).countReproductions(ctx, f)
-		return t.reproduce(ctx, schedule, f, t.replay)
+		err = t.reproduce(ctx, schedule, f, t.replay)
+		t.out.NewScheduler = schedule.Scheduler
+		return err
 	}
-	if exact == nil {
+	if exactResult == nil {
 		return t.setNativeResult(ctx, native, schedule, t.replay)
 	}
-	t.setResult(exact, schedule, t.replay)
+	t.setResult(exactResult, schedule, t.replay)
 	return nil
 }
 
@@ -91,7 +80,7 @@ func (t *tester) reproduce(ctx context.Context, schedule *scenario.Schedule, f *
 // findScheduler tries seeds in schedule.Scheduler until an exact run has the failure.
 func (t *tester) findScheduler(ctx context.Context, schedule *scenario.Schedule, failure string) (*scenario.Result, error) {
 	if failure == gotest.Hang {
-		return nil, errors.New("only real time tells a hang")
+		return nil, errors.New("a hang is detected by a timeout in real time, which cannot be replayed")
 	}
 	var deadline time.Time
 	for schedule.Scheduler = 1; ; schedule.Scheduler++ {

@@ -170,7 +170,7 @@ of both runs and the change, and marks metrics that got worse by more than 10%.`
 		RunE: cli.Action(func(_ context.Context, _ *cobra.Command, args []string) error {
 			var both [2]*scenario.Result
 			for i, path := range args {
-				r, err := loadResult(path)
+				r, err := parseFile(path, report.Load)
 				if err != nil {
 					return err
 				}
@@ -186,17 +186,18 @@ of both runs and the change, and marks metrics that got worse by more than 10%.`
 	return cmd
 }
 
-func loadResult(path string) (*scenario.Result, error) {
+// parseFile adds the path to an error of parse.
+func parseFile[T any](path string, parse func(io.Reader) (*T, error)) (*T, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
-	r, err := report.Load(file)
+	parsed, err := parse(file)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return r, nil
+	return parsed, nil
 }
 
 // runExact runs a scenario deterministically in the WebAssembly simulator.

@@ -111,7 +111,7 @@ func (s *search) runSeeds(ctx context.Context, deadline time.Time) error {
 				if err != nil {
 					return fmt.Errorf("seed %d: %w", seed, err)
 				}
-				s.count(generated, r)
+				s.recordRun(generated, r)
 			}
 			return nil
 		})
@@ -131,7 +131,7 @@ func (s *search) nextSeed(deadline time.Time) (seed uint64, ok bool) {
 	return s.seed + uint64(s.started-1), true
 }
 
-func (s *search) count(generated *scenario.Scenario, r *scenario.Result) {
+func (s *search) recordRun(generated *scenario.Scenario, r *scenario.Result) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.completed++
@@ -185,7 +185,7 @@ func (s *search) shrink(ctx context.Context, f *finding) *finding {
 		}
 		return r, nil
 	}
-	small := scenario.Shrink(limited, f.scenario, f.failure(), run, nil)
+	small := scenario.Shrink(limited, f.scenario, f.failure(), run)
 	if failed[small] == nil { // Nothing smaller fails.
 		return f
 	}

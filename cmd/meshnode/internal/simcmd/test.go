@@ -32,6 +32,8 @@ It then looks for an order of goroutines in which the schedule also fails in Web
 With unchanged sources, --replay repeats that run exactly. The first such build takes a
 few minutes. If it is impossible, the command says how often the schedule fails natively.
 
+--runs and --minutes apply to each test.
+
 It needs the go command, and passes it GOFLAGS, such as -tags. The exit status is 1 if a
 test fails or cannot be run.`
 
@@ -78,6 +80,8 @@ type testJSON struct {
 	WallS   float64        `json:"wall_s"`
 	Tests   []searchedJSON `json:"tests"` // empty in a replay
 	Failure *failureJSON   `json:"failure,omitempty"`
+	// NewScheduler is the scheduler seed of Result if a replay has needed another than that of its file.
+	NewScheduler uint64 `json:"new_scheduler,omitempty"`
 	// NotExact says why Result is not from an exact run.
 	NotExact string           `json:"not_exact,omitempty"`
 	Result   *scenario.Result `json:"result,omitempty"` // of the failure or the replay
@@ -186,7 +190,7 @@ func (t *tester) newSearch(test string) *search {
 			return t.pkg.Run(ctx, s.Schedule(), nil)
 		},
 		observe: func(_ *scenario.Scenario, r *scenario.Result) {
-			if !r.Held() && !r.Violated(gotest.Hang) { // Shrinking uses only one processor.
+			if !r.Held() && !r.Violated(gotest.Hang) { // Build in the background, because shrinking leaves the other CPUs idle.
 				t.building.Go(func() { _, _ = t.program() })
 			}
 		},
@@ -197,36 +201,36 @@ func (t *tester) newSearch(test string) *search {
 func (t *tester) keep(ctx context.Context, f *finding) error {
 	schedule := f.scenario.Schedule()
 	schedule.Failure = fmt.Sprintf("%.200s", render.OneLine(f.result.Broken[0].Detail))
-	file, err := t.fileFor(schedule)
-	if err == nil {
+	file, exists, err := t.fileFor(schedule)
+	if err == nil && !exists { // An existing file may have a scheduler seed.
 		err = os.WriteFile(file, []byte(schedule.String()), 0o644)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot save this failing schedule: %w\n%s", err, schedule)
 	}
-	if err := t.reproduce(ctx, schedule, f, file); err != nil {
+	if err := t.reproduce(ctx, schedule, f, file); err != nil || schedule.Scheduler == 0 {
 		return err
 	}
 	return os.WriteFile(file, []byte(schedule.String()), 0o644)
 }
 
 // fileFor returns a path for a schedule at which no different one is saved.
-func (t *tester) fileFor(s *scenario.Schedule) (string, error) {
+func (t *tester) fileFor(s *scenario.Schedule) (file string, exists bool, _ error) {
 	dir := filepath.Join(t.pkg.Dir, scenario.ScheduleDir(s.Test))
 	if here, err := os.Getwd(); err == nil {
 		dir = strings.TrimPrefix(dir, here+string(filepath.Separator))
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", err
+		return "", false, err
 	}
 	name := fmt.Sprintf("seed-%d", s.Seed)
 	for n := 2; ; n++ {
 		file := filepath.Join(dir, name+".yaml")
 		if _, err := os.Stat(file); err != nil {
-			return file, nil //nolint:nilerr // Writing reports any other cause than a free name.
+			return file, false, nil //nolint:nilerr // WriteFile reports any error other than ErrNotExist.
 		}
-		if saved, err := loadSchedule(file); err == nil && saved.Scenario().Schedule().String() == s.Scenario().Schedule().String() {
-			return file, nil
+		if saved, err := parseFile(file, scenario.ParseSchedule); err == nil && saved.Canonical() == s.Canonical() {
+			return file, true, nil
 		}
 		name = fmt.Sprintf("seed-%d-%d", s.Seed, n)
 	}
@@ -267,6 +271,9 @@ func (out *testJSON) summary(wantedRuns int) (lines []string) {
 	}
 	if f != nil && f.Reruns > 0 {
 		lines = append(lines, fmt.Sprintf("natively, as in go test, the schedule failed in %d of %d runs", f.Again, f.Reruns))
+	}
+	if out.NewScheduler != 0 {
+		lines = append(lines, fmt.Sprintf("to repeat this run exactly, set \"scheduler: %d\" in %s", out.NewScheduler, f.File))
 	}
 	if out.NotExact != "" {
 		lines = append(lines, "this run is not exact, because "+out.NotExact)
