@@ -1,8 +1,11 @@
 package rpc
 
 import (
+	"encoding/json"
+	"errors"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -49,5 +52,52 @@ func TestTypesThatLoseDataAreRefused(t *testing.T) {
 	}
 	if got := declarationPanic[harmless](); got != "" {
 		t.Error(got)
+	}
+}
+
+// amount keeps its data where only its JSON methods reach it.
+type amount[Tag any] struct {
+	Currency string
+	cents    int
+}
+
+func (a amount[Tag]) MarshalJSON() ([]byte, error) { return json.Marshal([]any{a.Currency, a.cents}) }
+func (a *amount[Tag]) UnmarshalJSON(b []byte) error {
+	return json.Unmarshal(b, &[]any{&a.Currency, &a.cents})
+}
+
+// cachedName has only a cache there.
+type cachedName struct {
+	Name    string
+	encoded []byte
+}
+
+func (c cachedName) MarshalJSON() ([]byte, error) {
+	if c.encoded != nil {
+		return c.encoded, nil
+	}
+	return json.Marshal(c.Name)
+}
+
+func (c *cachedName) UnmarshalJSON(b []byte) error {
+	c.encoded = slices.Clone(b)
+	return json.Unmarshal(b, &c.Name)
+}
+
+func TestDataThatOnlyAForeignEncodingReachesIsRefused(t *testing.T) {
+	RegisterType[amount[bool]]() // without functions
+	for _, got := range []string{declarationPanic[[]amount[int]](), declarationPanic[struct{ *amount[int] }](), declarationPanic[amount[bool]]()} {
+		if !strings.Contains(got, "call rpc.RegisterJSON[rpc.amount[") {
+			t.Errorf("got the panic %q", got)
+		}
+	}
+	RegisterJSON[amount[string]]()
+	if got := declarationPanic[cachedName]() + declarationPanic[amount[string]](); got != "" {
+		t.Error(got)
+	}
+	var arrived []*amount[string]
+	body, err := Encode(nil, []*amount[string]{{"EUR", 250}, nil})
+	if err = errors.Join(err, Decode(body, &arrived)); err != nil || arrived[0].cents != 250 || arrived[1] != nil {
+		t.Errorf("got %v, %v", arrived, err)
 	}
 }

@@ -1,8 +1,11 @@
 package rpc
 
 import (
+	"encoding/json"
 	"fmt"
 	"reflect"
+
+	"github.com/vmihailenco/msgpack/v5"
 )
 
 // RegisterType makes calls, entities and workflows encode T with the functions that are registered for
@@ -21,4 +24,31 @@ func RegisterType[T any]() {
 	if err := types().Register(t); err != nil {
 		panic(fmt.Sprintf("rpc: RegisterType[%v]: %v", t, err))
 	}
+}
+
+// RegisterJSON is RegisterType for a type whose data only its MarshalJSON and UnmarshalJSON reach, such as
+// resource.Quantity of Kubernetes. T is then sent as a string that holds its JSON, also by other users of the msgpack
+// library in this process. Call it as RegisterJSON[resource.Quantity](), on all nodes and clients.
+func RegisterJSON[T any, Pointer interface {
+	*T
+	json.Marshaler
+	json.Unmarshaler
+}]() {
+	RegisterType[T]()
+	encode := func(e *msgpack.Encoder, v reflect.Value) error {
+		text, err := Pointer(new(v.Interface().(T))).MarshalJSON()
+		if err != nil {
+			return err
+		}
+		return e.EncodeString(string(text))
+	}
+	decode := func(d *msgpack.Decoder, v reflect.Value) error {
+		text, err := d.DecodeBytes()
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(text, v.Addr().Interface()) // It rejects the invalid JSON that UnmarshalJSON need not expect.
+	}
+	var zero T
+	msgpack.Register(zero, encode, decode)
 }

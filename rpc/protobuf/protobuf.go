@@ -8,11 +8,19 @@
 // A message may also be a field of another type. It is sent in protobuf's own format, so it keeps its oneofs and unknown
 // fields. JSON shows it as base64. Callers without protobuf may send the object that protojson reads, up to 160 KiB.
 //
+// A message from gogo/protobuf, or from golang/protobuf before 1.4, is sent in that format only if it could not be sent like
+// any other struct, such as for a oneof. Callers without protobuf may send its other fields, by their json tags.
+//
 // If a handler returns or wraps a status of gRPC, the caller gets an rpc.Error with its code and message. [Status] converts
 // that back, with its details. Unknown, OutOfRange and DataLoss keep their numbers, but have no names in package rpc.
 package protobuf
 
 import (
+	"bytes"
+	"fmt"
+	"reflect"
+	"sync"
+
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/codes"
@@ -29,7 +37,7 @@ import (
 )
 
 //nolint:gochecknoinits // Importing the package is what enables it, as with an SQL driver.
-func init() { protobridge.Linked = adapter{} }
+func init() { protobridge.Linked = adapter{new(sync.Map)} }
 
 // Status returns the status of gRPC for the error of a call, which may be nil. Return its Err from a gRPC server that is in
 // front of the mesh. rpc.NotOwner becomes Unavailable.
@@ -51,9 +59,15 @@ func Status(err error) *status.Status {
 }
 
 // adapter implements protobridge.Adapter.
-type adapter struct{}
+type adapter struct {
+	nestedTypes *sync.Map // caches nestedTypesOf
+}
 
 func (adapter) Append(dst []byte, message any) ([]byte, error) {
+	if legacy, ok := message.(protobridge.LegacyMessage); ok {
+		b, err := marshalLegacy(legacy)
+		return wire.AppendBin(dst, b), err
+	}
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(message.(proto.Message))
 	return wire.AppendBin(dst, b), err
 }
@@ -75,11 +89,17 @@ func cutBinary(b []byte) (content []byte, ok bool) {
 	return b[1+lengthBytes:], true
 }
 
-func (adapter) Estimate(b []byte, message any) int {
-	if content, ok := cutBinary(b); ok {
-		return estimate(content, message.(proto.Message).ProtoReflect().Descriptor(), maxDepth)
+func (a adapter) Estimate(b []byte, message any) (int, error) {
+	content, isBinary := cutBinary(b)
+	switch _, isLegacy := message.(protobridge.LegacyMessage); {
+	case isLegacy && isBinary:
+		return a.estimateLegacy(content, reflect.TypeOf(message).Elem(), maxDepth)
+	case isLegacy:
+		return 0, fmt.Errorf("want the bytes of the protobuf message %T", message)
+	case isBinary:
+		return estimate(content, message.(proto.Message).ProtoReflect().Descriptor(), maxDepth), nil
 	}
-	return objectExpansion * len(b)
+	return objectExpansion * len(b), nil
 }
 
 // estimate stops at what proto.Unmarshal will reject.
@@ -106,6 +126,9 @@ func estimate(b []byte, message protoreflect.MessageDescriptor, depth int) int {
 
 func (adapter) Decode(b []byte, message any) error {
 	if content, ok := cutBinary(b); ok {
+		if legacy, ok := message.(protobridge.LegacyMessage); ok {
+			return legacy.XXX_Unmarshal(bytes.Clone(content)) // Some custom types keep their input.
+		}
 		return proto.UnmarshalOptions{RecursionLimit: maxDepth}.Unmarshal(content, message.(proto.Message))
 	}
 	text, err := jsonpack.ToJSON(b)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
+
 	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/internal/codec/protobridge"
 	"github.com/meshnode/meshnode/rpc"
@@ -60,9 +62,18 @@ func (seen stateCheck) checkFields(t reflect.Type, path string) error {
 	return checkNames(t, path, map[string]string{}, nil)
 }
 
-// isRegistered reports whether a struct is a protobuf message, or has no visible fields but an encoding from rpc.RegisterType.
+// isRegistered reports whether a struct is a protobuf message, or has an encoding from rpc.RegisterType: one that is a string
+// or bytes, or any that shows more than its visible fields could.
 func isRegistered(t reflect.Type) bool {
-	return protobridge.IsMessage(t) || hasOnlyHiddenFields(t) && !bytes.Equal(encodeZero(t), encodeZero(reflect.TypeFor[struct{}]()))
+	if protobridge.IsMessage(t) {
+		return true
+	}
+	if !protobridge.IsLegacyMessage(t) && !slices.ContainsFunc(dataFields(t), func(f reflect.StructField) bool { return !f.IsExported() }) {
+		return false // Encoding it would make a later registration fail.
+	}
+	zero := encodeZero(t)
+	isOpaque := len(zero) > 0 && (msgpcode.IsString(zero[0]) || msgpcode.IsBin(zero[0]))
+	return isOpaque || hasOnlyHiddenFields(t) && !bytes.Equal(zero, encodeZero(reflect.TypeFor[struct{}]()))
 }
 
 // hasOnlyHiddenFields reports whether a struct holds data, but none that the default encoding sees.

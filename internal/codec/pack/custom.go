@@ -1,11 +1,14 @@
 package pack
 
 import (
+	"cmp"
 	"encoding"
 	"fmt"
 	"reflect"
 	"time"
 	"unsafe"
+
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
 	"github.com/meshnode/meshnode/internal/codec/protobridge"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -61,7 +64,7 @@ func (c *compiler) customCodecOf(t reflect.Type) *customCodec {
 	switch {
 	case o.encode != byKind || o.decode != byKind:
 		return &o
-	case protobridge.Linked != nil && protobridge.IsMessage(t):
+	case protobridge.Linked != nil && (protobridge.IsMessage(t) || c.needsProtobuf(t)):
 		return &customCodec{encode: byProtobuf, decode: byProtobuf}
 	}
 	return nil
@@ -191,13 +194,16 @@ func (r *reader) decodeCustom(n *node, p unsafe.Pointer) error {
 			return err
 		}
 		return r.types.cfg.Library.Decode(b, reflect.NewAt(n.typ, p).Elem())
+	case how == byProtobuf && n.custom.under != nil && r.pos < len(r.buf) && !msgpcode.IsBin(r.buf[r.pos]):
+		return r.decode(n.custom.under, p)
 	case how == byProtobuf:
 		b, err := r.rawValue()
 		if err != nil {
 			return err
 		}
 		message := reflect.NewAt(n.typ, p).Interface()
-		if err := r.reserve(protobridge.Linked.Estimate(b, message), 1); err != nil {
+		size, err := protobridge.Linked.Estimate(b, message)
+		if err = cmp.Or(err, r.reserve(size, 1)); err != nil {
 			return err
 		}
 		return protobridge.Linked.Decode(b, message)

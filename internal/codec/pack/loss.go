@@ -22,18 +22,48 @@ func (c *compiler) checkLoss(t reflect.Type, custom *customCodec) error {
 			return fmt.Errorf("the interface %v cannot be decoded; use a struct with a field for each case, or first call rpc.RegisterType for its extension types", t)
 		}
 	case t.Kind() != reflect.Struct || hasFixedEncoding(t):
+	case c.isRegistered(t):
+		return c.checkHiddenData(t)
 	case custom != nil:
 		return c.checkInherited(t)
-	case protobridge.IsMessage(t):
+	case protobridge.IsMessage(t), c.checkOnly && c.needsProtobuf(t):
 		return fmt.Errorf(`%v is a protobuf message; import _ "github.com/meshnode/meshnode/rpc/protobuf" where you declare this`, t)
 	default:
 		encoded, err := c.collect(t)
 		if hidden := c.firstDataField(t, nil); err == nil && len(encoded) == 0 && hidden != "" {
 			return fmt.Errorf(`%v has %w, such as %s, so its data would be lost; export them, tag them msgpack:"-", `+
-				"give the type MarshalBinary and UnmarshalBinary, or first call rpc.RegisterType for it", t, errOnlyUnexported, hidden)
+				"give the type MarshalBinary and UnmarshalBinary, or first call rpc.RegisterJSON or rpc.RegisterType for it", t, errOnlyUnexported, hidden)
 		}
+		return c.checkWithEmbedded(t, nil)
 	}
 	return nil
+}
+
+// checkWithEmbedded is checkHiddenData for t and the structs whose fields it promotes, which get no plan of their own.
+func (c *compiler) checkWithEmbedded(t reflect.Type, outer []reflect.Type) error {
+	for _, f := range c.dataFields(t) {
+		if inner := indirect(f.Type); f.Anonymous && inner.Kind() == reflect.Struct && !c.encodesItself(inner) && !slices.Contains(outer, inner) {
+			if err := c.checkWithEmbedded(inner, append(outer, t)); err != nil {
+				return err
+			}
+		}
+	}
+	return c.checkHiddenData(t)
+}
+
+// needsProtobuf reports whether t is a message of an older generator that release 0.4 refused, such as for a oneof. Other
+// such messages are encoded like any struct, and must keep those bytes.
+func (c *compiler) needsProtobuf(t reflect.Type) bool {
+	if c.asRelease04 || !protobridge.IsLegacyMessage(t) {
+		return false
+	}
+	refused, ok := c.types.refusedBy04.Load(t)
+	if !ok {
+		old := &compiler{types: c.types, known: map[reflect.Type]*node{}, checkOnly: true, asRelease04: true}
+		_, err := old.compile(t)
+		refused, _ = c.types.refusedBy04.LoadOrStore(t, err != nil)
+	}
+	return refused == true
 }
 
 // isImplemented reports whether a registered type implements an interface.
@@ -52,10 +82,7 @@ func (c *compiler) firstDataField(t reflect.Type, outer []reflect.Type) string {
 		return ""
 	}
 	for _, f := range c.dataFields(t) {
-		inner := f.Type
-		if inner.Kind() == reflect.Pointer {
-			inner = inner.Elem()
-		}
+		inner := indirect(f.Type)
 		if !f.Anonymous || inner.Kind() != reflect.Struct {
 			return f.Name
 		}
@@ -84,7 +111,7 @@ func IsLock(t reflect.Type) bool {
 // checkInherited refuses a struct that is encoded by the method of an embedded field, unless that field is all of it.
 func (c *compiler) checkInherited(t reflect.Type) error {
 	method, ok := encoderOf(reflect.PointerTo(t))
-	if !ok || !isWrapper(method) || c.isRegistered(t) {
+	if !ok || !isWrapper(method) {
 		return nil
 	}
 	if byValue, ok := encoderOf(t); ok && byValue.Name == method.Name && !isWrapper(byValue) {

@@ -6,6 +6,8 @@ import (
 	"math/bits"
 	"reflect"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/codec/protobridge"
 )
 
 // op is the operation that encodes or decodes a value.
@@ -71,10 +73,11 @@ type node struct {
 // opIncomplete or opCustom. Their other fields are not valid yet. Other nodes may point to them but
 // must not copy them.
 type compiler struct {
-	types     *Types
-	known     map[reflect.Type]*node
-	done      []reflect.Type // the types in known whose nodes are complete, in order of completion
-	checkOnly bool           // the plans are discarded, so their types can still be registered
+	types       *Types
+	known       map[reflect.Type]*node
+	done        []reflect.Type // the types in known whose nodes are complete, in order of completion
+	checkOnly   bool           // the plans are discarded, so their types can still be registered
+	asRelease04 bool           // see needsProtobuf
 }
 
 // maxPointerChain limits consecutive pointer types, to detect a type that points to itself.
@@ -126,11 +129,11 @@ func (c *compiler) choose(t reflect.Type, n *node) (*node, error) {
 	}
 	n.op = opCustom
 	planned := &node{op: opCustom, typ: t, custom: custom, bytes: true, maps: true}
-	if custom.encode != byKind && custom.decode != byKind {
+	if custom.encode != byKind && custom.decode != byKind && !(custom.decode == byProtobuf && protobridge.IsLegacyMessage(t)) {
 		return planned, nil
 	}
 	// The type has custom code for one direction only. The other direction uses its kind, if that
-	// can be encoded.
+	// can be encoded. A legacy protobuf message is also accepted in that form, from callers that have only JSON.
 	if kind, err := c.plan(t); err == nil {
 		custom.under = kind
 	} else {

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// Adapter is what package rpc/protobuf provides. A message is a pointer to a type that passes IsMessage.
+// Adapter is what package rpc/protobuf provides. A message is a pointer to a type that passes IsMessage or IsLegacyMessage.
 type Adapter interface {
 	// Append appends a message as one value of MessagePack.
 	Append(dst []byte, message any) ([]byte, error)
 	// Decode reads one well-formed value into a message.
 	Decode(b []byte, message any) error
-	// Estimate returns about how many bytes Decode would allocate, apart from strings.
-	Estimate(b []byte, message any) int
+	// Estimate returns about how many bytes Decode would allocate, apart from strings. Call Decode only if it succeeds.
+	Estimate(b []byte, message any) (int, error)
 	// Convert returns an *rpc.Error if err itself has a status of gRPC, and nil otherwise.
 	Convert(err error) error
 }
@@ -29,4 +29,19 @@ func IsMessage(t reflect.Type) bool {
 	first := t.Field(0).Type
 	_, hasMethods := reflect.PointerTo(t).MethodByName("ProtoReflect")
 	return hasMethods && first.Name() == "MessageState" && strings.HasPrefix(first.PkgPath(), "google.golang.org/protobuf/")
+}
+
+// LegacyMessage has the methods that gogo/protobuf generates, and golang/protobuf did before version 1.4.
+type LegacyMessage interface {
+	XXX_Size() int
+	XXX_Marshal(dst []byte, deterministic bool) ([]byte, error)
+	XXX_Unmarshal([]byte) error
+}
+
+// IsLegacyMessage reports whether one of those has generated t. A struct that embeds a message is none.
+func IsLegacyMessage(t reflect.Type) bool {
+	if t.Kind() != reflect.Struct || t.NumField() == 0 || !reflect.PointerTo(t).Implements(reflect.TypeFor[LegacyMessage]()) {
+		return false
+	}
+	return strings.Contains(string(t.Field(0).Tag), "protobuf")
 }
