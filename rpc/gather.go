@@ -38,8 +38,11 @@ func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts
 }
 
 // Quorum makes Gather return once n calls have succeeded, with the results of all that have completed by then. Once too
-// few can succeed, Gather returns those results and an error. It has the code and detail of the last failure if all have that code, and is
-// Unavailable otherwise. With fewer than n nodes to call, Gather calls none.
+// few can succeed, Gather returns those results and an error. With fewer than n nodes to call, Gather calls none.
+//
+// The error says whether a retry can help. If the permanent failures, such as InvalidArgument, alone rule out the quorum, it
+// has the code and detail of one of them. Gather waits up to 500 ms longer for answers that could decide that. Otherwise the
+// code is that of enough failures to rule out the quorum, or Unavailable, and RetryAfter is the longest that was asked for.
 //
 // The remaining calls go on even if you then cancel the context: until their deadline, but for at most 5 s without
 // a Timeout option. If they hold about 32 MiB, judged by their encoding, or about 250 wait for a node that answers no ping, the oldest
@@ -134,30 +137,83 @@ func gatherQuorum(ctx context.Context, c Caller, call *Call, peers []string, quo
 	defer cancel(rpcstate.ErrDetached)
 
 	answers := scatter(ctx, c, call, peers)
-	var failed []gathered
-	for len(results)-len(failed) < quorum {
-		r := <-answers
-		results = append(results, r)
-		if r.err != nil {
-			failed = append(failed, r)
+	count := tally{tolerated: len(peers) - quorum}
+	var tooLate <-chan time.Time // set once the quorum is out of reach
+	for len(results)-len(count.failed) < quorum {
+		select {
+		case r := <-answers:
+			results = append(results, r)
+			count.add(r)
+		case <-tooLate:
+			return results, count.errMissed(spec, quorum)
 		}
-		if len(peers)-len(failed) < quorum {
-			missed := commonError(failed)
-			missed.Message = fmt.Sprintf("%s missed its quorum of %d, because %d of %d calls failed; %s: %v",
-				spec.name, quorum, len(failed), len(peers), r.peer, r.err)
-			return results, missed
+		switch {
+		case len(count.failed) <= count.tolerated:
+		case !count.mayBecomePermanent(len(peers) - len(results)):
+			return results, count.errMissed(spec, quorum)
+		case tooLate == nil:
+			tooLate = time.After(verdictWait)
 		}
 	}
 	return results, nil
 }
 
-// commonError returns a new error without a message.
-func commonError(failed []gathered) *Error {
-	last := AsError(failed[len(failed)-1].err)
-	if slices.ContainsFunc(failed, func(r gathered) bool { return CodeOf(r.err) != last.Code }) {
-		return &Error{Code: Unavailable}
+// verdictWait limits the wait for the answers that can only change the error of a missed quorum. A dead replica usually
+// fails before the others have answered.
+const verdictWait = 500 * time.Millisecond
+
+// tally holds the failed calls of a quorum.
+type tally struct {
+	tolerated int // how many may fail
+	failed    []gathered
+	permanent []gathered // those that a retry would repeat
+}
+
+func (t *tally) add(r gathered) {
+	if r.err == nil {
+		return
 	}
-	return &Error{Code: last.Code, Detail: last.Detail}
+	t.failed = append(t.failed, r)
+	if isPermanent(AsError(r.err)) {
+		t.permanent = append(t.permanent, r)
+	}
+}
+
+func isPermanent(e *Error) bool {
+	if e.RetryAfter != 0 {
+		return e.RetryAfter < 0
+	}
+	return !slices.Contains([]Code{Unavailable, DeadlineExceeded, Canceled, ResourceExhausted, Aborted, NotOwner}, e.Code)
+}
+
+// mayBecomePermanent reports whether the pending calls decide if a retry is useless.
+func (t *tally) mayBecomePermanent(pending int) bool {
+	return len(t.permanent) <= t.tolerated && len(t.permanent)+pending > t.tolerated
+}
+
+// errMissed returns the error that Quorum describes.
+func (t *tally) errMissed(spec *Spec, quorum int) error {
+	cause := t.failed[len(t.failed)-1]
+	missed := &Error{Code: Unavailable}
+	if len(t.permanent) > t.tolerated {
+		cause = t.permanent[len(t.permanent)-1]
+		e := AsError(cause.err)
+		missed = &Error{Code: e.Code, Detail: e.Detail, RetryAfter: e.RetryAfter}
+	} else {
+		byCode := map[Code]int{}
+		for _, r := range t.failed {
+			e := AsError(r.err)
+			missed.RetryAfter = max(missed.RetryAfter, e.RetryAfter)
+			if byCode[e.Code]++; byCode[e.Code] > t.tolerated {
+				cause = r
+				missed.Code = e.Code
+				missed.Detail = e.Detail
+			}
+		}
+	}
+	missed.Message = fmt.Sprintf("%s missed its quorum of %d, because %d of %d calls failed; %s: %v",
+		spec.name, quorum, len(t.failed), quorum+t.tolerated, cause.peer, cause.err)
+	return missed
 }
 
 // scatter starts scatterBurst calls at once. Each further call waits for an earlier one to
