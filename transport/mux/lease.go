@@ -22,6 +22,7 @@ import (
 //   - Each such attempt extends the lease to Conn.leaseLength after it was sent.
 //   - A receiver whose lease has expired asks for a renewal, and holds the attempt meanwhile. It refuses the attempt
 //     only if no renewal arrives.
+//   - While attempts wait in a queue, the receiver renews the lease before it expires (renewal.go).
 //   - A caller cancels the attempt that it abandons. Any later extension follows that cancel frame on the connection.
 //   - The caller retries only after the lease has expired. The attempt has then started, or it never will.
 //   - The retry names the attempt, and waits for it if it runs at the same receiver.
@@ -35,12 +36,12 @@ const (
 	maxRenewal = 30 * time.Second
 	// A peer's clock may run faster by one part in 2^driftShift, which is twice the largest correction of ntpd.
 	driftShift = 10
-	// renewalPatience limits the wait for a renewal, in lease lengths, because a waiting attempt holds memory and a slot.
+	// renewalPatience limits the wait for a renewal, in lease lengths, because a waiting attempt holds memory.
 	renewalPatience = 20
 )
 
-// errLeaseExpired means that an attempt was not started, because its caller may have abandoned it.
-var errLeaseExpired = errors.New("transport: the call is late, and its caller has not confirmed that it still waits")
+// ErrLeaseExpired means that an attempt was not started, because its caller may have abandoned it.
+var ErrLeaseExpired = errors.New("transport: the call is late, and its caller has not confirmed that it still waits")
 
 // Abandoned describes an attempt with Request.Retriable whose outcome is unknown.
 type Abandoned struct {
@@ -148,7 +149,9 @@ type heldLease struct {
 	granted chan struct{} // closed when the renewal in flight is answered; nil if there is none
 	askedAt int64         // of the latest renewal
 	length  time.Duration // of the latest renewal
-	missed  time.Duration // the length of the latest renewal if it expired on its way, and otherwise 0
+	missed  time.Duration // a length that would have expired during the latest renewal's round trip, or 0
+	queued  int           // the attempts between Lease.Keep and Lease.Release
+	isKept  bool          // keepRenewed is running
 }
 
 // extendLease sets the startBy of a retriable attempt, and extends the lease to it. It runs on the reader.
@@ -196,9 +199,11 @@ func (c *Conn) handleGrant(clock uint64) error {
 	end := l.askedAt + int64(l.length)
 	l.clock.observe(clock, l.askedAt, now)
 	l.until.Store(max(l.until.Load(), end))
-	l.missed = 0
-	if now > end-int64(l.length)/4 { // The waiting attempts need some time to start.
+	switch needed := time.Duration(now-l.askedAt) * 4 / 3; { // The waiting attempts need some time to start.
+	case needed > l.length:
 		l.missed = l.length
+	case needed <= l.missed, l.queued == 0:
+		l.missed = 0
 	}
 	close(l.granted)
 	l.granted = nil
@@ -213,47 +218,6 @@ func (c *Conn) syncClock() bool {
 		c.renewLease(0)
 	}
 	return needed
-}
-
-// AwaitStart blocks until the call's handler may start. Call it after all other waits. It fails if the caller may have
-// abandoned the attempt. ctx is the call's context.
-func (in *Incoming) AwaitStart(ctx context.Context) error {
-	if in.inline || in.Meta.StartBy == 0 { // runsInline has checked an inline call's lease.
-		return nil
-	}
-	return in.conn.awaitLease(ctx, in.startBy)
-}
-
-func (c *Conn) awaitLease(ctx context.Context, startBy int64) error {
-	now := func() int64 { return int64(time.Since(c.ep.start)) }
-	if now() < startBy {
-		return nil
-	}
-	var giveUp <-chan time.Time
-	for {
-		// Read the lease before the context. If the caller canceled the attempt and then extended the lease, this sees
-		// the cancellation.
-		until := c.lease.until.Load()
-		if err := ctx.Err(); err != nil {
-			c.ep.stats.add(callsAbandoned, 1)
-			return err
-		}
-		if now() < until {
-			return nil
-		}
-		length := c.leaseLength()
-		if giveUp == nil {
-			c.ep.stats.add(callsLate, 1)
-			giveUp = time.After(renewalPatience * length)
-		}
-		select {
-		case <-c.renewLease(length):
-		case <-ctx.Done():
-		case <-giveUp:
-			c.ep.stats.add(callsAbandoned, 1)
-			return errLeaseExpired
-		}
-	}
 }
 
 // AwaitReplaced cancels those attempts in a Meta.Replaces that this endpoint serves, and waits until their handlers have

@@ -28,7 +28,7 @@ const backgroundTurn = 8
 
 // Waiter is work that has asked a Queue for a slot.
 //
-// Invariant: ready is closed exactly if it is in no flow. It then has a slot, unless err is set.
+// Invariant: ready is closed exactly if it is in neither a flow nor a lapse. It then has a slot, unless err is set.
 type Waiter struct {
 	queue   *Queue
 	work    Work
@@ -43,7 +43,9 @@ type Waiter struct {
 	expiry  *time.Timer   // rejects it when it is too late to start; nil without a deadline
 	startBy time.Duration // when that is
 	flow    *flow
-	place   *list.Element // in flow.waiters
+	lapse   *lapse
+	place   *list.Element // in the waiters of flow or lapse
+	rank    uint64        // orders the waiters of a flow
 }
 
 // Ready returns a channel that is closed when the wait is over. Call either Result then, or Cancel.
@@ -94,12 +96,25 @@ func (l *lanes) find(work Work) *flow {
 	return nil
 }
 
-func (l *lanes) push(w *Waiter) {
+// push inserts w by its rank. earlier, which may be nil, is a waiter of a lower rank that shortens the search.
+func (l *lanes) push(w, earlier *Waiter) {
 	if w.flow = l.find(w.work); w.flow == nil {
 		w.flow = &flow{name: w.work.Flow}
 		l.flows[w.work.Lane] = append(l.flows[w.work.Lane], w.flow)
 	}
-	w.place = w.flow.waiters.PushBack(w)
+	waiters := &w.flow.waiters
+	if last := waiters.Back(); last == nil || last.Value.(*Waiter).rank <= w.rank {
+		w.place = waiters.PushBack(w)
+		return
+	}
+	next := waiters.Front()
+	if earlier != nil && earlier.flow == w.flow {
+		next = earlier.place
+	}
+	for next.Value.(*Waiter).rank <= w.rank {
+		next = next.Next()
+	}
+	w.place = waiters.InsertBefore(w, next)
 }
 
 // remove reports whether w was still waiting.
@@ -152,6 +167,9 @@ func (l *lanes) tails() (all []*Waiter) {
 
 // ahead returns about how many of the current waiters would get a slot before new work.
 func (l *lanes) ahead(work Work) int {
+	if work.HadTurn {
+		return 0
+	}
 	own := 0
 	if f := l.find(work); f != nil {
 		own = f.waiters.Len()

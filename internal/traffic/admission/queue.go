@@ -40,16 +40,20 @@ type Work struct {
 	MaxWait time.Duration
 	// Timeout is how long background work may run once it has its slot.
 	Timeout time.Duration
+	// Lease, if not nil, must be valid when waiting work gets its slot. TryAcquire does not check it.
+	Lease Lease
+	// HadTurn puts the work at the front of its flow, because it has given a slot back without running.
+	HadTurn bool
 }
 
 // Queue hands out a limited number of slots. Work that finds none waits, unless it would then miss its deadline.
 // Create it with NewMethod, NewBackgroundQueue or NewWindow. It is safe for concurrent use.
 //
-// Invariant: work waits only while all slots are taken, and new work never bypasses the queue.
+// Invariant: work waits only while all slots are taken or its lease has lapsed, and new work bypasses only the latter.
 type Queue struct {
 	// These three let work pass without mu while nothing waits. Only running changes without it.
 	running atomic.Int64
-	waiting atomic.Int64
+	waiting atomic.Int64 // in lanes
 	limit   atomic.Int64
 
 	created time.Time
@@ -64,7 +68,9 @@ type Queue struct {
 	policy    policy
 	cohorts   map[time.Duration]*cohort // by leaksAt
 	lanes     lanes
-	bytes     int // of the waiters
+	lapses    map[Lease]*lapse
+	arrivals  uint64 // of waiters, so far
+	bytes     int    // of the waiters
 	pace      pace
 	overload  overload
 	busySince time.Duration // work has been waiting since then
@@ -85,7 +91,7 @@ func NewBackgroundQueue(memory Memory, maxSlots int) *Queue {
 func NewWindow() *Queue { return newQueue(newStartWindow(), nil) }
 
 func newQueue(p policy, memory Memory) *Queue {
-	q := &Queue{created: time.Now(), memory: memory, policy: p, cohorts: map[time.Duration]*cohort{}}
+	q := &Queue{created: time.Now(), memory: memory, policy: p, cohorts: map[time.Duration]*cohort{}, lapses: map[Lease]*lapse{}}
 	q.limit.Store(int64(p.limit(pressure{})))
 	return q
 }
@@ -217,7 +223,7 @@ func (q *Queue) Enqueue(work Work) *Waiter {
 		q.timeout.Store(max(q.timeout.Load(), int64(work.Timeout)))
 	}
 	q.dispatchLocked(w.arrived) // The limit may have expired.
-	if q.waiting.Load() == 0 && q.grantLocked(w, w.arrived) {
+	if q.waiting.Load() == 0 && !w.hasLapsed() && q.grantLocked(w, w.arrived) {
 		close(w.ready)
 		return w
 	}
@@ -236,23 +242,39 @@ func (q *Queue) Enqueue(work Work) *Waiter {
 			q.removeLocked(w, q.rejectionLocked("no slot became free within %v", maxWait.Round(time.Millisecond)))
 		})
 	}
-	q.lanes.push(w)
-	if q.waiting.Add(1) == 1 {
-		q.busySince = w.arrived
-		q.ticker = time.AfterFunc(tickInterval, q.refresh)
+	if q.arrivals++; !work.HadTurn {
+		w.rank = q.arrivals
 	}
+	q.pushLocked(w, nil, w.arrived)
 	q.dispatchLocked(w.arrived) // A Release may have missed the new waiter.
 	return w
 }
 
-// removeLocked ends the wait of w, unless it has ended. With a nil error, w must have its slot.
-func (q *Queue) removeLocked(w *Waiter, err error) {
+// pushLocked adds w to the lanes; see lanes.push.
+func (q *Queue) pushLocked(w, earlier *Waiter, now time.Duration) {
+	q.lanes.push(w, earlier)
+	if q.waiting.Add(1) == 1 {
+		q.busySince = now
+		q.ticker = time.AfterFunc(tickInterval, q.refresh)
+	}
+}
+
+// unlinkLocked takes w out of the lanes or its lapse, and reports whether it was in either.
+func (q *Queue) unlinkLocked(w *Waiter) bool {
 	if !q.lanes.remove(w) {
-		return
+		return q.leaveLapseLocked(w)
 	}
 	if q.waiting.Add(-1) == 0 {
 		q.ticker.Stop()
 		q.ticker = nil
+	}
+	return true
+}
+
+// removeLocked ends the wait of w, unless it has ended. With a nil error, w must have its slot.
+func (q *Queue) removeLocked(w *Waiter, err error) {
+	if !q.unlinkLocked(w) {
+		return
 	}
 	if w.expiry != nil {
 		w.expiry.Stop()
@@ -277,6 +299,10 @@ func (q *Queue) dispatchLocked(now time.Duration) {
 	}
 	for q.waiting.Load() > 0 {
 		w := q.lanes.next()
+		if w.hasLapsed() {
+			q.passLocked(w)
+			continue
+		}
 		if !q.grantLocked(w, now) {
 			return
 		}

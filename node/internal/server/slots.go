@@ -2,12 +2,14 @@ package server
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/mux"
@@ -16,46 +18,81 @@ import (
 
 // handleInSlot runs the handler of a unary call, after waiting for the slots that it needs. bytes is the size of the
 // request. The argument in is nil for a local call.
-func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, req any, bytes int) (_ any, err error) {
+//
+// Invariant: the call holds no slot while it waits for its lease, and the lease is valid when the handler starts.
+func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, req any, bytes int) (any, error) {
 	state := rpcstate.OfInfo(&ctx.Info)
 	state.HoldsSlot = h.limits != nil || h.TakesSlots || state.Origin != wire.Ordinary
+	if in != nil {
+		if err := in.AwaitStart(ctx); err != nil {
+			return nil, refuseLate(ctx, err)
+		}
+	}
 	if !state.HoldsSlot || h.Spec.Inline() {
-		return s.handleUnlessAbandoned(ctx, in, h, req)
+		return s.handle(ctx, h, req)
 	}
 	defer s.recordWait(h, state)
 	work := admission.Work{Lane: inbound.Of(&ctx.Info).Lane(ctx.Info.Priority), Bytes: bytes}
+	if in != nil && in.Lease() != nil {
+		work.Lease = in.Lease()
+	}
+	for ; ; work.HadTurn = true {
+		if reply, err := s.tryInSlots(ctx, in, h, req, work); err != errLapsed {
+			return reply, err
+		}
+		if err := in.AwaitStart(ctx); err != nil {
+			return nil, refuseLate(ctx, err)
+		}
+	}
+}
+
+// errLapsed means that a call has given its slots back, because its lease had lapsed by the time that it had them all.
+var errLapsed = errors.New("the lease has lapsed")
+
+func refuseLate(ctx *callContext, cause error) error {
+	return dispatch.Refuse(ctx, rpc.Errorf(rpc.Unavailable, "%v", cause))
+}
+
+// tryInSlots waits for the slots, and runs the handler or returns errLapsed.
+func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req any, work admission.Work) (_ any, err error) {
+	state := rpcstate.OfInfo(&ctx.Info)
 	var bounded bool
 	if work.Deadline, bounded = ctx.Deadline(); !bounded {
 		work.Deadline = time.Now().Add(unboundedWait)
 	}
-
 	if state.Origin == wire.Background {
 		background := work
 		background.MaxWait = admission.BackgroundWait
 		background.Timeout = max(time.Until(work.Deadline)-admission.BackgroundWait, time.Millisecond)
-		slot, rejected := s.awaitSlot(ctx, h, h.backgroundQueue(), background)
+		slot, rejected := s.awaitSlot(ctx, in, h, h.backgroundQueue(), background)
 		if rejected != nil {
 			return nil, rejected
 		}
 		defer releaseSlot(slot, state, state.Waited, &err)
 		if bounded { // The unused wait is not available for running.
 			work.Deadline = work.Deadline.Add(min(slot.Waited()-admission.BackgroundWait, 0))
-			ctx.call.Shorten(work.Deadline)
 		}
+		work.Lease = nil // If the next queue passed the call, it would keep this slot.
 	}
 	if h.limits != nil && !h.limits.Exempts(work.Lane) {
-		slot, rejected := s.awaitSlot(ctx, h, h.limits.Handlers, work)
+		slot, rejected := s.awaitSlot(ctx, in, h, h.limits.Handlers, work)
 		if rejected != nil {
 			return nil, rejected
 		}
 		defer releaseSlot(slot, state, state.Waited, &err)
 	}
-	return s.handleUnlessAbandoned(ctx, in, h, req)
+	if in != nil && !in.MayStart(ctx) {
+		return nil, errLapsed
+	}
+	if bounded && state.Origin == wire.Background {
+		ctx.call.Shorten(work.Deadline)
+	}
+	return s.handle(ctx, h, req)
 }
 
 // releaseSlot frees a slot that the call has got after it had waited for waitedBefore in all.
 func releaseSlot(slot admission.Slot, state *rpcstate.InfoState, waitedBefore time.Duration, result *error) {
-	if state.Shed || state.Refused() {
+	if state.Shed || state.Refused() || *result == errLapsed {
 		slot.Abandon()
 	} else {
 		slot.Release(state.Waited-waitedBefore, *result)
@@ -74,18 +111,9 @@ func (s *Server) recordWait(h *handler, state *rpcstate.InfoState) {
 	}
 }
 
-func (s *Server) handleUnlessAbandoned(ctx *callContext, in *mux.Incoming, h *handler, req any) (any, error) {
-	if in != nil {
-		if err := in.AwaitStart(ctx); err != nil {
-			return nil, dispatch.Refuse(ctx, rpc.Errorf(rpc.Unavailable, "%v", err))
-		}
-	}
-	return s.handle(ctx, h, req)
-}
-
 // awaitSlot blocks until the call has a slot. It gives up if the call's key moves to another node meanwhile, so
 // that a handoff does not wait for the queue.
-func (s *Server) awaitSlot(ctx *callContext, h *handler, queue *admission.Queue, work admission.Work) (_ admission.Slot, err error) {
+func (s *Server) awaitSlot(ctx *callContext, in *mux.Incoming, h *handler, queue *admission.Queue, work admission.Work) (_ admission.Slot, err error) {
 	if slot, ok := queue.TryAcquire(work); ok {
 		return slot, nil
 	}
@@ -96,10 +124,17 @@ func (s *Server) awaitSlot(ctx *callContext, h *handler, queue *admission.Queue,
 	}(time.Now())
 
 	servesAsOwner := info.Keyed && !info.Failover && !info.Spilled && !rpcstate.OfInfo(info).Relayed
+	owns := func(v *routing.View) bool { return v.Of(h.Spec.ServiceID()).Table.Owner(info.Partition) == s.cfg.Name }
+	// A handoff waits for the caller of a call that EnterNested has admitted, so the new owner cannot serve that call.
+	holdsUpMove := in == nil && s.cfg.Handoffs.Of(h.Spec.ServiceID()) != nil && !owns(s.router.View())
+	if in != nil && in.Lease() != nil {
+		in.Lease().Keep()
+		defer in.Lease().Release()
+	}
 	waiter := queue.Enqueue(work)
 	for {
 		view := s.router.View()
-		if servesAsOwner && view.Of(h.Spec.ServiceID()).Table.Owner(info.Partition) != s.cfg.Name {
+		if servesAsOwner && !holdsUpMove && !owns(view) {
 			waiter.Cancel()
 			return admission.Slot{}, dispatch.Refuse(ctx, rpc.Errorf(rpc.Unavailable, "the key has moved while the call waited for a slot"))
 		}
@@ -122,6 +157,9 @@ func (s *Server) waitError(ctx *callContext, err error) error {
 	state := rpcstate.OfInfo(&ctx.Info)
 	rejection, rejected := err.(*admission.Rejection)
 	if !rejected {
+		if err == mux.ErrLeaseExpired {
+			return refuseLate(ctx, err)
+		}
 		if err == context.Canceled || err == context.DeadlineExceeded {
 			return dispatch.HandlerError(ctx, err)
 		}
