@@ -4,8 +4,10 @@
 // A node has a stable epoch only for the partitions that it owns by its own table. It ends:
 //
 //   - the epoch of a partition that it loses, or that a peer's notice names;
-//   - all epochs, if a notice may be lost: it has refuted a suspicion, a member is gone without a
-//     final notice, or such a member has returned.
+//   - if a member is gone without a final notice, the epochs of the partitions of which that member was a fallback owner;
+//   - all epochs, if the lost member may have had another table: it was not serving, or the table has also changed
+//     otherwise within the detection time;
+//   - all epochs, if the cluster may have been split: this node has refuted a suspicion, or a lost process has returned.
 //
 // A node sends a notice for a partition that it has served:
 //

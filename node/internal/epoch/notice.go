@@ -113,6 +113,20 @@ func (t *Tracker) Leave(ctx context.Context) {
 	all.Wait()
 }
 
+// HasPending reports whether a notice about a service, given by its wire.ServiceID, is unacknowledged.
+func (t *Tracker) HasPending(service uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, queue := range t.queues {
+		for p := range queue.pending {
+			if p.Service == service {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 func (t *Tracker) receive(ctx context.Context, n *notice) (*struct{}, error) {
 	info, _ := rpc.InfoFrom(ctx)
 	t.mu.Lock()

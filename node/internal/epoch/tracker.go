@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -73,8 +74,9 @@ type Service struct {
 	epochs  atomic.Pointer[[]atomic.Pointer[string]] // by partition; nil before the first call; written under Tracker.mu
 
 	// Tracker.mu guards these.
-	served map[uint32]string // the partitions that this process has ever served, and their latest owners
-	forApp bool
+	served    map[uint32]string // the partitions that this process has ever served, and their latest owners
+	forApp    bool
+	changedAt time.Time // when its table last changed
 }
 
 // Of returns the epochs of a service, given by its wire.ServiceID.
@@ -185,7 +187,7 @@ func (t *Tracker) onView(old, next *routing.View) {
 		if was != nil {
 			if t.left[was.Name] != was.Boot {
 				t.lost = append(t.lost[max(len(t.lost)-maxLost+1, 0):], was.Boot)
-				t.resetSharedLocked(was)
+				t.endServableLocked(was, old, next)
 			}
 			delete(t.left, was.Name)
 		}
@@ -194,8 +196,38 @@ func (t *Tracker) onView(old, next *routing.View) {
 		}
 	})
 	for _, s := range t.services {
-		if len(s.served) > 0 && (old.Announced(s.id) != next.Announced(s.id) || !next.Ready) {
+		hasChanged := old.Announced(s.id).Fingerprint() != next.Announced(s.id).Fingerprint()
+		if hasChanged {
+			s.changedAt = time.Now()
+		}
+		if len(s.served) > 0 && (hasChanged || !next.Ready) {
 			s.applyLocked(next)
+		}
+	}
+}
+
+// endServableLocked ends the epochs of the partitions that a lost member may have served without reporting it. If that
+// member had this node's table, those are the partitions whose first routing.MaxOwners owners included it.
+func (t *Tracker) endServableLocked(lost *member.Info, old, next *routing.View) {
+	detection := t.cfg.Router.Config().Profile.DetectionTime(len(old.Members.Members))
+	others := func(table *router.Table) []router.Member {
+		return slices.DeleteFunc(slices.Clone(table.Members()), func(m router.Member) bool { return m.Name == lost.Name })
+	}
+	for id, s := range t.services {
+		if serves, _ := lost.Services.Has(id); !serves {
+			continue
+		}
+		table := old.Announced(id)
+		changedOtherwise := time.Since(s.changedAt) <= detection || !slices.Equal(others(table), others(next.Announced(id)))
+		if changedOtherwise || !table.Has(lost.Name) {
+			s.resetLocked()
+			continue
+		}
+		var owners []string
+		for partition := range s.served {
+			if owners = table.Owners(partition, routing.MaxOwners, owners[:0]); slices.Contains(owners, lost.Name) {
+				s.endLocked(partition)
+			}
 		}
 	}
 }
