@@ -96,7 +96,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	n := &core{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), stats: stats.New()}
 	n.boot = member.NewBootID(sim.Hooks.Wall(), rand.New(rand.NewPCG(sim.Seed, 0)))
-	n.guard = &guard.Guard{Node: cfg.Name, Log: ratelog.Limit(n.log, 100), Stats: n.stats}
+	n.guard = &guard.Guard{Node: cfg.Name, Log: ratelog.Limit(n.log, 100), Stats: n.stats, Hooks: sim.Hooks}
 	n.life.leaving = make(chan struct{})
 	n.life.stopped = make(chan struct{})
 	n.ctx, n.cancel = context.WithCancel(context.Background())
@@ -117,7 +117,7 @@ func New(cfg Config) (*Node, error) {
 		SetConcurrency: n.server.SetConcurrency, LimitsOf: n.server.LimitsOf,
 		Policy: n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, ReportTransactions: n.stats.ReportTransactions,
 		ReportBacklog: n.stats.ReportBacklog, ReportShards: n.stats.ReportShards, Guard: n.guard.Run, Fail: n.fail,
-		MaxPause: gossip.Profile(cfg.Profile).MaxPause(),
+		MaxPause: gossip.Profile(cfg.Profile).MaxPause(), RunTask: n.handoffs.RunTask,
 	}
 	builtin.Register(n.ctx, builtin.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 func (n *core) Stop(ctx context.Context) error {
@@ -162,6 +164,9 @@ func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	n.waitHooks(early)            // the hooks see the loss of all partitions
 	n.server.Gateway.Drain(early) // first, because its clients call through the caller
 	n.sendFinalNotice(early)
+	if isIdle := err == nil && early.Err() == nil; isIdle {
+		n.retireServices()
+	}
 	calls := n.caller.Close()
 	late := n.server.CloseHandlers()
 	n.router.Endpoint.Drain(ctx)
@@ -181,6 +186,17 @@ func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 		n.log.Warn().Err(err).Msg("failed to broadcast the leave")
 	}
 	return handlers, err
+}
+
+// retireServices stops announcing the services of a node that has no keys, state or shard functions left. The node is about
+// to refuse all calls, but may wait for seconds for its own. Meanwhile, handoffs and shard groups would wait for its
+// confirmations, and Gather would call it.
+//
+// A service with an unacknowledged notice stays, so that the others end its epochs when this node is gone.
+func (n *core) retireServices() {
+	n.announcer.Retire(slices.DeleteFunc(n.announcer.Services(), func(service string) bool {
+		return n.epochs.HasPending(wire.ServiceID(service))
+	}))
 }
 
 // sendFinalNotice runs epoch.Tracker.Leave on another goroutine, because the application's client interceptors may ignore ctx.

@@ -10,12 +10,7 @@ import (
 
 // damp applies a hold-down that a peer has requested, unless it duplicates an earlier request.
 func (c *Cluster) damp(wait time.Duration) {
-	if !c.damping.HoldDown(wait, time.Now()) {
-		return
-	}
-	c.log.Warn().Dur("for_ms", min(wait, c.damping.MaxWait())).
-		Msg("this node is flapping; it owns no keys until the hold-down expires")
-	if c.cfg.Events.OnDamped != nil {
+	if c.damping.HoldDown(wait, time.Now()) && c.cfg.Events.OnDamped != nil {
 		c.cfg.Events.OnDamped()
 	}
 }
@@ -23,6 +18,9 @@ func (c *Cluster) damp(wait time.Duration) {
 // DampedUntil returns when this node's hold-down expires. A node that repeatedly fails and returns
 // is held down: it should own no keys until then. The result is zero if it never was.
 func (c *Cluster) DampedUntil() time.Time { return c.damping.Until() }
+
+// CancelHoldDown forgets the requested hold-down.
+func (c *Cluster) CancelHoldDown() { c.damping.Cancel() }
 
 const flappingBacklog = 64
 

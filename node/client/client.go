@@ -171,10 +171,15 @@ func (c *core) invoke(ctx context.Context, call *rpc.Call) error {
 	}
 	switch call.Dest.Kind {
 	case rpc.ToAny:
-		if call.Spec.ServiceID() != routing.MeshService() { // built-in methods alone do not start the watch
-			c.startWatch()
+		if call.Spec.ServiceID() == routing.MeshService() { // built-in methods alone do not start the watch
+			return c.callAny(ctx, call)
 		}
-		return c.callAny(ctx, call)
+		c.startWatch()
+		deadline := c.deadline(ctx, call)
+		if err := c.callAny(ctx, call); rpc.CodeOf(err) != rpc.Unimplemented || !rpc.NotExecuted(err) {
+			return err
+		}
+		return c.forward(ctx, call, deadline) // Another member may serve the method.
 	case rpc.ToKey, rpc.ToPeer:
 		if call.OneWay && !c.contactOnly {
 			// Wait for the members, or a later direct call could overtake this forwarded one.

@@ -9,5 +9,6 @@
 //	reply, err := Hello.Call(ctx, c, &HelloRequest{Name: "alice"}, rpc.Key("alice"))
 //
 // Calls to a key or a peer behave as a node's do; see package node. Calls to rpc.Any go to one node,
-// without load balancing or retry policy. [Client] describes how calls are routed.
+// without load balancing or retry policy. If that node lacks the method, it forwards a unary call to a member that has it.
+// [Client] describes how calls are routed.
 package client

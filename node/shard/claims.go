@@ -14,6 +14,7 @@ type view struct {
 	id        uint64 // a hash of the table and of the members' processes; 0 while this node may not serve
 	table     *router.Table
 	peers     []string // the other members
+	joiners   []string // without peers, the members that are joining; they have not announced their services yet
 	hasQuorum bool
 }
 
@@ -21,7 +22,8 @@ type view struct {
 //
 //  1. A node that loses a partition or its quorum closes the partition, and cancels its functions.
 //  2. A node confirms the id of a view only while it has that id itself. It names the canceled keys that have not returned.
-//  3. An owner opens a partition once all other members have confirmed its view.
+//  3. An owner opens a partition once all other members have confirmed its view. Without other members, the joiners must
+//     confirm the id 0 instead, because two nodes that start together may each see the other as a joiner.
 //  4. It starts the keys of its open partitions, except those that a member named in its latest confirmation.
 //
 // Invariant: no node opens a partition that one of its members has open. A partition stays open through later views, so a
@@ -40,6 +42,11 @@ func newClaims(self string, first view) claims {
 
 func hashOf(key string) uint64 { return xxhash.Sum64String(key) }
 
+func hasHash(sorted []uint64, hash uint64) bool {
+	_, found := slices.BinarySearch(sorted, hash)
+	return found
+}
+
 func (c *claims) setView(v view) {
 	c.view = v
 	hasGained := false
@@ -51,7 +58,7 @@ func (c *claims) setView(v view) {
 	maps.DeleteFunc(c.held, func(peer string, _ []uint64) bool { return !slices.Contains(v.peers, peer) })
 	c.unconfirmed = map[string]bool{}
 	if hasGained {
-		for _, peer := range v.peers {
+		for _, peer := range slices.Concat(v.peers, v.joiners) {
 			c.unconfirmed[peer] = true
 		}
 	}
@@ -91,7 +98,7 @@ func (c *claims) mayContinue(key string) bool { return c.open[c.view.table.Parti
 
 func (c *claims) mayStart(key string) bool {
 	for _, hashes := range c.held {
-		if _, isHeld := slices.BinarySearch(hashes, hashOf(key)); isHeld {
+		if hasHash(hashes, hashOf(key)) {
 			return false
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -27,11 +28,16 @@ var (
 type confirmRequest struct {
 	Group string `json:"group"`
 	View  uint64 `json:"view"`
+	// An audit sets these, which release 0.4 ignores.
+	KeysDigest uint64   `json:"keys_digest,omitempty"` // see Group.keysDigest
+	Keys       []uint64 `json:"keys,omitempty"`        // the hashes of keys that the receiver should have
 }
 
 type confirmReply struct {
-	Agrees bool     `json:"agrees"`
-	Held   []uint64 `json:"held,omitempty"` // the hashes of the caller's keys that still run on this node
+	Agrees     bool     `json:"agrees"`
+	Held       []uint64 `json:"held,omitempty"` // the hashes of the caller's keys that still run on this node
+	KeysDiffer bool     `json:"keys_differ,omitempty"`
+	Unknown    []uint64 `json:"unknown,omitempty"` // those of the request's Keys that this node lacks
 }
 
 const (
@@ -49,7 +55,7 @@ func (g *Group) followViews(ctx context.Context, applied view, quorumChanges <-c
 	var hasKeys, announced bool
 	for ctx.Err() == nil {
 		v, changed := g.currentView(hasQuorum)
-		if v.id != applied.id || v.hasQuorum != applied.hasQuorum {
+		if v.id != applied.id || v.hasQuorum != applied.hasQuorum || !slices.Equal(v.joiners, applied.joiners) {
 			applied = v
 			stopAsking() // Pending confirmations are stale even if the same view returns.
 			g.update(func() {
@@ -61,6 +67,9 @@ func (g *Group) followViews(ctx context.Context, applied view, quorumChanges <-c
 			stopAsking = cancel
 			for _, peer := range v.peers {
 				go g.ask(round, peer, v.id)
+			}
+			for _, joiner := range v.joiners {
+				go g.ask(round, joiner, 0)
 			}
 		}
 		if canWork := hasKeys && hasQuorum; canWork != announced { // Otherwise the members that can work get the keys.
@@ -91,6 +100,9 @@ func (g *Group) currentView(hasQuorum bool) (v view, changed <-chan struct{}) {
 			v.peers = append(v.peers, m.Name)
 		}
 	}
+	if len(v.peers) == 0 {
+		v.joiners = service.Joiners
+	}
 	v.id = max(xxhash.Sum64(described), 1)
 	return v, service.Changed
 }
@@ -106,7 +118,9 @@ func (g *Group) ask(ctx context.Context, peer string, view uint64) {
 		reply, err := confirm.Call(ctx, g.caller(), &confirmRequest{Group: g.name, View: view}, rpc.Peer(peer), rpc.Timeout(confirmTimeout))
 		if errors.Is(err, rpc.Unimplemented) { // Without the group it runs no keys, and with it, it needs this node's confirmation first.
 			reply, err = &confirmReply{Agrees: true}, nil
-			g.log.Warn().Str("member", peer).Msg("a member serves the service of a shard group, but lacks the group; its keys do not run")
+			if view != 0 {
+				g.log.Warn().Str("member", peer).Msg("a member serves the service of a shard group, but lacks the group; its keys do not run")
+			}
 		}
 		if err == nil && reply.Agrees {
 			g.update(func() {

@@ -7,12 +7,17 @@
 // When a key moves, its context is canceled, and the new owner starts once the function has returned. After a crash, it
 // starts once the members have declared the old owner dead.
 //
+// If the group's service has a handoff (node.Node.OnHandoff), a function counts as a call in flight: it returns, the state
+// of its partition moves, and then it starts on the new owner. Until it has returned, its node still serves local calls to
+// that partition, so the function can make a last call to its own key. Calls from other nodes wait for the new owner.
+//
 // This is no lock. A frozen node finds out late that it has lost its keys, and without Quorum, each side of a network
 // partition runs all keys.
 //
 // # Where things are
 //
-// claims.go decides when a key may start, peers.go asks the other members, and workers.go runs the functions.
+// claims.go decides when a key may start, peers.go asks the other members, workers.go runs the functions, and idle.go
+// finds the keys that run nowhere.
 package shard
 
 import (
@@ -54,13 +59,15 @@ type Group struct {
 	keysSet  chan struct{} // signaled by Set
 	failures atomic.Uint64
 
-	mu        sync.Mutex
-	keys      map[string]struct{}
-	workers   map[string]*worker
-	stopping  int // the workers that are canceled
-	claims    claims
-	viewSince time.Time
-	progress  chan struct{} // closed and replaced when the view has changed, or stopping has reached 0
+	mu         sync.Mutex
+	keys       map[string]struct{} // replaced, never modified
+	keysDigest uint64              // the sum of their hashes
+	idle       map[string]idleKey  // by the latest audit
+	workers    map[string]*worker
+	stopping   int // the workers that are canceled
+	claims     claims
+	viewSince  time.Time
+	progress   chan struct{} // closed and replaced when the view has changed, or stopping has reached 0
 }
 
 // New returns the group with that name, which runs nothing before Set. Call it on each node that shall take part, before or
@@ -105,6 +112,7 @@ func New(n *node.Node, name string, run func(ctx context.Context, key string) er
 	inside.OnCordon(g.awaitIdle)
 	quorumChanges := make(chan bool)
 	go g.followViews(inside.Lifetime, first, quorumChanges)
+	go g.audit(inside.Lifetime)
 	if g.quorum > 1 {
 		go g.watchQuorum(inside.Lifetime, inside.MaxPause, quorumChanges)
 	}
@@ -118,6 +126,13 @@ func (g *Group) Set(keys []string) {
 	for _, key := range keys {
 		set[key] = struct{}{}
 	}
-	g.update(func() { g.keys = set })
+	var digest uint64
+	for key := range set {
+		digest += hashOf(key)
+	}
+	g.update(func() {
+		g.keys = set
+		g.keysDigest = digest
+	})
 	pause.Wake(g.keysSet)
 }

@@ -19,17 +19,20 @@ import (
 // Status describes the keys of a group on one node. Each list is sorted.
 type Status struct {
 	Running  []string // including those that were canceled less than 10 s ago
-	Waiting  []string // owned, but the previous owner may still run them, or there is no quorum
+	Waiting  []string // owned, but the previous owner may still run them or has their state, or there is no quorum
 	Failing  []string // wait for their restart
 	Finished []string // their function has returned nil
 	Stuck    []string // their function has ignored its cancellation for 10 s
+	// Idle has the keys that no node has run successfully for about a minute: this node's own, which are in another list too, and
+	// those that their owner lacks. After a failure, a run is successful once it returns nil or has lasted for 30 s.
+	Idle []string
 	// HasQuorum is always true without the option Quorum.
 	HasQuorum bool
 }
 
 // Status returns the keys that this node owns or still runs.
 func (g *Group) Status() (s Status) {
-	lists := [...]*[]string{running: &s.Running, stopping: &s.Running, failing: &s.Failing, finished: &s.Finished, stuck: &s.Stuck}
+	lists := [...]*[]string{waiting: &s.Waiting, running: &s.Running, stopping: &s.Running, failing: &s.Failing, finished: &s.Finished, stuck: &s.Stuck}
 	g.mu.Lock()
 	s.HasQuorum = g.claims.view.hasQuorum
 	for key, w := range g.workers {
@@ -40,8 +43,13 @@ func (g *Group) Status() (s Status) {
 			s.Waiting = append(s.Waiting, key)
 		}
 	}
+	for key, idle := range g.idle {
+		if time.Since(idle.since) >= idleAfter-auditInterval { // The first audit may have been late by an interval.
+			s.Idle = append(s.Idle, key)
+		}
+	}
 	g.mu.Unlock()
-	for _, keys := range [][]string{s.Running, s.Waiting, s.Failing, s.Finished, s.Stuck} {
+	for _, keys := range [][]string{s.Running, s.Waiting, s.Failing, s.Finished, s.Stuck, s.Idle} {
 		slices.Sort(keys)
 	}
 	return s
@@ -58,6 +66,8 @@ func (g *Group) problem(s *Status) string {
 		return fmt.Sprintf("it runs nothing, because it reaches fewer than %d members", g.quorum)
 	case len(s.Waiting) > 0 && len(silent) > 0 && time.Since(g.viewSince) > stuckAfter:
 		return fmt.Sprintf("keys wait for %s, which is silent or sees other members", silent[0])
+	case len(s.Idle) > 0:
+		return fmt.Sprintf("no node has run %.128q successfully for a minute or more (idle keys: %d); %s", s.Idle[0], len(s.Idle), g.idle[s.Idle[0]].why)
 	}
 	return ""
 }
@@ -81,7 +91,9 @@ func newRegistry(n *node.Node) *registry {
 			return nil, err
 		}
 		info, _ := rpc.InfoFrom(ctx)
-		return g.answer(ctx, info.Peer, req.View), nil
+		reply := g.answer(ctx, info.Peer, req.View)
+		g.compareKeys(req, reply)
+		return reply, nil
 	})
 	heartbeat.Handle(n, func(_ context.Context, name *string) (*struct{}, error) {
 		_, err := find(*name)
@@ -116,13 +128,19 @@ func (r *registry) report(reply *adminrpc.ActivityReply) {
 func (r *registry) collect(sink *metrics.Sink) {
 	groups := r.sorted()
 	sink.Family("meshnode_shard_keys", "Keys of a shard group on this node: running, waiting for the previous owner or a quorum, failing, finished, or stuck after their cancellation.", "group", "state")
-	for _, g := range groups {
+	idle := make([]int, len(groups))
+	for i, g := range groups {
 		s := g.Status()
+		idle[i] = len(s.Idle)
 		sink.Gauge(float64(len(s.Running)), g.name, "running")
 		sink.Gauge(float64(len(s.Waiting)), g.name, "waiting")
 		sink.Gauge(float64(len(s.Failing)), g.name, "failing")
 		sink.Gauge(float64(len(s.Finished)), g.name, "finished")
 		sink.Gauge(float64(len(s.Stuck)), g.name, "stuck")
+	}
+	sink.Family("meshnode_shard_idle_keys", "Keys of a shard group that no node has run successfully for a minute, as far as this node knows.", "group")
+	for i, g := range groups {
+		sink.Gauge(float64(idle[i]), g.name)
 	}
 	sink.Family("meshnode_shard_failures_total", "Functions of a shard group that failed or panicked, and are started again after a backoff.", "group")
 	for _, g := range groups {

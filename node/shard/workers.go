@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 const (
@@ -19,7 +21,10 @@ const (
 
 // worker runs the function of one key. Group.mu guards its state.
 type worker struct {
+	key      string
 	state    workerState
+	since    time.Time  // in that state, unless it is canceled
+	failure  *rpc.Error // the latest; may be nil
 	cancel   context.CancelFunc
 	watchdog *time.Timer // makes it stuck; nil until it is canceled
 }
@@ -27,11 +32,12 @@ type worker struct {
 type workerState uint8
 
 const (
-	running  workerState = iota
-	failing              // waits for its restart
-	finished             // the function has returned nil
-	stopping             // canceled
-	stuck                // canceled for stuckAfter
+	waiting workerState = iota // for the state of its partition
+	running
+	failing  // waits for its restart
+	finished // the function has returned nil
+	stopping // canceled
+	stuck    // canceled for stuckAfter
 )
 
 func (w *worker) isCanceled() bool { return w.state == stopping || w.state == stuck }
@@ -63,7 +69,7 @@ func (g *Group) startLocked(key string) {
 		return
 	}
 	ctx, cancel := context.WithCancel(lifetime)
-	w := &worker{cancel: cancel}
+	w := &worker{key: key, cancel: cancel}
 	g.workers[key] = w
 	go func() {
 		g.supervise(ctx, key, w)
@@ -98,40 +104,54 @@ func (g *Group) remove(key string, w *worker) {
 
 // supervise restarts the function after each failure. It returns once ctx is done and the function has returned.
 func (g *Group) supervise(ctx context.Context, key string, w *worker) {
-	setState := func(state workerState) {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		if !w.isCanceled() {
-			w.state = state
-		}
-	}
 	jitter := rand.NewPCG(hashOf(key), 0)
 	var delay time.Duration
 	for ctx.Err() == nil {
-		setState(running)
 		began := time.Now()
-		err := g.call(ctx, key)
-		if err == nil || ctx.Err() != nil {
-			setState(finished)
+		switch canceled, err := g.runOnce(ctx, key, w); {
+		case canceled: // A merge closes the partition although the key stays here.
+		case err == nil:
+			g.setState(w, finished, nil)
 			<-ctx.Done()
-			return
+		default:
+			if time.Since(began) >= maxBackoff {
+				delay = 0
+			}
+			delay = backoff.Next(delay, minBackoff, maxBackoff)
+			g.failures.Add(1)
+			failure := rpc.AsError(err)
+			g.log.Warn().Str("key", key).Str("error", failure.Message).Msg("a shard function has failed; starting it again")
+			g.setState(w, failing, failure)
+			pause.For(ctx, backoff.Jitter(delay, jitter.Uint64()))
 		}
-		if time.Since(began) >= maxBackoff {
-			delay = 0
-		}
-		delay = backoff.Next(delay, minBackoff, maxBackoff)
-		g.failures.Add(1)
-		g.log.Warn().Str("key", key).Str("error", rpc.AsError(err).Message).Msg("a shard function has failed; starting it again")
-		setState(failing)
-		pause.For(ctx, backoff.Jitter(delay, jitter.Uint64()))
 	}
 }
 
-// call runs the function once. A panic or runtime.Goexit is logged, and becomes an error.
-func (g *Group) call(ctx context.Context, key string) error {
-	ctx, cancel := context.WithCancel(ctx) // ends the goroutines that this run has started
-	defer cancel()
-	return extension.Of(g.node).Guard("shard function of "+g.name, func() error { return g.run(ctx, key) })
+// runOnce waits for the key's state, and runs the function. A panic or runtime.Goexit is logged, and becomes an error.
+func (g *Group) runOnce(ctx context.Context, key string, w *worker) (canceled bool, err error) {
+	inside := extension.Of(g.node)
+	g.setState(w, waiting, nil)
+	canceled = true
+	inside.RunTask(ctx, wire.ServiceID(g.name), g.node.ClusterTable().Partition(key), func(ctx context.Context) {
+		g.setState(w, running, nil)
+		err = inside.Guard("shard function of "+g.name, func() error { return g.run(ctx, key) })
+		canceled = ctx.Err() != nil
+	})
+	return canceled, err
+}
+
+// setState changes a worker that is not canceled. A nil failure keeps the previous one.
+func (g *Group) setState(w *worker, state workerState, failure *rpc.Error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if w.state == running && time.Since(w.since) >= maxBackoff {
+		delete(g.idle, w.key) // No audit may have seen this successful run.
+	}
+	if !w.isCanceled() {
+		w.state = state
+		w.since = time.Now()
+		w.failure = cmp.Or(failure, w.failure)
+	}
 }
 
 func (g *Group) signalLocked() {

@@ -88,6 +88,9 @@ type Node struct {
 	ReportBacklog func(read func() *adminrpc.Backlog)
 	// ReportShards makes add the source of adminrpc.ActivityReply.Shards, and of their warnings.
 	ReportShards func(add func(*adminrpc.ActivityReply))
+	// RunTask runs long-lived work in a partition of a service, given by its wire.ServiceID. If the service has a handoff, the
+	// task starts once the state is here, and is canceled before the state moves. It does not run if ctx is done first.
+	RunTask func(ctx context.Context, service uint64, partition uint32, task func(context.Context))
 	// Guard runs the application's code. It logs and counts a panic or runtime.Goexit, and returns it as an error.
 	Guard func(what string, f func() error) error
 	// Fail closes the node, whose Run or Start then returns the error.
@@ -131,6 +134,7 @@ type Routing interface {
 type ServiceView struct {
 	Table   *router.Table
 	Members []member.Info   // have joined, are verified and announce the service, even if they own nothing; sorted by name
+	Joiners []string        // the other members that are joining or not verified yet, whatever they serve
 	Ready   bool            // this node may serve its keys
 	Changed <-chan struct{} // closed when there is a newer view
 }

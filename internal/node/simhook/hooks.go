@@ -18,6 +18,8 @@ type Hooks struct {
 	// Published, if not nil, is called before the node uses a new view, with the cluster-wide tables,
 	// which may be the same. It must use the node only to read its tables.
 	Published func(old, next *router.Table)
+	// Panicked, if not nil, is called when the node has recovered a panic of the application's code, which where describes.
+	Panicked func(where, text string, stack []byte)
 	// Disk, if not nil, replaces the operating system's file system for the built-in store.
 	Disk disk.FS
 	// Skew, if not nil, returns how far the node's wall clock is ahead. Monotonic time is not affected.

@@ -58,9 +58,6 @@ func New(t *timing.Config, maxWait time.Duration) *Damper {
 	return &Damper{tune: t, maxWait: cmp.Or(maxWait, defaultMaxWait), returnedAt: map[string]time.Time{}}
 }
 
-// MaxWait returns the longest hold-down. It is negative if damping is disabled.
-func (d *Damper) MaxWait() time.Duration { return d.maxWait }
-
 // stablePeriod is how long a member must stay up before its earlier failures are forgotten.
 func (d *Damper) stablePeriod() time.Duration { return 600 * d.tune.ProbeInterval }
 
@@ -246,6 +243,9 @@ func (d *Damper) HoldDown(wait time.Duration, now time.Time) bool {
 	d.until.Store(until.UnixNano())
 	return true
 }
+
+// Cancel reverts HoldDown, so the next request is no duplicate.
+func (d *Damper) Cancel() { d.until.Store(0) }
 
 // Until returns when this node's hold-down expires, or the zero time if it never had one.
 func (d *Damper) Until() time.Time {

@@ -30,7 +30,11 @@ func (c *Controller) AnswerReach(ctx context.Context, req member.ReachRequest) (
 			Msg("a joining process cannot reach this node's advertised address; set --advertise to a reachable one")
 	}
 	if !req.Addr.IsValid() {
-		return member.ReachReply{Reached: member.ReachNoAnswer}, nil
+		reply := member.ReachReply{Reached: member.ReachNoAnswer}
+		if !req.Yours.IsValid() {
+			reply.Wait = c.damping.RecordJoin(req.Name, req.Boot, c.roster, now)
+		}
+		return reply, nil
 	}
 	reached, tried := c.tryReach(ctx, req)
 	reply := member.ReachReply{Reached: reached}

@@ -62,6 +62,7 @@ type announcement struct {
 
 	uncallable bool         // no member can call the node, so all its services count as down
 	withdrawn  serviceNames // services that it does not announce at all, because it cannot hand off their state
+	retired    serviceNames // likewise, because it is leaving and has nothing left of them
 
 	appUnhealthy bool
 	cordoned     bool
@@ -88,7 +89,8 @@ func (s serviceNames) with(name string, yes bool) serviceNames {
 // services returns the announced services in the form that gossip carries.
 func (a *announcement) services() member.Services {
 	served := slices.DeleteFunc(a.served.all(), a.layer.Hidden.HasName)
-	served = slices.DeleteFunc(served, func(service string) bool { return slices.Contains(a.withdrawn.all(), service) })
+	omitted := append(a.withdrawn.all(), a.retired.all()...)
+	served = slices.DeleteFunc(served, func(service string) bool { return slices.Contains(omitted, service) })
 	down := served
 	if !a.uncallable {
 		down = slices.DeleteFunc(slices.Clone(served), a.isUp)
@@ -192,6 +194,11 @@ func (an *Announcer) SetUncallable(uncallable bool, withdrawn []string) {
 		a.uncallable = uncallable
 		a.withdrawn = serviceNames(strings.Join(withdrawn, " "))
 	})
+}
+
+// Retire stops announcing the services, which are sorted.
+func (an *Announcer) Retire(services []string) {
+	_ = an.publish(func(a *announcement) { a.retired = serviceNames(strings.Join(services, " ")) }) // fails only after the node has left
 }
 
 // MarkJoined records that the node has seen the members, so that the layer above gets them. It gossips nothing.

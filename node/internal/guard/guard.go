@@ -8,11 +8,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -22,6 +24,7 @@ type Guard struct {
 	Node  string         // the node's name
 	Log   zerolog.Logger // must be rate-limited
 	Stats *stats.Stats
+	Hooks *simhook.Hooks // nil outside the simulator
 }
 
 // Protect runs work, which serves a call, and passes the outcome to done. A panic fails the call
@@ -44,6 +47,9 @@ func (g *Guard) Protect(info *rpc.Info, work func() (any, error), done func(repl
 // method, if any. It returns the error for the caller, without the panic value and the stack.
 func (g *Guard) Panicked(p *panics.Error, label, name string) *rpc.Error {
 	g.Stats.Add(stats.Panics)
+	if g.Hooks != nil && g.Hooks.Panicked != nil && !p.Exited { // t.Fatal exits its goroutine.
+		g.Hooks.Panicked(strings.TrimSpace("the "+label+" "+name), p.Text(), p.Stack)
+	}
 	event := g.Log.Error().Str("panic", p.Text())
 	if p.Of != "" {
 		event = event.Str("returned_error", p.Of)

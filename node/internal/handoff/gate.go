@@ -18,6 +18,7 @@ type Gate struct {
 	mu      sync.Mutex
 	waiting map[uint32]chan struct{} // closed when the partition opens
 	streams map[uint32]map[*func()]struct{}
+	tasks   map[uint32]int // see Set.RunTask
 }
 
 const (
@@ -28,7 +29,7 @@ const (
 func newGate(partitions uint32, onEmpty func(uint32)) *Gate {
 	return &Gate{
 		states: make([]atomic.Uint32, partitions), onEmpty: onEmpty,
-		waiting: map[uint32]chan struct{}{}, streams: map[uint32]map[*func()]struct{}{},
+		waiting: map[uint32]chan struct{}{}, streams: map[uint32]map[*func()]struct{}{}, tasks: map[uint32]int{},
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
@@ -15,6 +16,7 @@ import (
 // Set holds the drivers of a node, by wire.ServiceID. The zero value is empty. Reads take no lock.
 type Set struct {
 	drivers atomic.Pointer[map[uint64]*Driver]
+	tasks   sync.Map // the *context.CancelFunc of each RunTask → its service
 }
 
 func (s *Set) all() map[uint64]*Driver {
@@ -29,6 +31,11 @@ func (s *Set) Add(d *Driver) {
 	all := map[uint64]*Driver{wire.ServiceID(d.cfg.Service): d}
 	maps.Copy(all, s.all())
 	s.drivers.Store(&all)
+	for cancel, service := range s.tasks.Range {
+		if service == wire.ServiceID(d.cfg.Service) {
+			(*cancel.(*context.CancelFunc))()
+		}
+	}
 }
 
 // Of returns the driver of a service, or nil if its state does not move.

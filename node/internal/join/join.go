@@ -59,8 +59,10 @@ func (j *Joiner) joinOnce(ctx context.Context) error {
 	if err := j.router.Verifier.Await(ctx, cluster); err != nil {
 		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
 	}
-	if err := j.waitHoldDown(ctx, cluster); err != nil {
-		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
+	if j.confirmHoldDown(ctx, cluster) {
+		if err := j.waitHoldDown(ctx, cluster); err != nil {
+			return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
+		}
 	}
 	if err := j.events.BeforeServing(ctx); err != nil {
 		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)

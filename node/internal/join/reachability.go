@@ -22,7 +22,7 @@ type (
 	ReachRequest struct {
 		Node string `json:"node"` // name of the caller; Boot is its boot id
 		Boot uint64 `json:"boot"`
-		Addr string `json:"addr"` // "ip:port", for TCP and UDP; empty: only report Yours
+		Addr string `json:"addr"` // "ip:port", for TCP and UDP; empty: only report Yours, or without that, get the hold-down
 		// Yours is the callee's advertised address if the caller could not reach it there, and
 		// empty otherwise.
 		Yours string `json:"yours,omitempty"`
@@ -51,7 +51,10 @@ func (j *Joiner) AnswerReach(ctx context.Context, req *ReachRequest) (*ReachRepl
 	if !ok || req.Node == "" || about.Peer != req.Node || about.Caller.Name != req.Node || req.Node == j.cfg.Name {
 		return nil, rpc.Errorf(rpc.PermissionDenied, "%s may be called only by another node, under its own name", Reach.Name())
 	}
-	if cluster == nil || j.router.Stopping() {
+	// A leaving node waits for a joining member if no other can take its state, and that member has no other way in.
+	v := j.router.View()
+	awaitsCaller := v.Table.Len() == 0 && v.Peers[req.Node] != nil
+	if cluster == nil || j.router.Stopping() && !awaitsCaller {
 		return nil, rpc.Errorf(rpc.Unavailable, "node %s is stopping", j.cfg.Name)
 	}
 	if req.Routed {

@@ -160,6 +160,27 @@ func (v *View) orphansSince(old *View) map[uint64]time.Time {
 func (v *View) HasOtherServer(service string) bool {
 	return slices.ContainsFunc(v.Members.Members, func(m member.Info) bool {
 		_, can := m.Services.Has(wire.ServiceID(service))
-		return (can || service == MeshName) && m.Name != v.Members.Self && m.State == membership.StateServing && v.IsVerified(m.Name)
+		return can && m.Name != v.Members.Self && m.State == membership.StateServing && v.IsVerified(m.Name)
 	})
+}
+
+// MayWithhold reports whether at least two thirds of a service's live servers would serve it without this node. A joining
+// member counts as a server of every service, because it has not announced its own yet.
+func (v *View) MayWithhold(service string) bool {
+	serving, live := 0, 1
+	for _, m := range v.Members.Members {
+		has, can := m.Services.Has(wire.ServiceID(service))
+		if service == MeshName {
+			has, can = true, true
+		}
+		switch {
+		case m.Name == v.Members.Self, m.State == membership.StateDraining, m.State == membership.StateObserver:
+		case can && m.State == membership.StateServing && v.IsVerified(m.Name):
+			serving++
+			live++
+		case has || m.State == membership.StateJoining:
+			live++
+		}
+	}
+	return 3*serving >= 2*live
 }

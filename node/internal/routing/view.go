@@ -245,6 +245,8 @@ func (r *Router) ViewOf(service uint64) extension.ServiceView {
 	for _, m := range v.Members.Members {
 		if serves, _ := m.Services.Has(service); serves && m.State != membership.StateJoining && v.IsVerified(m.Name) {
 			of.Members = append(of.Members, m)
+		} else if m.Name != r.cfg.Name && !v.HasJoined(m.Name, m.Boot) {
+			of.Joiners = append(of.Joiners, m.Name)
 		}
 	}
 	return of

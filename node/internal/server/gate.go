@@ -21,26 +21,31 @@ func (s *Server) EnterPartition(service uint64, key *Key) (opened <-chan struct{
 	return opened
 }
 
-// EnterNested admits a local call to a partition that is not sealed, if the handler in ctx runs in
-// a partition that is closing or moving, because the two handoffs could otherwise deadlock. Calls
-// from other handlers must go to the new owner, or they could keep the partition from draining.
-func (s *Server) EnterNested(ctx context.Context, v *routing.View, service uint64, key *Key) bool {
-	h := s.cfg.Handoffs.Of(service)
+// EnterNested admits a local call to a partition that is not sealed, if a handoff may be waiting for the caller. The call
+// would otherwise wait for that handoff. All other calls must go to the new owner, or they could keep the partition from draining.
+func (s *Server) EnterNested(ctx context.Context, v *routing.View, spec *rpc.Spec, key *Key) (entered bool) {
+	h := s.cfg.Handoffs.Of(spec.ServiceID())
 	if h == nil || h.Gate().IsSealed(key.Partition) {
 		return false
 	}
+	// A canceled task makes its last calls with a new context, so any local call may be one of those.
+	mayComeFromTask := !spec.IsStream() && h.Gate().HasTask(key.Partition)
+	if mayComeFromTask || s.runsInMovingPartition(ctx, v) {
+		key.permit, entered = h.Gate().EnterNested(key.Partition)
+	}
+	return entered
+}
+
+// runsInMovingPartition reports whether ctx belongs to a handler whose partition is closing or moving.
+func (s *Server) runsInMovingPartition(ctx context.Context, v *routing.View) bool {
 	info, ok := rpc.InfoFrom(ctx)
 	if !ok || !info.Keyed || info.Failover {
 		return false
 	}
-	ownService := wire.ServiceID(wire.ServiceOf(info.Method))
-	own := s.cfg.Handoffs.Of(ownService)
+	service := wire.ServiceID(wire.ServiceOf(info.Method))
+	h := s.cfg.Handoffs.Of(service)
 	// The gate closes a moment after the table has changed, so both count.
-	if own == nil || own.Gate().IsOpen(info.Partition) && v.Of(ownService).Table.Owner(info.Partition) == s.cfg.Name {
-		return false
-	}
-	key.permit, ok = h.Gate().EnterNested(key.Partition)
-	return ok
+	return h != nil && (!h.Gate().IsOpen(info.Partition) || v.Of(service).Table.Owner(info.Partition) != s.cfg.Name)
 }
 
 // RefuseKeyless returns the error for a call without a key, or nil if the method allows that. In a service that hands

@@ -53,6 +53,7 @@ func serve(cfg node.Config, o options) error {
 	switch o.values {
 	case "plain":
 		values.Serve(0, n)
+		values.ServePool(0, n)
 	case "handoff":
 		values.ServeWithHandoff(0, n)
 	}

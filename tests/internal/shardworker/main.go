@@ -1,0 +1,56 @@
+//go:build process && linux
+
+// Command shardworker runs a shard group in a service with a handoff. While a key runs, a file of that name exists in a
+// directory that all workers share. It uses only what release 0.4 has, so that tests can build it with either release.
+package main
+
+import (
+	"context"
+	"flag"
+	"log"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/values"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/shard"
+	"github.com/meshnode/meshnode/tests/internal/workerflags"
+)
+
+func main() {
+	flags := workerflags.Add(flag.CommandLine)
+	dir := flag.String("running", "", "the shared directory")
+	count := flag.Int("keys", 100, "number of keys")
+	flag.Parse()
+
+	n, err := node.New(flags.Node)
+	must(err)
+	values.ServeWithHandoff(0, n)
+	group, err := shard.New(n, "values", func(ctx context.Context, key string) error {
+		file, err := os.OpenFile(filepath.Join(*dir, key), os.O_CREATE|os.O_EXCL, 0o600)
+		must(err) // The key runs twice.
+		must(file.Close())
+		<-ctx.Done()
+		time.Sleep(200 * time.Millisecond)
+		return os.Remove(file.Name())
+	})
+	must(err)
+	var keys []string
+	for i := range *count {
+		keys = append(keys, strconv.Itoa(i))
+	}
+	group.Set(keys)
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	must(n.Run(ctx))
+}
+
+func must(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
