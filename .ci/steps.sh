@@ -50,6 +50,7 @@ step vulnerabilities    -     yes  ''                                   'govulnc
 step growth             -     yes  'node postgres mongodb'              'what operations read beside 100 times more data; watches and migrations'
 step metrics            -     yes  prometheus                           'the alerts and the dashboard against Prometheus'
 step traces             -     yes  ''                                   'export to the OpenTelemetry Collector'
+step types              -     yes  ''                                   'types of popular Go modules keep their bytes, or are refused with a remedy'
 step browser            -     yes  'node chromium'                      'the console in Chromium'
 step tracker            -     yes  'node chromium'                      'the tracker example in Chromium, through deploys and kills'
 step frameworks         -     yes  'node nginx'                         'the clients in Next.js, Express, Django and FastAPI, and on slow links'
@@ -62,6 +63,7 @@ step benchmarks         -     yes  'node python postgres mongodb'       'runs ev
 step mutants            -     yes  'network node postgres'              'plants a bug against each guarantee; MUTANTS=REGEXP selects some'
 step mutants-invariants -     yes  ''                                   'the same for the invariants of the simulator'
 step mutants-promises   -     yes  ''                                   'the same for plain keyed calls, and their search'
+step mutants-options    -     yes  ''                                   'the same for options that must work together'
 step mutants-shop       -     yes  ''                                   'the same for the search of the shop'
 step endurance          -     no   'node network'                       'benchmark: resources level off at half of the capacity'
 step compare            -     no   ''                                   'benchmark: the time of a call against another commit'
@@ -232,7 +234,7 @@ run_cross() {
 
 run_modules() {
   local module
-  MODULES='tests/traces tools/release examples/rate-limiter/compare' .ci/lint
+  MODULES='tests/traces tests/types tools/release examples/rate-limiter/compare' .ci/lint
   go mod verify
   for module in tools tools/lint; do go -C "$module" mod tidy -diff; done
   for module in bench tools/release examples/rate-limiter/compare; do (cd "$module" && go_test ./...); done
@@ -280,3 +282,4 @@ run_mutants() { if [[ -n ${MUTANTS:-} ]]; then plant '*.yaml'; else plant guaran
 run_mutants-invariants() { plant invariants.yaml; }
 run_mutants-promises() { plant promises.yaml; }
 run_mutants-shop() { plant shop.yaml; }
+run_mutants-options() { plant options.yaml; }

@@ -75,7 +75,7 @@ const (
 //	// Check your state here.
 //
 // ctx is canceled when n's process exits. op may be nil, and may report a failure with t.Error. Chaos then ends the test
-// with t.FailNow, as it does if op or a handler panics, op never returns, or the cluster does not converge.
+// with t.FailNow, as it does if op, a handler or a callback panics, op never returns, or the cluster does not converge.
 //
 // The faults depend only on the seed, cfg, the profile and the number of nodes. A failing test prints them. Use
 // "meshnode sim test" to search many seeds, shrink a failure and replay it exactly. Call Chaos at most once per Test,
@@ -131,12 +131,12 @@ func (x *chaos) plan(cfg ChaosConfig) ([]scenario.Event, error) {
 		return nil, err
 	case duration < scenario.MinChaos || duration > 24*time.Hour:
 		return nil, fmt.Errorf("ChaosConfig.Duration is %v; want %v to 24h", duration, scenario.MinChaos)
-	case cfg.Interval < 0:
-		return nil, fmt.Errorf("ChaosConfig.Interval is %v; want a positive duration", cfg.Interval)
+	case cfg.Interval < 0 || cfg.Interval > duration:
+		return nil, fmt.Errorf("ChaosConfig.Interval is %v; want 0 to %v", cfg.Interval, duration)
 	}
 
 	x.schedule = &scenario.Schedule{Test: x.t.Name(), Seed: c.cfg.Seed, Nodes: c.Len(), Duration: scenario.Duration(duration)}
-	if c.saved == nil || c.saved.Duration == 0 {
+	if c.saved == nil || c.saved.Duration == 0 && c.saved.Nodes == c.cfg.Nodes {
 		s := x.schedule.Scenario()
 		s.Profile = c.cfg.Profile
 		x.schedule.Timeline = s.RandomTimeline(kinds)
@@ -178,6 +178,10 @@ func (x *chaos) play(events []scenario.Event) (returned bool) {
 	loopCtx, stop := context.WithCancel(opCtx)
 	defer stop()
 
+	if c.recorder != nil {
+		c.recorder.inChaos.Store(true)
+		defer c.recorder.inChaos.Store(false)
+	}
 	var loops sync.WaitGroup
 	started := 0
 	startLoops := func() {
@@ -252,19 +256,19 @@ func (x *chaos) operate(ctx context.Context, n *node.Node) {
 		case <-ctx.Done():
 		}
 	}()
+	returned := false
 	defer func() {
-		if value := recover(); value != nil {
-			x.reportPanic("an operation of Chaos", value)
+		if value := recover(); !returned && !x.t.Failed() { // Otherwise a runtime.Goexit would end Chaos with a pass.
+			p := panics.New(value, nil)
+			x.reportPanic("an operation of Chaos", p.Text(), p.Stack)
 		}
 	}()
 	x.op(ctx, n)
+	returned = true
 }
 
-// reportPanic fails the test. Call it in the deferred function that has recovered.
-func (x *chaos) reportPanic(where string, value any) {
-	p := panics.New(value, nil)
-	text := p.Text()
-	x.panicked.Do(func() { x.t.Errorf("panic: %s, in %s\n%s", text, where, p.Stack) })
+func (x *chaos) reportPanic(where, text string, stack []byte) {
+	x.panicked.Do(func() { x.t.Errorf("panic: %s, in %s\n%s", text, where, stack) })
 }
 
 func (x *chaos) Killing(int)  {}

@@ -268,6 +268,11 @@ func (c *Cluster) processLogger(process *simnet.Stack) zerolog.Logger {
 func (c *Cluster) hooks(m *Member) *simhook.Hooks {
 	h := &simhook.Hooks{Tables: c.tables, Faults: c.cfg.Faults}
 	h.Skew = func() time.Duration { return time.Duration(m.skew.Load()) }
+	h.Panicked = func(where, text string, stack []byte) {
+		if x := c.chaos.Load(); x != nil { // Other tests may provoke panics, to see the node contain them.
+			x.reportPanic(where, text, stack)
+		}
+	}
 	if c.onView != nil {
 		h.Published = func(old, next *router.Table) { c.onView(m.Index, old, next) }
 	}

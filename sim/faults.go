@@ -12,6 +12,7 @@ import (
 // Crash kills a node's process like kill -9: the node does not announce a leave, and the kernel
 // resets its connections. Its disk keeps all writes. Crash does nothing if the node is already down.
 func (c *Cluster) Crash(i int) {
+	c.recorder.scriptedFault("crash", i)
 	c.kill(i, func(m *Member) {
 		m.host.Kill()
 		m.disk = m.disk.Kill()
@@ -21,6 +22,7 @@ func (c *Cluster) Crash(i int) {
 // PowerOff switches off a node's machine. Its peers get no reset, not even when they send to it.
 // Its disk loses a random part of the writes that were not synced.
 func (c *Cluster) PowerOff(i int) {
+	c.recorder.scriptedFault("power-off", i)
 	c.kill(i, func(m *Member) {
 		m.host.PowerOff()
 		m.disk = m.disk.Crash(m.processSeed())
@@ -53,6 +55,7 @@ func (c *Cluster) reapLocked(m *Member, n *node.Node) {
 // Stop shuts a node down gracefully and waits for its process to exit, for at most the node's drain
 // timeout. It returns the error of node.Node.Stop, or ErrDown if the node is not running.
 func (c *Cluster) Stop(i int) error {
+	c.recorder.scriptedFault("stop", i)
 	m := c.Member(i)
 	n := c.Node(i)
 	if n == nil {
@@ -90,14 +93,23 @@ func (c *Cluster) RestartElsewhere(i int) error {
 
 // Pause suspends a node's process until Resume, like SIGSTOP or a long GC pause. The process blocks
 // at its next network operation or disk sync, or before its next handler.
-func (c *Cluster) Pause(i int) { c.Member(i).host.Pause() }
+func (c *Cluster) Pause(i int) {
+	c.recorder.scriptedFault("pause", i)
+	c.Member(i).host.Pause()
+}
 
 // Resume continues a paused node.
-func (c *Cluster) Resume(i int) { c.Member(i).host.Resume() }
+func (c *Cluster) Resume(i int) {
+	c.recorder.scriptedFault("resume", i)
+	c.Member(i).host.Resume()
+}
 
 // Slow adds a processing delay to each packet and segment that a node receives, and to each handler
 // call and disk sync. 0 removes the delay.
-func (c *Cluster) Slow(i int, work time.Duration) { c.Member(i).host.SetSlow(work) }
+func (c *Cluster) Slow(i int, work time.Duration) {
+	c.recorder.scriptedFault("slow: "+work.String(), i)
+	c.Member(i).host.SetSlow(work)
+}
 
 // SlowDisk makes each sync of a node's disk take that much longer. 0 removes the delay.
 func (c *Cluster) SlowDisk(i int, delay time.Duration) { c.Member(i).syncDelay.Store(int64(delay)) }
@@ -121,18 +133,9 @@ func (c *Cluster) ReplaceDisk(i int) (restore func()) {
 	return swap
 }
 
-// delayHandler is the server interceptor that delays the handlers of a paused or slow node. Once Chaos has
-// begun, it also reports their panics, which the node would only turn into errors.
+// delayHandler is the server interceptor that delays the handlers of a paused or slow node.
 func (m *Member) delayHandler(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 	m.host.Work()
-	if x := m.cluster.chaos.Load(); x != nil {
-		defer func() {
-			if value := recover(); value != nil {
-				x.reportPanic("the handler of "+info.Method, value)
-				panic(value)
-			}
-		}()
-	}
 	return next(ctx, req)
 }
 

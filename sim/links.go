@@ -4,8 +4,10 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/sim/simnet"
 )
 
@@ -14,6 +16,7 @@ import (
 func (c *Cluster) Partition(groups ...[]int) {
 	sides := map[*simnet.Host]int{}
 	for k, group := range slices.Backward(groups) { // a node in two groups belongs to the first
+		c.recorder.scriptedFault("partition, on the side of "+strings.Join(scenario.NodeNames(group), ", "), group...)
 		for _, i := range group {
 			sides[c.Member(i).host] = k
 		}
@@ -23,6 +26,7 @@ func (c *Cluster) Partition(groups ...[]int) {
 
 // Isolate cuts node i off from all other hosts, including clients, until Heal is called.
 func (c *Cluster) Isolate(i int) {
+	c.recorder.scriptedFault("isolate", i)
 	h := c.Member(i).host
 	c.cut(func(from, to *simnet.Host) bool { return (from == h) != (to == h) })
 }
@@ -36,6 +40,9 @@ func (c *Cluster) cut(match func(from, to *simnet.Host) bool) {
 
 // Heal undoes all calls of Partition and Isolate. It does not undo Change, Link or OneWay.
 func (c *Cluster) Heal() {
+	for i := range c.Len() {
+		c.recorder.scriptedFault("heal", i)
+	}
 	c.mu.Lock()
 	cuts := c.cuts
 	c.cuts = nil
@@ -48,6 +55,8 @@ func (c *Cluster) Heal() {
 // Change lets apply modify the links from some nodes to others, in this direction only, until undo
 // is called. A nil slice means all hosts, including clients.
 func (c *Cluster) Change(from, to []int, apply func(*Link)) (undo func()) {
+	c.recorder.scriptedFault("its outgoing links change", from...)
+	c.recorder.scriptedFault("its incoming links change", to...)
 	return c.change(from, to, func(l *simnet.Link) {
 		link := fromSimnet(l)
 		apply(&link)

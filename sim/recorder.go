@@ -29,9 +29,10 @@ import (
 //
 // Invariant: it prints nothing if it is nil, or after the test's function has ended.
 type recorder struct {
-	failed func() bool
-	now    func() time.Duration
-	ended  atomic.Bool
+	failed  func() bool
+	now     func() time.Duration
+	ended   atomic.Bool
+	inChaos atomic.Bool // Chaos is injecting faults, and records them itself
 }
 
 func (r *recorder) print(rec record.Record) {
@@ -50,6 +51,16 @@ func printRecord(rec record.Record) {
 
 func (r *recorder) event(node string, event scenario.EventType, text string) {
 	r.print(record.Record{Type: record.Event, Node: node, Event: event, Text: text})
+}
+
+// scriptedFault records a fault that the test has injected by hand.
+func (r *recorder) scriptedFault(text string, nodes ...int) {
+	if r == nil || r.inChaos.Load() {
+		return
+	}
+	for _, i := range nodes {
+		r.event(scenario.NodeName(i), scenario.FaultEvent, text)
+	}
 }
 
 // Write takes one entry of the nodes' logger.

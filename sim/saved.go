@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,24 +16,27 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
+// packageDir is where go test has started this process. A test may change the working directory.
+var packageDir, _ = os.Getwd()
+
 // runSaved runs each of the test's saved schedules as a subtest. Each gets a process of its own, because the test's
 // variables must start as they did when the schedule was found.
 func runSaved(t *testing.T) {
 	t.Helper()
 	test := t.Name()
-	files, _ := filepath.Glob(filepath.Join(scenario.ScheduleDir(test), "*.yaml")) // The directory's name is escaped.
+	files, _ := fs.Glob(os.DirFS(packageDir), filepath.ToSlash(scenario.ScheduleDir(test))+"/*.yaml") // The directory's name is escaped.
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			t.Helper()
 			if err := runInSubprocess(t, test, file); err != nil {
-				t.Errorf("%s: %v\nreplay: meshnode sim test . --replay %[1]s", filepath.ToSlash(file), err)
+				t.Errorf("%s: %v\nreplay: meshnode sim test . --replay %[1]s", file, err)
 			}
 		})
 	}
 }
 
 func runInSubprocess(t *testing.T, test, file string) error {
-	text, err := os.ReadFile(file)
+	text, err := os.ReadFile(filepath.Join(packageDir, file))
 	if err != nil {
 		return err
 	}
@@ -51,6 +55,7 @@ func runInSubprocess(t *testing.T, test, file string) error {
 	if deadline, ok := t.Deadline(); ok { // A hang must not outlive this process.
 		cmd.Args = append(cmd.Args, "-test.timeout", (time.Until(deadline) * 9 / 10).String())
 	}
+	cmd.Dir = packageDir
 	cmd.Env = append(os.Environ(), record.ScheduleEnv+"="+saved.String(), "GOMAXPROCS=1") // as in the search
 	output, err := cmd.CombinedOutput()
 	if err == nil && !bytes.Contains(output, []byte("--- PASS: "+test+" ")) {

@@ -28,6 +28,8 @@ const startTimeout = 5 * time.Minute
 // Whatever the seed, Test first runs each schedule that "meshnode sim test" has saved in testdata/sim/TESTNAME, as a
 // subtest in a new process.
 //
+// Use the t that f gets, also for the assertions of a library.
+//
 // f and the goroutines that it starts must obey the rules of package testing/synctest: no blocking
 // on real sockets or files, and no channels made outside of f. Time also stands still while a goroutine waits for a
 // sync.Mutex, so do not hold one across a call. After Config.Stall, the test aborts and names both lines.
@@ -45,8 +47,16 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 		for _, one := range run.leaked {
 			t.Error(record.LeakPrefix + one)
 		}
-		if hint := run.hint(); hint != "" && (run.failed || len(run.leaked) > 0) {
+		switch hint := run.hint(); {
+		case hint == "":
+		case run.failed || len(run.leaked) > 0:
 			fmt.Fprintln(t.Output(), hint)
+		case run.cluster != nil && run.cluster.chaos.Load() != nil: // The assertions may follow Test.
+			t.Cleanup(func() {
+				if t.Failed() {
+					fmt.Fprintln(t.Output(), hint)
+				}
+			})
 		}
 	}()
 	w := simtime.Watch(run.cfg.Stall, nil)
@@ -55,6 +65,9 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 		defer w.Pulse()()
 		run.simulate(t, f)
 	})
+	if isStartedForThisRun := run.mode != "" || run.saved != nil; run.skipped && isStartedForThisRun {
+		t.SkipNow() // The parent process must not take this run for a pass.
+	}
 }
 
 // testRun is one call of Test.
@@ -67,6 +80,7 @@ type testRun struct {
 	// simulate sets these.
 	cluster *Cluster
 	leaked  []string
+	skipped bool
 	failed  bool // a saved schedule's failure does not count
 }
 
@@ -94,7 +108,10 @@ func newTestRun(t *testing.T, cfg Config) *testRun {
 // simulate runs in virtual time.
 func (run *testRun) simulate(t *testing.T, f func(*testing.T, *Cluster)) {
 	failedBefore := run.outer.Failed()
-	defer func() { run.failed = t.Failed() || run.outer.Failed() && !failedBefore }()
+	defer func() {
+		run.failed = t.Failed() || run.outer.Failed() && !failedBefore
+		run.skipped = t.Skipped()
+	}()
 	c, err := New(run.cfg)
 	if err != nil {
 		t.Fatal(err)

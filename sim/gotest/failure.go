@@ -17,10 +17,13 @@ const Hang = "hang"
 
 var (
 	// loggedLine starts a message of t.Log or t.Error.
-	loggedLine = regexp.MustCompile(`^ +(\S+\.go):(\d+): ?(.*)`)
+	loggedLine = regexp.MustCompile(`^\S* {4,}(\S+\.go):(\d+): ?(.*)`)
 	// numbers match what differs between two occurrences of one panic.
 	numbers = regexp.MustCompile(`0x[0-9a-f]+|\d+`)
-	logCall = regexp.MustCompile(`\.Logf?\(`)
+	// frameLine is the position of a function in a stack, and runtimeFrame one that only handles a panic.
+	frameLine    = regexp.MustCompile(`^\t\S*?([^/\s]+\.go:\d+)`)
+	runtimeFrame = regexp.MustCompile(`(^\t|/src/)(internal/)?(runtime|testing)/`)
+	logCall      = regexp.MustCompile(`\.Logf?\(`)
 )
 
 // message is the output of one t.Log or t.Error.
@@ -52,7 +55,7 @@ func (f *failureFinder) addLine(line string, now float64) {
 	start := loggedLine.FindStringSubmatch(line)
 	switch {
 	case f.crash != nil || strings.HasPrefix(line, "panic: ") || strings.HasPrefix(line, "fatal error: "):
-		f.crash = append(f.crash[:min(len(f.crash), maxCrashLines)], line)
+		f.crash = append(f.crash[:min(len(f.crash), maxCrashLines)], strings.TrimRight(line, "\t"))
 		f.crashAtS = now
 	case f.current != nil && strings.HasPrefix(line, continuation):
 		if len(f.current.text) < maxTextLines {
@@ -76,14 +79,17 @@ func (f *failureFinder) addRecord(rec record.Record) {
 			m.atS, m.dated = rec.AtS, true
 		}
 	}
+	if rec.AtS > f.crashAtS && !slices.ContainsFunc(f.crash, isTimeout) { // The test has only printed something like a panic.
+		f.crash = nil
+	}
 	f.failed = f.failed || rec.Failed
 	if !f.failed { // t.Error prints before it fails the test, so a message of this instant may still be an error.
 		f.messages = slices.DeleteFunc(f.messages, func(m *message) bool { return m.atS < rec.AtS })
 	}
 }
 
-// find returns the failure. dir has the sources of the test.
-func (f *failureFinder) find(dir string) (_ scenario.Violation, found bool) {
+// find returns the failure. dir has the sources of the test, and hasFailed says that the test has printed FAIL.
+func (f *failureFinder) find(dir string, hasFailed bool) (_ scenario.Violation, found bool) {
 	errors := slices.DeleteFunc(slices.Clone(f.messages), func(m *message) bool {
 		precedesFailure := m.dated && !f.failed
 		return precedesFailure || m.isLog(dir)
@@ -93,7 +99,7 @@ func (f *failureFinder) find(dir string) (_ scenario.Violation, found bool) {
 		return errors[0].violation(), true
 	case f.crash != nil:
 		return f.crashViolation(), true
-	case len(f.messages) > 0: // as from t.Log and t.Fail
+	case len(f.messages) > 0 && hasFailed: // as from t.Log and t.Fail
 		return f.messages[len(f.messages)-1].violation(), true
 	}
 	return scenario.Violation{}, false
@@ -112,7 +118,7 @@ func (m *message) violation() scenario.Violation {
 	v := scenario.Violation{Invariant: m.place(), AtS: m.atS, Detail: strings.Join(m.text, "\n")}
 	switch first := m.text[0]; {
 	case strings.HasPrefix(first, "panic: "): // Chaos has recovered it.
-		v.Invariant = numbers.ReplaceAllString(first, "N")
+		v.Invariant = panicName(first, m.text)
 	case strings.HasPrefix(first, record.LeakPrefix):
 		v.Invariant = "leak"
 	default:
@@ -121,20 +127,46 @@ func (m *message) violation() scenario.Violation {
 	return v
 }
 
+// panicName identifies a panic by its message and its position, so that shrinking does not switch to a similar one.
+func panicName(title string, stack []string) string {
+	var place string
+	isAfterPanic := false
+	for _, line := range stack {
+		if m := frameLine.FindStringSubmatch(line); strings.HasPrefix(line, "panic(") { // The last is the original.
+			isAfterPanic = true
+		} else if m != nil && (isAfterPanic || place == "") && !runtimeFrame.MatchString(line) {
+			place = " at " + m[1]
+			isAfterPanic = false
+		}
+	}
+	return numbers.ReplaceAllString(title, "N") + place
+}
+
 func (f *failureFinder) crashViolation() scenario.Violation {
 	title, _, _ := strings.Cut(f.crash[0], " [recovered")
-	v := scenario.Violation{Invariant: numbers.ReplaceAllString(title, "N"), AtS: f.crashAtS}
-	if strings.HasPrefix(title, "panic: test timed out") || strings.HasPrefix(title, "panic: virtual time has stood still") {
+	v := scenario.Violation{Invariant: panicName(title, f.crash), AtS: f.crashAtS}
+	if isTimeout(title) || strings.HasPrefix(title, "panic: virtual time has stood still") {
 		v.Invariant = Hang
 	}
 
-	// Of many goroutines, those in the test's own files say the most.
+	// Of many goroutines, those that keep virtual time from advancing say the most, and then those in the test's own files.
 	const maxStacks = 3
 	paragraphs := strings.Split(strings.Join(f.crash, "\n"), "\n\n")
 	stacks := paragraphs[1:]
-	if own := slices.DeleteFunc(slices.Clone(stacks), func(s string) bool { return !strings.Contains(s, "_test.go:") }); len(own) > 0 {
-		stacks = own
+	preferring := func(isTelling func(stack string) bool) {
+		if some := slices.DeleteFunc(slices.Clone(stacks), func(s string) bool { return !isTelling(s) }); len(some) > 0 {
+			stacks = some
+		}
 	}
+	if v.Invariant == Hang {
+		paragraphs[0] += "\nVirtual time stands still while a goroutine computes, or waits for a real socket or a mutex. If the test is only slow, raise --timeout."
+		preferring(func(s string) bool {
+			return strings.Contains(s, "synctest bubble") && !strings.Contains(s, "(durable)")
+		})
+	}
+	preferring(func(s string) bool { return strings.Contains(s, "_test.go:") })
 	v.Detail = strings.Join(slices.Concat(paragraphs[:1], stacks[:min(len(stacks), maxStacks)]), "\n\n")
 	return v
 }
+
+func isTimeout(line string) bool { return strings.HasPrefix(line, "panic: test timed out") }

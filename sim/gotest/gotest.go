@@ -109,7 +109,7 @@ func (p *Package) execute(ctx context.Context, out *output, pattern string, env 
 	cmd.Env = slices.Concat([]string{"GOGC=400"}, os.Environ(), []string{"GOMAXPROCS=1", record.SeedEnv + "=", record.ScheduleEnv + "="}, env)
 	cmd.Stdout = out
 	cmd.Stderr = out
-	cmd.WaitDelay = time.Second
+	cmd.WaitDelay = grace
 	err := cmd.Run()
 	return cmp.Or(context.Cause(limited), err)
 }

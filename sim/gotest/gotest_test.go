@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -47,6 +48,10 @@ func TestSubject(t *testing.T) {
 		switch bug {
 		case "assertion":
 			t.Error("wrong")
+		case "exit":
+			syscall.Exit(0)
+		case "skip":
+			t.SkipNow()
 		case "panic":
 			panic("in the test")
 		case "mutex":
@@ -69,7 +74,8 @@ func thisPackage(t *testing.T) *Package {
 
 func TestEachKindOfFailureIsRecognized(t *testing.T) {
 	for bug, want := range map[string]string{
-		"assertion": ": wrong", "panic": "panic: in the test", "handler": "panic: in the handler", "leak": "leak: ", "mutex": Hang + ": ",
+		"assertion": ": wrong", "panic": "panic: in the test", "handler": "panic: in the handler", "leak": "leak: ",
+		"exit": "exit status 0", "mutex": Hang + ": ",
 	} {
 		t.Run(bug, func(t *testing.T) {
 			t.Setenv(bugEnv, bug)
@@ -81,6 +87,13 @@ func TestEachKindOfFailureIsRecognized(t *testing.T) {
 				t.Errorf("want %q, got %+v", want, r.Broken)
 			}
 		})
+	}
+}
+
+func TestSkippedSimulationIsNoPass(t *testing.T) {
+	t.Setenv(bugEnv, "skip")
+	if _, _, err := thisPackage(t).RunSeed(t.Context(), "TestSubject", 1); err == nil || !strings.Contains(err.Error(), "skipped") {
+		t.Errorf("got %v", err)
 	}
 }
 

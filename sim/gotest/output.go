@@ -8,7 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os/exec"
+	"regexp"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/meshnode/meshnode/sim/internal/record"
@@ -22,6 +25,8 @@ const (
 	maxMessages  = 1000
 )
 
+var verdictLine = regexp.MustCompile(`--- (PASS|FAIL|SKIP): (\S+) \(`)
+
 // output parses what a test prints, as it arrives. It is not safe for concurrent use.
 type output struct {
 	dir   string    // of the test's sources
@@ -34,6 +39,7 @@ type output struct {
 	now       float64              // of the latest record, in virtual seconds
 	schedules []*scenario.Schedule // one per simulation
 	invalid   error
+	verdict   string // of the simulation's test: PASS, FAIL or SKIP; empty until it has ended
 	faults    []scenario.FaultRecord
 	lanes     lanes
 	failure   failureFinder
@@ -64,6 +70,9 @@ func (o *output) addLine(line string) {
 	line = strings.Clone(line[:min(len(line), maxShown)])
 	o.lines = append(o.lines[max(0, len(o.lines)-maxTextLines):], line)
 	o.failure.addLine(line, o.now)
+	if m := verdictLine.FindStringSubmatch(line); m != nil && len(o.schedules) > 0 && m[2] == o.schedules[0].Test {
+		o.verdict = m[1]
+	}
 	if o.logs != nil && strings.HasPrefix(line, " ") {
 		entry, _ := json.Marshal(map[string]string{"test": strings.TrimSpace(line)}) // It is a string.
 		o.log(string(entry))
@@ -117,6 +126,8 @@ func (o *output) result(ctx context.Context, test string, exit error) (*scenario
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
+	case wasInterrupted(exit):
+		return nil, context.Canceled
 	case o.invalid != nil:
 		return nil, o.invalid
 	case len(o.schedules) == 0 && exit != nil:
@@ -125,7 +136,7 @@ func (o *output) result(ctx context.Context, test string, exit error) (*scenario
 		return nil, fmt.Errorf("the package has no test %s that calls sim.Test or entitytest.Test", test)
 	case len(o.schedules) > 1:
 		return nil, fmt.Errorf("%s runs %d simulations; give each a subtest of its own", test, len(o.schedules))
-	case exit == nil && strings.Contains(o.text(), "--- SKIP: "+test+" "):
+	case o.verdict == "SKIP":
 		return nil, fmt.Errorf("%s has skipped itself:\n%s", test, o.text())
 	}
 	s := o.schedules[0]
@@ -134,21 +145,32 @@ func (o *output) result(ctx context.Context, test string, exit error) (*scenario
 		Broken: []scenario.Violation{}, Faults: o.faults, Lanes: o.lanes.withFaults(o.faults),
 	}
 	r.Ratio = r.VirtualS / max(r.WallS, 1e-9)
-	if exit != nil || o.failure.failed { // A TestMain may drop the status.
+	if exit != nil || o.verdict != "PASS" { // A TestMain may drop the status.
 		r.Broken = append(r.Broken, o.violation(exit))
 	}
 	return r, nil
 }
 
 func (o *output) violation(exit error) scenario.Violation {
-	v, found := o.failure.find(o.dir)
+	v, found := o.failure.find(o.dir, o.verdict == "FAIL")
 	switch {
 	case found:
 	case errors.Is(exit, errTimeout):
 		v = scenario.Violation{Invariant: Hang, AtS: o.now, Detail: "the test has not ended within --timeout"}
 	default:
-		v = scenario.Violation{Invariant: fmt.Sprint(exit), AtS: o.now, Detail: o.text()}
+		status := cmp.Or(exit, errors.New("exit status 0")).Error()
+		v = scenario.Violation{Invariant: status, AtS: o.now, Detail: "the test has ended with " + status + ", but has not passed:\n" + o.text()}
 	}
 	v.Count = 1
 	return v
+}
+
+// wasInterrupted reports whether Ctrl-C has ended the process, which may happen before the command's own context is done.
+func wasInterrupted(exit error) bool {
+	exited, ok := errors.AsType[*exec.ExitError](exit)
+	if !ok {
+		return false
+	}
+	status, ok := exited.Sys().(syscall.WaitStatus)
+	return ok && (status.Signal() == syscall.SIGINT || status.Signal() == syscall.SIGTERM)
 }

@@ -20,6 +20,8 @@ func TestFailureIsTheFirstError(t *testing.T) {
 	for _, test := range []struct{ name, output, want string }{
 		{"after a log", "    x_test.go:5: hello\n" + passes + later + "    x_test.go:9: wrong\n    x_test.go:10: too\n" + failed, "x_test.go:9"},
 		{"panic", "    x_test.go:5: hello\n" + passes + "panic: index 7 [recovered]\n\ngoroutine 1\n", "panic: index N"},
+		{"position", "panic: nil\n\ntesting.tRunner()\n\ttesting/testing.go:1\npanic({})\n\truntime/panic.go:2\nx.f()\n\tx/x.go:3 +0x1\nx.g()\n\tx/x.go:4\n", "panic: nil at x.go:3"},
+		{"after other output", "panic: not really\n" + passes + "..    x_test.go:9: wrong\n" + failed, "x_test.go:9"},
 		{"leak", passes + "    x_test.go:3: left behind: a goroutine\n", "leak"},
 		{"timeout", passes + "panic: test timed out after 30s\n", Hang},
 		{"silent exit", passes, "exit status 1"},

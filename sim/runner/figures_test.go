@@ -60,7 +60,7 @@ func TestFiguresWithoutFaults(t *testing.T) {
 	checkFigure(t, "the first agreement", sum.JoinS, r.VirtualS-70, 0.2)
 	start := runKnown(t, "", "duration=10s")
 	laterPackets := sum.PacketsPerNode*r.VirtualS - start.Summary.PacketsPerNode*start.VirtualS
-	checkFigure(t, "packets per node", laterPackets/60, 3, 0.5) // one ping and one ack a second
+	checkFigure(t, "packets per node", laterPackets/60, 3, 0.2) // a ping and an ack a second, and a packet to each of the 3 peers in 3 s
 	checkFigure(t, "bytes per packet", sum.GossipBytesPerNode/sum.PacketsPerNode, 100, 60)
 	const remoteCallsPerNode = 50 * 0.75 / 4
 	checkFigure(t, "bytes per call", sum.MeshBytesPerNode/remoteCallsPerNode, 100, 60)

@@ -7,7 +7,7 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// The mutants in promises.yaml rely on this search, from its first seed on.
+// The mutants in promises.yaml and options.yaml rely on this search, from its first seed on.
 func TestMeshKeepsItsPromises(t *testing.T) {
 	for seed := range testkit.Size[uint64](2, 100) {
 		result, err := Run(scenario.RandomMesh(seed+1), Options{StopOnViolation: true})

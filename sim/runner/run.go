@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,7 +15,6 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
-	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
 	"github.com/meshnode/meshnode/sim/internal/inject"
 	"github.com/meshnode/meshnode/sim/internal/promises"
@@ -40,6 +40,7 @@ type Options struct {
 func Run(s *scenario.Scenario, opts Options) (*scenario.Result, error) {
 	own := *s
 	own.Seed = max(own.Seed, 1)
+	own.Rebalance = own.Rebalance || slices.Contains(own.Options, "node.Config.Rebalance=true") // The checks must expect plans.
 	plan, err := own.Plan()
 	if err != nil {
 		return nil, err
@@ -116,7 +117,10 @@ func execute(s *scenario.Scenario, plan scenario.Plan, opts *Options) (*scenario
 	r.splits = newSplitKeys(cluster)
 	r.sampler = newSampler(r)
 	if s.Workload.Mesh {
-		r.promises = promises.New(promises.Config{Scenario: s, Plan: plan, Cluster: cluster, Control: r.control, Check: r.check.check, Done: r.work.recordRequest})
+		r.promises, err = promises.New(promises.Config{Scenario: s, Plan: plan, Cluster: cluster, Control: r.control, Check: r.check.check, Done: r.work.recordRequest})
+		if err != nil {
+			return nil, err
+		}
 	}
 	if err := r.play(ctx); err != nil {
 		r.cluster.Close()
@@ -137,7 +141,7 @@ func (r *run) config() sim.Config {
 			cfg.AppVersion = r.assignVersion(i)
 			cfg.RolloutFile = "placement/rollouts.json"
 			if r.promises != nil {
-				cfg.Interceptors.Server = []rpc.ServerInterceptor{r.promises.Intercept}
+				r.promises.Configure(i, cfg)
 			}
 			r.seeds(i, cfg)
 			r.book.boot(i, cfg.Seeds)
@@ -180,13 +184,7 @@ func (r *run) play(ctx context.Context) error {
 	}
 	r.joinS = r.now().Seconds()
 	r.tables.beginCounting()
-	if r.work.entities != nil {
-		r.work.entities.populate()
-	}
-	if r.shop != nil {
-		r.initStore()
-		r.shop.Open(ctx)
-	}
+	r.prepareWorkloads(ctx)
 	r.start = time.Now()
 	r.truth.end(nil, false, r.start)
 	r.trace.note("joined", "", "")
@@ -196,9 +194,7 @@ func (r *run) play(ctx context.Context) error {
 	var callers sync.WaitGroup
 	callers.Go(func() { r.work.dispatch(calling) })
 	if r.promises != nil {
-		script, cancel := context.WithTimeout(calling, r.scenario.Duration.D())
-		defer cancel()
-		callers.Go(func() { r.promises.Run(script) })
+		callers.Go(func() { r.promises.Run(calling) })
 	}
 	inject.Play(ctx, r.plan.Events, func(ev *scenario.Event) func() { return r.begin(ctx, ev) })
 	_ = pause.For(ctx, time.Until(r.start.Add(r.scenario.Duration.D())))
@@ -207,6 +203,10 @@ func (r *run) play(ctx context.Context) error {
 		r.shop.Audit(ctx)
 	}
 	r.settle(ctx)
+	if r.promises != nil {
+		r.promises.CheckRecovery(ctx)
+		r.promises.Stop()
+	}
 	stopCalls()
 	callers.Wait()
 	if left := r.work.await(); left > 0 {
@@ -220,6 +220,20 @@ func (r *run) play(ctx context.Context) error {
 	r.virtual = r.now()
 	r.finalChecks()
 	return nil
+}
+
+// prepareWorkloads does what must precede the first fault.
+func (r *run) prepareWorkloads(ctx context.Context) {
+	if r.work.entities != nil {
+		r.work.entities.populate()
+	}
+	if r.shop != nil {
+		r.initStore()
+		r.shop.Open(ctx)
+	}
+	if r.promises != nil {
+		r.promises.Start(ctx)
+	}
 }
 
 // joinAll starts the nodes and waits for them to converge. A failure to converge is a violation,

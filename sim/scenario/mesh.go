@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/sim/internal/options"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 const (
@@ -14,38 +16,63 @@ const (
 	meshEvery = 5
 )
 
-// meshServices are the services of Workload.Mesh.
-func meshServices() []string { return []string{"cache", "counter", "feed", "register"} }
+// meshServices are the services of Workload.Mesh, except for the pool.
+func meshServices() []string {
+	return []string{"cache", "counter", "feed", "jobs", "register", "replica"}
+}
 
-// RandomMesh generates a scenario with Workload.Mesh, whose services run on different members. Some faults of links last
-// throughout, while other faults come and go.
+// RandomMesh generates a scenario with Workload.Mesh: its configuration, and its faults. The services run on different
+// members. Some faults of links last throughout, while other faults come and go.
 func RandomMesh(seed uint64) *Scenario {
 	g := meshGenerator{rnd: rand.New(rand.NewPCG(seed, 0x6d657368)), unit: time.Second}
 	g.Scenario = &Scenario{
-		Name: fmt.Sprintf("mesh-%d", seed), Seed: seed, Nodes: 5 + g.rnd.IntN(5), Profile: membership.Local, Partitions: 256,
-		Join: JoinName, Services: map[string]Nodes{}, Workload: Workload{Mesh: true},
+		Name: fmt.Sprintf("mesh-%d", seed), Seed: seed, Nodes: 2 + g.rnd.IntN(8), Profile: membership.Local, Partitions: 256, Join: JoinName,
 	}
 	if g.rnd.IntN(6) == 0 {
 		g.Profile = membership.LAN
 		g.unit *= 3
 	}
-	for _, service := range meshServices() {
-		g.Services[service] = g.someNodes([]int{1, 2, 3, g.Nodes, g.Nodes}[g.rnd.IntN(5)])
-	}
+	g.configure()
 	at := g.between(2, 4)
-	for range 2 + g.rnd.IntN(4) {
+	for i := range 2 + g.rnd.IntN(4) {
 		f := g.passingFault()
+		if isCallersTurn := g.rnd.IntN(2+4*i) == 0; isCallersTurn && g.Workload.Clients > 0 { // Mostly first, before other faults can explain a failure.
+			f = g.callerFault()
+		}
 		f.At = at
 		g.Timeline = append(g.Timeline, f)
 		g.Duration = max(g.Duration, at+f.For+f.Every*Duration(f.Times)+Duration(18*g.unit))
 		at += g.between(0.1, 25)
 	}
-	if g.rnd.IntN(5) == 0 {
+	switch kind := g.rnd.IntN(8); {
+	case g.Nodes < 5 || kind < 2:
+	case kind == 2:
 		g.addBridge()
-	} else {
+	default:
 		g.addLastingFaults()
 	}
 	return g.Scenario
+}
+
+func oneOf[T any](rnd *rand.Rand, values ...T) T { return values[rnd.IntN(len(values))] }
+
+// configure draws all but the faults.
+func (g meshGenerator) configure() {
+	g.Options = options.Draw(g.rnd)
+	g.Workload = Workload{Mesh: true, Load: oneOf(g.rnd, 0.2, 0.6, 0.6), Clients: oneOf(g.rnd, 0, 1, 2), Callers: oneOf(g.rnd, 0, 2, 10)}
+	if roundTrip := oneOf(g.rnd, 0, 0, 4, 30, 30) * int(time.Millisecond); roundTrip > 0 {
+		g.Link.Latency = simnet.Constant(time.Duration(roundTrip / 2))
+	}
+	g.Services = map[string]Nodes{options.PoolService: g.someNodes(oneOf(g.rnd, 1, 2, 3))}
+	for _, service := range meshServices() {
+		g.Services[service] = g.someNodes(oneOf(g.rnd, 1, 2, 3, g.Nodes, g.Nodes))
+	}
+}
+
+// callerFault returns a fault of one of Workload.Clients, without its time.
+func (g meshGenerator) callerFault() Fault {
+	caller := strconv.Itoa(g.Nodes + g.rnd.IntN(g.Workload.Clients))
+	return Fault{Do: oneOf(g.rnd, "crash", "power-off", "pause", "isolate"), Nodes: Nodes{caller}, For: g.between(1, 10)}
 }
 
 type meshGenerator struct {
@@ -59,7 +86,7 @@ func (g meshGenerator) between(low, high float64) Duration {
 }
 
 func (g meshGenerator) someNodes(count int) (nodes Nodes) {
-	for _, i := range g.rnd.Perm(g.Nodes)[:count] {
+	for _, i := range g.rnd.Perm(g.Nodes)[:min(count, g.Nodes)] {
 		nodes = append(nodes, strconv.Itoa(i))
 	}
 	return nodes
@@ -72,7 +99,7 @@ func (g meshGenerator) passingFault() Fault {
 	briefly := logUniform(g.rnd, 200*time.Millisecond, 600*time.Millisecond)
 	times := 2 + g.rnd.IntN(6)
 	every := logUniform(g.rnd, 2*time.Second, 4*time.Second)
-	switch g.rnd.IntN(10) {
+	switch g.rnd.IntN(14) {
 	case 0:
 		return Fault{Do: "cut", Nodes: one, To: pair[1:], OneWay: true, For: briefly, Times: times, Every: every}
 	case 1, 2:
@@ -81,13 +108,18 @@ func (g meshGenerator) passingFault() Fault {
 		return Fault{Do: []string{"crash", "power-off", "pause"}[g.rnd.IntN(3)], Nodes: one, For: g.between(1, 25)}
 	case 4, 5:
 		return Fault{Do: "stop", Nodes: one, For: g.between(0.5, 10)}
-	case 6: // a crash loop, of one node or of all that have some code
-		if servers := g.Services[meshServices()[g.rnd.IntN(len(g.Services))]]; len(servers) < g.Nodes {
+	case 6, 10: // a crash loop, of one node or of all that have some code
+		if servers := g.Services[oneOf(g.rnd, meshServices()...)]; len(servers) < g.Nodes {
 			one = servers
 		}
 		return Fault{Do: "crash", Nodes: one, For: g.between(0.2, 1.5), Times: times, Every: g.between(2, 3)}
 	case 7:
 		return Fault{Do: "partition", Nodes: g.someNodes(1 + g.rnd.IntN(g.Nodes/2)), For: g.between(1, 6)}
+	case 11: // a zone that is cut off again and again, for about as long as its detection takes
+		length := g.between(2, 4)
+		return Fault{Do: "partition", Nodes: g.someNodes(max(g.Nodes/3, 1)), For: length, Times: times, Every: length + g.between(3, 6)}
+	case 12, 13: // a deploy, whose leaves may overlap
+		return Fault{Do: "stop", Nodes: g.someNodes(min(3, g.Nodes-1)), For: g.between(0.5, 2), Each: g.between(0.3, 3)}
 	case 8:
 		return Fault{Do: []string{"reset", "half-open"}[g.rnd.IntN(2)], Nodes: one}
 	}

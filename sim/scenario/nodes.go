@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/goccy/go-yaml"
 )
 
 // Nodes selects nodes: numbers, names and ranges ("3", "n003", "0-4"), "first", "last", parts of all ("1/3", the
@@ -26,9 +24,9 @@ func NodeNames(indices []int) (names []string) {
 }
 
 // UnmarshalYAML reads a scalar or a list.
-func (n *Nodes) UnmarshalYAML(text []byte) error {
+func (n *Nodes) UnmarshalYAML(decode func(any) error) error {
 	var v any
-	if err := yaml.Unmarshal(text, &v); err != nil {
+	if err := decode(&v); err != nil {
 		return err
 	}
 	list, ok := v.([]any)

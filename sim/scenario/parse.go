@@ -11,7 +11,10 @@ import (
 	"time"
 
 	"github.com/goccy/go-yaml"
+	"github.com/goccy/go-yaml/lexer"
+	"github.com/goccy/go-yaml/token"
 
+	"github.com/meshnode/meshnode/sim/internal/options"
 	"github.com/meshnode/meshnode/sim/simnet"
 )
 
@@ -41,11 +44,35 @@ func read[T any](r io.Reader) (*T, error) {
 	if len(text) > maxFile {
 		return nil, fmt.Errorf("more than %d bytes", maxFile)
 	}
+	if isTooDeep(text) {
+		return nil, errors.New("it is nested too deeply")
+	}
 	value := new(T)
 	if err := decode(text, value); err != nil {
 		return nil, withPosition(err, text, func(changed []byte) error { return decode(changed, new(T)) })
 	}
 	return value, nil
+}
+
+// isTooDeep protects the parser, whose memory grows with the square of the depth.
+func isTooDeep(text []byte) bool {
+	const (
+		maxFlowDepth = 32
+		maxColumn    = 200 // of an entry of a block
+	)
+	depth := 0
+	for _, t := range lexer.Tokenize(string(text)) {
+		switch t.Type {
+		case token.SequenceStartType, token.MappingStartType:
+			depth++
+		case token.SequenceEndType, token.MappingEndType:
+			depth = max(depth-1, 0)
+		}
+		if depth > maxFlowDepth || depth == 0 && t.Indicator == token.BlockStructureIndicator && t.Position.Column > maxColumn {
+			return true
+		}
+	}
+	return false
 }
 
 func decode(text []byte, into any) error {
@@ -135,10 +162,19 @@ func (s *Scenario) checkFields() error {
 		return bad("workload.shop: %v; want 1 to 1000 requests a second", w.Shop)
 	case w.Shop > 0 && (w.Entities || w.Clients < 1 || s.Nodes < 3):
 		return bad("workload.shop: want at least 3 nodes, workload.clients, and no workload.entities")
+	case !w.Mesh && (len(s.Options) > 0 || w.Load != 0 || w.Callers != 0):
+		return bad("options, workload.load and workload.callers need workload.mesh")
+	case w.Load != 0 && !(w.Load >= 0.01 && w.Load <= 0.7):
+		return bad("workload.load: %v; want 0, or 0.01 to 0.7", w.Load)
+	case w.Callers < 0 || w.Callers > 1000:
+		return bad("workload.callers: %d; want 0 to 1000", w.Callers)
 	case s.Join != "" && s.Join != JoinFirst && s.Join != JoinName:
 		return bad("join: %q; want %s or %s, or nothing", s.Join, JoinFirst, JoinName)
 	case s.Expect.Availability < 0 || s.Expect.Availability > 1:
 		return bad("expect.availability: %v; want 0 to 1", s.Expect.Availability)
+	}
+	if _, err := options.Parse(s.Options); err != nil {
+		return bad("options: %v", err)
 	}
 	if err := s.Link.check("link"); err != nil {
 		return bad("%v", err)

@@ -9,12 +9,18 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/goccy/go-yaml"
 )
 
 func TestParseErrors(t *testing.T) {
 	const good = "name: x\nnodes: 4\nduration: 10s\n"
 	for _, c := range []struct{ text, want string }{
 		{"", "empty"},
+		{strings.Repeat("[", 200_000), "nested"},
+		{strings.Repeat("- ", 200_000), "nested"},
+		{good + "workload: {mesh: true}\noptions: [rpc.Inline, rpc.Concurrency=1]\n", "does not apply"},
+		{good + "workload: {mesh: true}\noptions: [rpc.Fast]\n", "want one of rpc.Idempotent"},
 		{"name: x\nnodes: many\nduration: 10s\n", "line 2"},
 		{good + "noodles: 3\n", `line 4, column 1: unknown field "noodles"`},
 		{good + "nodes: 5\n", "line 4"},
@@ -90,7 +96,7 @@ func TestNodes(t *testing.T) {
 		{`["zone:a", last]`, []int{0, 3, 6, 8}},
 	} {
 		var n Nodes
-		if err := n.UnmarshalYAML([]byte(c.text)); err != nil {
+		if err := yaml.Unmarshal([]byte(c.text), &n); err != nil {
 			t.Errorf("%s: %v", c.text, err)
 			continue
 		}

@@ -9,6 +9,9 @@ import (
 // HasEnd reports whether the event lasts for a while, and then needs to be ended.
 func (ev *Event) HasEnd() bool { return ev.Until > 0 || ev.Do == "stop" }
 
+// IsPermanent reports whether the event is a fault that could end, but does not.
+func (ev *Event) IsPermanent() bool { return ev.Until == 0 && faultKinds()[ev.Do].lasting }
+
 // Record describes an event that begins at a time of the run.
 func (ev *Event) Record(now time.Duration) FaultRecord {
 	rec := FaultRecord{Do: ev.Do, AtS: now.Seconds(), Nodes: NodeNames(ev.Nodes), To: NodeNames(ev.To)}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"net/url"
 	"path/filepath"
@@ -31,7 +32,12 @@ type Schedule struct {
 func ScheduleDir(test string) string {
 	dir := filepath.Join("testdata", "sim")
 	for name := range strings.SplitSeq(test, "/") {
-		dir = filepath.Join(dir, strings.ReplaceAll(url.QueryEscape(name), ".", "%2E"))
+		const maxName = 200 // bytes
+		escaped := strings.ReplaceAll(url.QueryEscape(name), ".", "%2E")
+		if len(escaped) > maxName {
+			escaped = fmt.Sprintf("%s-%x", escaped[:maxName], crc32.ChecksumIEEE([]byte(name)))
+		}
+		dir = filepath.Join(dir, escaped)
 	}
 	return dir
 }

@@ -18,7 +18,7 @@ const shrinkTries = 3
 const confirmTries = 4
 
 // Shrink minimizes a scenario while it still violates the invariant. It tries no load first, then
-// fewer faults, fewer nodes, less load and a shorter script. If ctx is done, Shrink returns the smallest scenario found so far.
+// fewer faults, options and nodes, less load and a shorter script. If ctx is done, Shrink returns the smallest scenario found so far.
 func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner) *Scenario {
 	best := s.clone()
 	accepted := []*Scenario{best}
@@ -46,7 +46,9 @@ func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner) *Sce
 		accept(c)
 	}
 	for smaller := true; smaller && ctx.Err() == nil; {
-		smaller = shrinkFaults(&best, accept)
+		fewerFaults := shrinkList(&best, func(s *Scenario) *[]Fault { return &s.Timeline }, accept)
+		fewerOptions := shrinkList(&best, func(s *Scenario) *[]string { return &s.Options }, accept)
+		smaller = fewerFaults || fewerOptions
 		for _, step := range shrinkSteps() {
 			c := best.clone()
 			if step(c) && accept(c) {
@@ -60,13 +62,14 @@ func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner) *Sce
 	return accepted[len(accepted)-1]
 }
 
-// shrinkFaults offers accept copies of *best with fewer faults: half of them removed at a time,
+// shrinkList offers accept copies of *best with a shorter list: half of its entries removed at a time,
 // then a quarter, down to single ones. accept updates *best. smaller reports whether it ever did.
-func shrinkFaults(best **Scenario, accept func(*Scenario) bool) (smaller bool) {
-	for size := (len((*best).Timeline) + 1) / 2; size > 0; size /= 2 {
-		for at := 0; at < len((*best).Timeline); {
+func shrinkList[T any](best **Scenario, listOf func(*Scenario) *[]T, accept func(*Scenario) bool) (smaller bool) {
+	for size := (len(*listOf(*best)) + 1) / 2; size > 0; size /= 2 {
+		for at := 0; at < len(*listOf(*best)); {
 			c := (*best).clone()
-			c.Timeline = slices.Delete(c.Timeline, at, min(at+size, len(c.Timeline)))
+			list := listOf(c)
+			*list = slices.Delete(*list, at, min(at+size, len(*list)))
 			if accept(c) {
 				smaller = true
 				continue
@@ -119,7 +122,9 @@ func shrinkSteps() []func(*Scenario) bool {
 			for i := range s.Timeline {
 				s.Timeline[i].At -= by
 			}
-			s.Duration -= by
+			if !s.ofTest {
+				s.Duration -= by
+			}
 			return true
 		},
 		func(s *Scenario) bool { // shorter
@@ -130,7 +135,7 @@ func shrinkSteps() []func(*Scenario) bool {
 			shorter := last + Duration(2*time.Second)
 			less := shorter < s.Duration
 			s.Duration = min(s.Duration, shorter)
-			return less
+			return less && !s.ofTest // A test may require some number of operations, and would never pass the saved schedule.
 		},
 	}
 }
@@ -149,6 +154,7 @@ func dropLoad(s *Scenario) bool {
 func (s *Scenario) clone() *Scenario {
 	c := *s
 	c.Timeline = slices.Clone(s.Timeline)
+	c.Options = slices.Clone(s.Options)
 	c.Links = slices.Clone(s.Links)
 	return &c
 }

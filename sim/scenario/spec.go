@@ -47,6 +47,8 @@ type Scenario struct {
 	// Services maps each service that the workload calls to the nodes that serve it. Fractions such
 	// as "1/3" count nodes that are added later. Empty means one service on all nodes.
 	Services map[string]Nodes `yaml:"services,omitempty"`
+	// Options configure the nodes and services of Workload.Mesh, such as "rpc.Idempotent" and "rpc.Concurrency=2".
+	Options []string `yaml:"options,omitempty"`
 	// Workload describes the calls. There are none if its Rate is 0.
 	Workload Workload `yaml:"workload,omitempty"`
 	Timeline []Fault  `yaml:"timeline,omitempty"`
@@ -93,10 +95,14 @@ type Workload struct {
 	// Shop is the number of requests per second to an application that uses all features; see package shop. It
 	// needs at least one client and three nodes, and cannot be combined with Entities.
 	Shop float64 `yaml:"shop,omitempty"`
-	// Mesh makes every node call four services without a store, and checks what plain keyed calls promise. They are
-	// "register", "cache", "counter" and "feed", and run on all nodes unless Scenario.Services names them.
+	// Mesh makes every node call services without a store, and checks what plain keyed calls promise. They are "register",
+	// "cache", "counter", "feed", "replica", "jobs" and "pool", and run on all nodes unless Scenario.Services names them.
 	Mesh bool `yaml:"mesh,omitempty"`
-	Keys Keys `yaml:"keys,omitempty"`
+	// Load is the share of the capacity of Mesh's pool that its calls use, from 0 to 0.7.
+	Load float64 `yaml:"load,omitempty"`
+	// Callers is the number of non-members on the host of each of the Clients. They call the pool too.
+	Callers int  `yaml:"callers,omitempty"`
+	Keys    Keys `yaml:"keys,omitempty"`
 	// Writes is the fraction of calls that are not idempotent, 0 to 1.
 	Writes float64 `yaml:"writes,omitempty"`
 	// Timeout is the timeout of each call. 0 means 2 s.

@@ -34,11 +34,15 @@ link:
 # links:
 #   - {from: "zone:a", to: "zone:b", link: {latency: pareto 40ms 12}}
 
+# options: [rpc.Idempotent, rpc.Concurrency=2]   # for workload.mesh; a wrong one lists them all
+
 workload:
   rate: 200              # calls a second, by all together
   writes: 0.3            # the part that must not be executed twice
   # clients: 2           # nodes that own nothing make the calls; 0: the nodes do
-  # mesh: true           # also check what plain keyed calls promise, with four more services
+  # mesh: true           # also check what plain keyed calls promise, with more services
+  # load: 0.6            # with mesh: the share of its pool's capacity that the calls use
+  # callers: 10          # with mesh: non-members on the host of each client, which call the pool too
   # entities: true       # each key is an in-memory entity, which must keep its writes
   # durable: true        # those entities are in the built-in store instead
   # shop: 10             # requests a second to an application that uses all features; needs clients

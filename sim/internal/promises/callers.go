@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -41,8 +42,12 @@ func (p *process) run() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	go p.watchMembers(ctx)
-	for i, loop := range []func(*caller){(*caller).writeRegisters, (*caller).useCache, (*caller).raiseCounters, (*caller).followFeed, (*caller).pingPeers} {
-		go loop(&caller{process: p, ctx: ctx, rnd: rand.New(rand.NewPCG(p.cfg.Scenario.Seed, uint64(p.id<<8|i)))})
+	loops := []func(*caller){
+		(*caller).writeRegisters, (*caller).useCache, (*caller).raiseCounters, (*caller).followFeed, (*caller).pingPeers,
+		(*caller).writeQuorums, (*caller).makeSlowCalls,
+	}
+	for i, loop := range append(loops, p.poolLoops()...) {
+		go loop(&caller{process: p, ctx: ctx, rnd: rand.New(rand.NewPCG(p.cfg.Scenario.Seed, uint64(p.id<<16|i)))})
 	}
 	select {
 	case <-p.ended:
@@ -96,9 +101,7 @@ func (c *caller) writeRegisters() {
 			set.Work = time.Duration(c.rnd.IntN(500)) * time.Millisecond
 		}
 		if by, ok := c.call(setRegister, set); ok {
-			c.mu.Lock()
-			c.acked[set] = by
-			c.mu.Unlock()
+			c.acknowledge(set, by)
 		}
 	}
 }
@@ -163,6 +166,24 @@ func (c *caller) followFeed() {
 	}
 }
 
+func (c *caller) writeQuorums() {
+	for c.next() {
+		began := time.Now()
+		_, err := putReplica.Gather(c.ctx, c.node, nil, rpc.Owners(c.ownKey(), 3), rpc.Quorum(2))
+		if !c.hasEnded() && c.conditions.promiseQuorum(replicaService, 2, began) {
+			c.cfg.Check(invQuorum, err == nil, "%s: %v", c.node.Name(), err)
+		}
+	}
+}
+
+// makeSlowCalls makes calls that a graceful stop of this node must wait for.
+func (c *caller) makeSlowCalls() {
+	for c.next() {
+		slow := &write{Work: time.Duration(c.rnd.Int64N(int64(4500 * time.Millisecond)))}
+		_, _ = putReplica.Call(context.Background(), c.node, slow, rpc.Key(c.ownKey())) // The other callers check the results.
+	}
+}
+
 func (c *caller) pingPeers() {
 	for c.next() {
 		peer := c.cfg.Cluster.Member(c.rnd.IntN(c.cfg.Cluster.Len()))
@@ -190,6 +211,9 @@ func (p *process) watchMembers(ctx context.Context) {
 			if _, is := now.Find(name); was && !is {
 				p.cfg.Check(invEviction, !p.conditions.reachedThroughout(p.index, j), "%s dropped %s", p.node.Name(), name)
 			}
+		}
+		if self, _ := now.Find(p.node.Name()); p.conditions.stayedWithMajority(p.index) {
+			p.cfg.Check(invDamping, self.State != membership.StateStandby, "%s is held down", self.Name)
 		}
 		before = now
 		select {

@@ -1,31 +1,46 @@
 // Package promises is the simulator's workload without a store. It checks what docs/concepts/guarantees.md promises for
 // plain keyed calls, and nothing more.
 //
-// services.go has the four services, callers.go what each node does with them, and conditions.go decides from the scenario's
-// faults when a promise applies.
+// services.go has the simple services, and callers.go what each node does with them. pool.go has a service under load, with
+// the scenario's options, and jobs.go a shard group. conditions.go decides from the scenario's faults when a promise applies.
 package promises
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/sim/internal/options"
 	"github.com/meshnode/meshnode/sim/scenario"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // The names of the invariants.
 const (
-	invOrder     = "no-late-attempts"
-	invEpoch     = "epochs-bound-staleness"
-	invAvailable = "reachable-servers-answer"
-	invHandoff   = "state-follows-keys"
-	invFollow    = "streams-follow-keys"
-	invCodes     = "outages-return-unavailable"
-	invEviction  = "no-false-eviction"
+	invOrder      = "no-late-attempts"
+	invEpoch      = "epochs-bound-staleness"
+	invAvailable  = "reachable-servers-answer"
+	invHandoff    = "state-follows-keys"
+	invFollow     = "streams-follow-keys"
+	invCodes      = "outages-return-unavailable"
+	invEviction   = "no-false-eviction"
+	invDamping    = "majority-keeps-its-keys"
+	invQuorum     = "quorums-answer"
+	invShardOnce  = "shard-keys-run-once"
+	invShardIdle  = "shard-keys-keep-running"
+	invShardState = "shard-state-follows-keys"
+	invLimits     = "method-options-hold"
+	invRecovery   = "calls-recover"
+	invIsolation  = "callers-are-isolated"
 )
 
 // Invariants describes what the workload checks.
@@ -38,6 +53,14 @@ func Invariants() []scenario.CheckCount {
 		{Invariant: invFollow, Meaning: "with such paths, a followed stream receives from the node that serves its key"},
 		{Invariant: invCodes, Meaning: "a dead peer, or a known service without a live member, is Unavailable"},
 		{Invariant: invEviction, Meaning: "without packet loss, no member is dropped by one that could reach it throughout"},
+		{Invariant: invDamping, Meaning: "a process that has always reached most members is never held down"},
+		{Invariant: invQuorum, Meaning: "a quorum of two succeeds while two of its servers are up"},
+		{Invariant: invShardOnce, Meaning: "without crashes, freezes or partitions, a key of a shard group never runs twice at once"},
+		{Invariant: invShardIdle, Meaning: "while nodes only join and leave, such a key is idle for at most 2 s"},
+		{Invariant: invShardState, Meaning: "with a handoff, its function starts with the state that the previous one has left"},
+		{Invariant: invLimits, Meaning: "a method's concurrency is not exceeded, and only an idempotent call runs twice"},
+		{Invariant: invRecovery, Meaning: "15 s after the faults and hold-downs, no call fails, and the median latency is at most twice the earlier one plus 50 ms"},
+		{Invariant: invIsolation, Meaning: "below capacity, a fault of a caller fails no other caller's calls"},
 	}
 }
 
@@ -51,46 +74,99 @@ type Config struct {
 	Done     func(took time.Duration, err error) // counts a call
 }
 
-// Workload is safe for concurrent use.
+// Workload is safe for concurrent use. Call Start, Run, CheckRecovery and Stop, in this order.
 type Workload struct {
 	cfg        Config
+	options    *options.Set
+	authority  *certs.Authority // nil without TLS
 	conditions *conditions
-	started    chan struct{} // closed by Run
-	ended      chan struct{} // closed when Run's context is done
+	pool       *pool
+	jobs       *jobs
+	started    chan struct{} // closed by Start
+	ended      chan struct{} // closed by Stop
+	networks   sync.Map      // a node's index → the transport.Network of its process, from Configure until Setup
 
 	mu        sync.Mutex
 	processes int                    // started so far
-	acked     map[write]int          // the process that has answered each successful write to a register
+	acked     map[write]int          // the process that has answered each successful write, if writes are ordered
 	database  map[string][]time.Time // when each version of a key was written, from version 1 on
 }
 
-// New returns a workload that makes no calls before Run.
-func New(cfg Config) *Workload {
-	w := &Workload{cfg: cfg, started: make(chan struct{}), ended: make(chan struct{}), acked: map[write]int{}, database: map[string][]time.Time{}}
+// New returns a workload that makes no calls before Start.
+func New(cfg Config) (*Workload, error) {
+	set, err := options.Parse(cfg.Scenario.Options)
+	if err != nil {
+		return nil, err
+	}
+	w := &Workload{cfg: cfg, options: set, started: make(chan struct{}), ended: make(chan struct{}), acked: map[write]int{}, database: map[string][]time.Time{}}
 	w.conditions = newConditions(&w.cfg)
-	return w
+	w.pool = newPool(w)
+	w.jobs = newJobs()
+	if set.HasTLS {
+		w.authority, err = certs.NewAuthority(certs.AuthorityOptions{Valid: 2 * forever})
+	}
+	return w, err
 }
 
-// Setup prepares a new process of node i.
+// Configure applies the scenario's options to a new process of node i.
+func (w *Workload) Configure(i int, cfg *node.Config) {
+	w.options.Configure(cfg)
+	w.networks.Store(i, cfg.Network)
+	cfg.Interceptors.Server = []rpc.ServerInterceptor{w.intercept}
+	if w.authority != nil {
+		cfg.TLS = w.tlsOf(must(w.authority.IssueNode(cfg.Name, forever)))
+		cfg.Gossip.Insecure = true
+	}
+}
+
+func (w *Workload) tlsOf(pair *certs.Pair) *transport.TLS {
+	credentials := &transport.Credentials{Certificate: must(tls.X509KeyPair(pair.Cert, pair.Key)), CAs: x509.NewCertPool()}
+	credentials.CAs.AppendCertsFromPEM(w.authority.Pair().Cert)
+	return must(transport.NewTLS(transport.TLSConfig{Load: func() (*transport.Credentials, error) { return credentials, nil }}))
+}
+
+// must is for Configure and Setup, whose panic fails the start of their node.
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// Setup prepares the process that Configure has configured.
 func (w *Workload) Setup(i int, n *node.Node) {
 	w.mu.Lock()
 	w.processes++
-	p := &process{Workload: w, index: i, id: w.processes, node: n}
+	p := &process{Workload: w, index: i, id: w.processes, node: n, clientConfig: w.options.Client}
 	w.mu.Unlock()
+	network, _ := w.networks.LoadAndDelete(i)
+	p.clientConfig.Network = network.(transport.Network)
+	if w.authority != nil {
+		p.clientConfig.TLS = w.tlsOf(must(w.authority.IssueClient("caller", forever)))
+	}
 	w.conditions.booted(i)
 	p.serve()
 	go p.run()
 }
 
-// Run makes calls from all nodes until ctx is done. The scenario's timeline starts with it.
-func (w *Workload) Run(ctx context.Context) {
-	w.conditions.begin()
+// Start makes all nodes begin their calls, and returns once it has measured those without faults.
+func (w *Workload) Start(ctx context.Context) {
+	w.conditions.begin(time.Now().Add(warmUp + window))
 	close(w.started)
-	defer close(w.ended)
+	pause.For(ctx, warmUp)
+	w.pool.baseline = w.pool.measure(ctx)
+}
+
+// Run follows the faults until ctx is done. The scenario's timeline starts with it.
+func (w *Workload) Run(ctx context.Context) {
 	for pause.For(ctx, sampleInterval) {
 		w.conditions.sampleLinks()
+		w.checkIdleJobs()
 	}
 }
+
+// Stop ends the calls.
+func (w *Workload) Stop() { close(w.ended) }
 
 // Stopped checks the result of a graceful stop.
 func (w *Workload) Stopped(name string, began time.Time, err error) {
@@ -108,7 +184,8 @@ func (w *Workload) Stopped(name string, began time.Time, err error) {
 // process is one run of a node.
 type process struct {
 	*Workload
-	index int
-	id    int
-	node  *node.Node
+	index        int
+	id           int
+	node         *node.Node
+	clientConfig client.Config // of the non-members on its host, which share its faults
 }

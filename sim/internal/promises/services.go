@@ -7,8 +7,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim/internal/options"
 )
 
 const (
@@ -16,14 +18,11 @@ const (
 	cacheService    = "cache"    // a cache over a database, which compares epochs
 	counterService  = "counter"  // values that are handed off with their keys
 	feedService     = "feed"     // passes values to the streams that follow their key
+	replicaService  = "replica"  // answers quorums and slow calls
+	jobsService     = "jobs"     // a shard group; see jobs.go
 )
 
-// write gives a key a value. The values of a key grow.
-type write struct {
-	Key   string
-	Value int
-	Work  time.Duration // for the handler, which ignores its context
-}
+type write = options.Write
 
 var (
 	setRegister  = rpc.NewMethod[write, int](registerService+".Set", rpc.Idempotent()) // returns process.id
@@ -31,6 +30,7 @@ var (
 	getCache     = rpc.NewMethod[write, int](cacheService+".Get", rpc.Idempotent())
 	raiseCounter = rpc.NewMethod[write, int](counterService+".Raise", rpc.Idempotent()) // returns the previous value
 	publish      = rpc.NewMethod[write, int](feedService+".Publish", rpc.Idempotent())
+	putReplica   = rpc.NewMethod[write, int](replicaService+".Put", rpc.Idempotent())
 	subscribe    = rpc.NewStream[struct{}, int](feedService + ".Subscribe")
 )
 
@@ -38,27 +38,42 @@ var (
 const maxStaleness = time.Second
 
 func (p *process) serve() {
-	if p.conditions.serves(p.index, registerService) {
-		setRegister.Handle(p.node, p.setRegister)
-	}
-	if p.conditions.serves(p.index, cacheService) {
-		p.serveCache()
-	}
-	if p.conditions.serves(p.index, counterService) {
-		p.serveCounter()
-	}
-	if p.conditions.serves(p.index, feedService) {
-		p.serveFeed()
+	for _, service := range []struct {
+		name  string
+		serve func()
+	}{
+		{registerService, func() { setRegister.Handle(p.node, p.setRegister) }},
+		{cacheService, p.serveCache},
+		{counterService, func() { p.serveCounters(raiseCounter) }},
+		{feedService, p.serveFeed},
+		{replicaService, func() { putReplica.Handle(p.node, serveReplica) }},
+		{jobsService, p.serveJobs},
+		{options.PoolService, p.servePool},
+	} {
+		if p.conditions.serves(p.index, service.name) {
+			service.serve()
+		}
 	}
 }
 
-// Intercept must be the first server interceptor, because the simulator's own stalls a handler that has started.
-func (w *Workload) Intercept(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-	if info.Method == setRegister.Name() {
+func serveReplica(ctx context.Context, req *write) (*int, error) {
+	pause.For(ctx, req.Work)
+	return &req.Value, nil
+}
+
+// intercept must be the first server interceptor, because the simulator's own stalls a handler that has started.
+func (w *Workload) intercept(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+	if info.Method == setRegister.Name() || info.Method == w.options.Pool.Name() {
 		set := req.(*write)
-		w.cfg.Check(invOrder, w.answeredBy(set) == 0, "attempt %d at setting %s to %d started after its call had succeeded", info.Attempt, set.Key, set.Value)
+		w.cfg.Check(invOrder, w.answeredBy(set) == 0, "attempt %d of %s for %s and %d started after its call had succeeded", info.Attempt, info.Method, set.Key, set.Value)
 	}
 	return next(ctx, req)
+}
+
+func (w *Workload) acknowledge(set write, process int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.acked[set] = process
 }
 
 func (w *Workload) answeredBy(set *write) (process int) {
@@ -110,7 +125,8 @@ func (p *process) serveCache() {
 	})
 }
 
-func (p *process) serveCounter() {
+// serveCounters serves a method that raises a key's value, in a service with a handoff. It returns what the method does.
+func (p *process) serveCounters(method rpc.Method[write, int]) func(partition uint32, key string, value int) (previous int) {
 	var mu sync.Mutex
 	partitions := map[uint32]map[string]int{}
 	raise := func(partition uint32, key string, value int) (previous int) {
@@ -123,35 +139,33 @@ func (p *process) serveCounter() {
 		partitions[partition][key] = max(previous, value)
 		return previous
 	}
-	raiseCounter.Handle(p.node, func(ctx context.Context, req *write) (*int, error) {
+	method.Handle(p.node, func(ctx context.Context, req *write) (*int, error) {
 		info, _ := rpc.InfoFrom(ctx)
 		return new(raise(info.Partition, req.Key, req.Value)), nil
 	})
-	err := p.node.OnHandoff(counterService, node.Handoff{
-		Export: func(partition uint32, w io.Writer) error {
-			mu.Lock()
-			defer mu.Unlock()
-			return json.NewEncoder(w).Encode(partitions[partition])
-		},
-		Import: func(a *node.Arrival) (err error) {
-			var values map[string]int
-			if a.State != nil {
-				err = json.NewDecoder(a.State).Decode(&values)
-			}
-			for key, value := range values {
-				raise(a.Partition, key, value)
-			}
-			return err
-		},
-		Drop: func(partition uint32) {
-			mu.Lock()
-			defer mu.Unlock()
-			delete(partitions, partition)
-		},
-	})
-	if err != nil {
-		panic(err) // fails this start
+	h := p.options.Handoff
+	h.Takeovers = false // They would lose writes, by design.
+	h.Export = func(partition uint32, w io.Writer) error {
+		mu.Lock()
+		defer mu.Unlock()
+		return json.NewEncoder(w).Encode(partitions[partition])
 	}
+	h.Import = func(a *node.Arrival) (err error) {
+		var values map[string]int
+		if a.State != nil {
+			err = json.NewDecoder(a.State).Decode(&values)
+		}
+		for key, value := range values {
+			raise(a.Partition, key, value)
+		}
+		return err
+	}
+	h.Drop = func(partition uint32) {
+		mu.Lock()
+		defer mu.Unlock()
+		delete(partitions, partition)
+	}
+	return must(raise, p.node.OnHandoff(method.Spec().Service(), h))
 }
 
 func (p *process) serveFeed() {

@@ -24,7 +24,9 @@ an invariant breaks. It then minimizes the failing scenario and writes it to a f
 their state across handoffs.
 
 Every fifth scenario, or each with --mesh, checks what plain keyed calls promise: ordered
-writes, epochs, handoffs and followed streams, while links stay cut and nodes stall or crash.
+writes, epochs, handoffs, quorums, shard groups and followed streams, while links stay cut
+and servers and callers stall or crash. Each seed also draws the options of methods, calls,
+services and nodes. With -o json, "options" counts how often each pair of those has passed.
 
 Every tenth scenario, or each with --shop, runs a shop that uses all features at once:
 transactions, indexes, messages, timers, workflows, live queries and end users. Its faults
@@ -102,6 +104,18 @@ type fuzzJSON struct {
 	Again    int                  `json:"again"`          // number of reruns that reproduced the violation
 	File     string               `json:"file,omitempty"`
 	Overlaps *scenario.Overlaps   `json:"overlaps,omitempty"` // nil if the shop has not run
+	Options  *scenario.Overlaps   `json:"options,omitempty"`  // of the mesh scenarios that passed; nil without any
+}
+
+func (out *fuzzJSON) countOverlaps(s *scenario.Scenario, r *scenario.Result) {
+	if s.Workload.Shop > 0 {
+		out.Overlaps = cmp.Or(out.Overlaps, scenario.NewOverlaps())
+		out.Overlaps.Add(r.Faults)
+	}
+	if s.Workload.Mesh && r.Held() {
+		out.Options = cmp.Or(out.Options, scenario.NewOptionOverlaps())
+		out.Options.AddOptions(s.Options)
+	}
 }
 
 func runFuzz(ctx context.Context, a *cli.App, f *fuzzFlags) error {
@@ -124,12 +138,7 @@ func runFuzz(ctx context.Context, a *cli.App, f *fuzzFlags) error {
 		r, err := pool.run(ctx, s)
 		return s, r, err
 	}
-	search.observe = func(s *scenario.Scenario, r *scenario.Result) {
-		if s.Workload.Shop > 0 {
-			out.Overlaps = cmp.Or(out.Overlaps, scenario.NewOverlaps())
-			out.Overlaps.Add(r.Faults)
-		}
-	}
+	search.observe = out.countOverlaps
 	found, err := search.findReproducible(ctx)
 	if err != nil {
 		return err
@@ -159,8 +168,10 @@ func runFuzz(ctx context.Context, a *cli.App, f *fuzzFlags) error {
 func showFuzz(a *cli.App, out *fuzzJSON, r *scenario.Result) error {
 	total := fmt.Sprintf("%s, %.0f s of virtual time in %.0f s (%.0f times real time)",
 		render.Plural(out.Runs, "scenario", "scenarios"), out.VirtualS, out.WallS, out.VirtualS/max(out.WallS, 1e-9))
-	if out.Overlaps != nil {
-		total += "\n" + out.Overlaps.String()
+	for _, overlaps := range []*scenario.Overlaps{out.Overlaps, out.Options} {
+		if overlaps != nil {
+			total += "\n" + overlaps.String()
+		}
 	}
 	if r == nil {
 		return a.Print(out, "PASS: all invariants held", total)

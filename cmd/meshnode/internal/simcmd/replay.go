@@ -72,8 +72,10 @@ func (t *tester) reproduce(ctx context.Context, schedule *scenario.Schedule, f *
 			return err
 		}
 	}
-	t.out.Failure.Again = f.again
-	t.out.Failure.Reruns = reruns
+	if f.failure() != gotest.Hang {
+		t.out.Failure.Again = f.again
+		t.out.Failure.Reruns = reruns
+	}
 	return nil
 }
 

@@ -30,9 +30,11 @@ testdata/sim. From then on, 'go test' runs it too.
 
 It then looks for an order of goroutines in which the schedule also fails in WebAssembly.
 With unchanged sources, --replay repeats that run exactly. The first such build takes a
-few minutes. If it is impossible, the command says how often the schedule fails natively.
+few minutes. An exact run can read files, but not write them. If it is impossible, the
+command says how often the schedule fails natively.
 
---runs and --minutes apply to each test.
+--runs and --minutes apply to each test. A search skips the saved schedules, so check a fix
+with 'go test' or --replay too. A panic in a handler counts once Chaos has begun.
 
 It needs the go command, and passes it GOFLAGS, such as -tags. The exit status is 1 if a
 test fails or cannot be run.`
@@ -55,7 +57,7 @@ func newSimTest(a *cli.App) *cobra.Command {
 		Example: `  meshnode sim test . --run TestVisits --runs 200
   meshnode sim test . --replay testdata/sim/TestVisits/seed-7.yaml --html report.html
   meshnode sim test ./cart -o json | jq .failure.file`,
-		Args: cli.ArgCount(0, 1, "want one package, such as . or ./cart"),
+		Args: cli.ArgCount(0, 1, "want one package, such as . or ./cart, and at most one file for --replay"),
 		RunE: cli.Action(func(ctx context.Context, _ *cobra.Command, args []string) error {
 			return runTest(ctx, a, cmp.Or(append(args, ".")...), &f)
 		}),
@@ -100,7 +102,7 @@ type failureJSON struct {
 	Message string `json:"message"`
 	File    string `json:"file"`
 	Faults  int    `json:"faults"` // left after shrinking
-	// Again of Reruns native runs had the failure. Both are 0 after an exact replay.
+	// Again of Reruns native runs had the failure. Both are 0 after an exact replay, and for a hang.
 	Again  int `json:"again"`
 	Reruns int `json:"reruns"`
 }
@@ -176,6 +178,12 @@ func (t *tester) searchAll(ctx context.Context) error {
 }
 
 func (t *tester) newSearch(test string) *search {
+	var hangs sync.Map // A hang takes the whole timeout, so each schedule's first one is trusted.
+	remember := func(s *scenario.Schedule, r *scenario.Result) {
+		if r != nil && r.Violated(gotest.Hang) {
+			hangs.Store(s.Canonical(), r)
+		}
+	}
 	return &search{
 		searchFlags: t.searchFlags,
 		progress:    t.progress,
@@ -184,10 +192,16 @@ func (t *tester) newSearch(test string) *search {
 			if err != nil {
 				return nil, nil, err
 			}
+			remember(schedule, r)
 			return schedule.Scenario(), r, nil
 		},
 		run: func(ctx context.Context, s *scenario.Scenario) (*scenario.Result, error) {
-			return t.pkg.Run(ctx, s.Schedule(), nil)
+			if hang, ok := hangs.Load(s.Schedule().Canonical()); ok {
+				return hang.(*scenario.Result), nil
+			}
+			r, err := t.pkg.Run(ctx, s.Schedule(), nil)
+			remember(s.Schedule(), r)
+			return r, err
 		},
 		observe: func(_ *scenario.Scenario, r *scenario.Result) {
 			if !r.Held() && !r.Violated(gotest.Hang) { // Build in the background, because shrinking leaves the other CPUs idle.
@@ -200,13 +214,20 @@ func (t *tester) newSearch(test string) *search {
 // keep saves a finding. It does so before the slow exact run too, so that an interruption loses nothing.
 func (t *tester) keep(ctx context.Context, f *finding) error {
 	schedule := f.scenario.Schedule()
-	schedule.Failure = fmt.Sprintf("%.200s", render.OneLine(f.result.Broken[0].Detail))
+	message := f.result.Broken[0].Detail
+	if _, afterTrace, ok := strings.Cut(message, "\tError:"); ok { // as testify prints it
+		message = afterTrace
+	}
+	schedule.Failure = fmt.Sprintf("%.200s", render.OneLine(strings.TrimSpace(message)))
 	file, exists, err := t.fileFor(schedule)
 	if err == nil && !exists { // An existing file may have a scheduler seed.
 		err = os.WriteFile(file, []byte(schedule.String()), 0o644)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot save this failing schedule: %w\n%s", err, schedule)
+	}
+	if ctx.Err() != nil {
+		return fmt.Errorf("interrupted; the failing schedule is in %s: %w", file, ctx.Err())
 	}
 	if err := t.reproduce(ctx, schedule, f, file); err != nil || schedule.Scheduler == 0 {
 		return err

@@ -1,0 +1,154 @@
+// Package options draws the configuration of a random mesh scenario from the public options of methods, calls, services
+// and nodes. Most faults are where two options meet.
+//
+// A choice is written as the option's name in Go, with its value if it has one: "rpc.Idempotent", "rpc.Concurrency=2".
+// table.go has all choices. A test fails if a public option is neither there nor excluded with a reason.
+package options
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// PoolService is the service whose method and calls get the drawn options.
+const PoolService = "pool"
+
+// Write gives a key a value. The values of a key grow.
+type Write struct {
+	Key   string
+	Value int
+	Work  time.Duration // for the handler, which ignores its context
+}
+
+// Set is a configuration.
+//
+// Invariant: package rpc accepts the method and its calls, and a Set does not change after Parse.
+type Set struct {
+	Pool        rpc.Method[Write, int]
+	Client      client.Config
+	Handoff     node.Handoff // only the settings, without Export, Import and Drop
+	HasHandoff  bool
+	HasTLS      bool
+	ShardQuorum int
+	// IsEven reports whether the pool's servers share its calls evenly. Otherwise one server may get all calls.
+	IsEven bool
+
+	method       []rpc.MethodOption
+	call         []rpc.CallOption
+	destinations []func(key, peer string) rpc.CallOption // none: by key
+	gathers      bool
+	nodeEdits    []func(*node.Config)
+}
+
+// option is one row of the table.
+type option struct {
+	name    string
+	chance  float64 // that a seed tries it
+	choices []string
+	apply   func(s *Set, choice int)
+}
+
+// Names returns the names of all options that Draw uses.
+func Names() (names []string) {
+	for _, o := range table() {
+		names = append(names, o.name)
+	}
+	return names
+}
+
+// NameOf returns the name of a choice's option.
+func NameOf(choice string) string {
+	name, _, _ := strings.Cut(choice, "=")
+	return name
+}
+
+// Draw returns random choices. It omits an option only by chance, or if package rpc refuses the combination.
+func Draw(rnd *rand.Rand) (choices []string) {
+	for _, o := range table() {
+		if rnd.Float64() >= o.chance {
+			continue
+		}
+		more := append(slices.Clip(choices), o.choices[rnd.IntN(len(o.choices))])
+		if _, err := Parse(more); err == nil {
+			choices = more
+		}
+	}
+	return choices
+}
+
+// Parse applies choices to the defaults.
+func Parse(choices []string) (_ *Set, err error) {
+	s := &Set{ShardQuorum: 1, IsEven: true}
+	all := table()
+	for _, choice := range choices {
+		row := slices.IndexFunc(all, func(o option) bool { return o.name == NameOf(choice) })
+		if row < 0 {
+			return nil, fmt.Errorf("unknown option %q; want one of %s", choice, strings.Join(Names(), ", "))
+		}
+		o := all[row]
+		if !slices.Contains(o.choices, choice) {
+			return nil, fmt.Errorf("%q; want %s", choice, strings.Join(o.choices, " or "))
+		}
+		o.apply(s, slices.Index(o.choices, choice))
+	}
+	defer func() {
+		if refusal := recover(); refusal != nil { // of NewMethod
+			err = fmt.Errorf("%v", refusal)
+		}
+	}()
+	s.Pool = rpc.NewMethod[Write, int](PoolService+".Work", s.method...)
+	if _, err := s.Call(context.Background(), noCluster{}, &Write{}, "peer"); rpc.CodeOf(err) == rpc.InvalidArgument {
+		return nil, err
+	}
+	return s, nil
+}
+
+// noCluster fails each call that package rpc has accepted.
+type noCluster struct{}
+
+func (noCluster) Invoke(context.Context, *rpc.Call) error             { return rpc.Unavailable }
+func (noCluster) Targets(context.Context, rpc.Dest) ([]string, error) { return nil, rpc.Unavailable }
+
+// Configure applies the options of a node.
+func (s *Set) Configure(cfg *node.Config) {
+	for _, edit := range s.nodeEdits {
+		edit(cfg)
+	}
+}
+
+// IsKeyed reports whether Call uses rpc.Key.
+func (s *Set) IsKeyed() bool { return len(s.destinations) == 0 }
+
+// Gathers reports whether Call reaches several nodes.
+func (s *Set) Gathers() bool { return s.gathers }
+
+// Call calls the pool. peer is the destination for rpc.Peer. The reply of a Gather is 0.
+func (s *Set) Call(ctx context.Context, c rpc.Caller, req *Write, peer string) (int, error) {
+	opts := slices.Clip(s.call)
+	for _, destination := range s.destinations {
+		opts = append(opts, destination(req.Key, peer))
+	}
+	if s.IsKeyed() {
+		opts = append(opts, rpc.Key(req.Key))
+	}
+	if s.gathers {
+		results, err := s.Pool.Gather(ctx, c, req, opts...)
+		if err == nil && !slices.ContainsFunc(results, func(r rpc.Result[int]) bool { return r.Err == nil }) {
+			err = results[0].Err
+		}
+		return 0, err
+	}
+	reply, err := s.Pool.Call(ctx, c, req, opts...)
+	if err != nil {
+		return 0, err
+	}
+	return *reply, nil
+}

@@ -1,0 +1,109 @@
+package promises
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/node/shard"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	jobCount   = 24
+	jobCleanup = 20 * time.Millisecond // from the cancellation until the last write
+	maxJobIdle = 2 * time.Second
+)
+
+var raiseJob = rpc.NewMethod[write, int](jobsService+".Raise", rpc.Idempotent())
+
+// jobs records what the functions of the shard group do on all nodes.
+type jobs struct {
+	keys []string
+
+	mu    sync.Mutex
+	byKey map[string]*job
+}
+
+type job struct {
+	running   int // on how many nodes
+	idleSince time.Time
+	saved     ack // the latest run's last write, and the start of that run
+}
+
+func newJobs() *jobs {
+	all := &jobs{byKey: map[string]*job{}}
+	for i := range jobCount {
+		all.keys = append(all.keys, fmt.Sprint("job-", i))
+		all.byKey[all.keys[i]] = &job{idleSince: time.Now()}
+	}
+	return all
+}
+
+// update returns a job as change has left it.
+func (all *jobs) update(key string, change func(*job)) job {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	change(all.byKey[key])
+	return *all.byKey[key]
+}
+
+func (p *process) serveJobs() {
+	work := func(ctx context.Context, _ string, _ ack) {
+		<-ctx.Done()
+		time.Sleep(jobCleanup)
+	}
+	if p.options.HasHandoff {
+		work = p.statefulJob()
+	}
+	run := func(ctx context.Context, key string) error {
+		j := p.jobs.update(key, func(j *job) { j.running++ })
+		defer p.jobs.update(key, func(j *job) {
+			j.running--
+			j.idleSince = time.Now()
+		})
+		if p.conditions.promiseState(jobsService, time.Now()) {
+			p.cfg.Check(invShardOnce, j.running == 1, "%s has started %s, which still runs elsewhere", p.node.Name(), key)
+		}
+		work(ctx, key, j.saved)
+		return nil
+	}
+	must(shard.New(p.node, jobsService, run, shard.Quorum(p.options.ShardQuorum))).Set(p.jobs.keys)
+}
+
+// statefulJob returns work that counts its runs, as its last act. Half of the keys do so through a call to themselves.
+func (p *process) statefulJob() func(ctx context.Context, key string, previous ack) {
+	raise := p.serveCounters(raiseJob)
+	return func(ctx context.Context, key string, previous ack) {
+		began := time.Now()
+		partition := p.node.TableOf(jobsService).Partition(key)
+		runs := raise(partition, key, 0)
+		if p.conditions.promiseState(jobsService, previous.began) {
+			p.cfg.Check(invShardState, runs >= previous.value, "%s has counted %d runs, but starts with %d on %s", key, previous.value, runs, p.node.Name())
+		}
+		<-ctx.Done()
+		time.Sleep(jobCleanup)
+		if slices.Index(p.jobs.keys, key)%2 == 0 {
+			raise(partition, key, runs+1)
+		} else if _, err := raiseJob.Call(context.Background(), p.node, &write{Key: key, Value: runs + 1}, rpc.Key(key)); err != nil {
+			return
+		}
+		p.jobs.update(key, func(j *job) { j.saved = ack{runs + 1, began} })
+	}
+}
+
+func (w *Workload) checkIdleJobs() {
+	from := time.Now().Add(-maxJobIdle)
+	if !w.conditions.onlyDeployedSince(from) || w.conditions.serversSince(jobsService, from) < w.options.ShardQuorum {
+		return
+	}
+	w.jobs.mu.Lock()
+	defer w.jobs.mu.Unlock()
+	for _, key := range w.jobs.keys {
+		if j := w.jobs.byKey[key]; j.running == 0 {
+			w.cfg.Check(invShardIdle, j.idleSince.After(from), "%s has run nowhere for %v", key, time.Since(j.idleSince))
+		}
+	}
+}
