@@ -165,7 +165,8 @@ type Limits struct {
 	// is ten probe intervals when a node returns from its second failure within 600 intervals, and
 	// doubles with each further one. 600 intervals without a failure reset it. Default 5 min.
 	// Negative: no damping. A hold-down needs half of the members to have seen those failures, and ends early
-	// unless two thirds of the live servers of each of the node's services are serving.
+	// unless two thirds of the live servers of each of the node's services are serving. Any joining node counts as
+	// a live server, and a service with two servers is never damped.
 	Damping time.Duration
 	// Connections is the number of connections to each peer over which keyed calls are spread, from 1
 	// (default) to 16. Calls to one key share a connection. One goroutine reads each connection, so

@@ -164,7 +164,7 @@ func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	n.waitHooks(early)            // the hooks see the loss of all partitions
 	n.server.Gateway.Drain(early) // first, because its clients call through the caller
 	n.sendFinalNotice(early)
-	if isIdle := err == nil && early.Err() == nil; isIdle {
+	if isDrained := err == nil && early.Err() == nil; isDrained {
 		n.retireServices()
 	}
 	calls := n.caller.Close()
@@ -189,7 +189,7 @@ func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 }
 
 // retireServices stops announcing the services of a node that has no keys, state or shard functions left. The node is about
-// to refuse all calls, but may wait for seconds for its own. Meanwhile, handoffs and shard groups would wait for its
+// to refuse all calls, but may wait several seconds for its outgoing calls. Meanwhile, handoffs and shard groups would wait for its
 // confirmations, and Gather would call it.
 //
 // A service with an unacknowledged notice stays, so that the others end its epochs when this node is gone.

@@ -41,8 +41,8 @@ func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts
 // few can succeed, Gather returns those results and an error. With fewer than n nodes to call, Gather calls none.
 //
 // The error says whether a retry can help. If the permanent failures, such as InvalidArgument, alone rule out the quorum, it
-// has the code and detail of one of them. Gather waits up to 500 ms longer for answers that could decide that. Otherwise the
-// code is that of enough failures to rule out the quorum, or Unavailable, and RetryAfter is the longest that was asked for.
+// has the code and detail of one of them. Otherwise the code is that of enough failures to rule out the quorum, or
+// Unavailable, and RetryAfter is the longest that was asked for. Gather waits up to 500 ms for answers that could change the code.
 //
 // The remaining calls go on even if you then cancel the context: until their deadline, but for at most 5 s without
 // a Timeout option. If they hold about 32 MiB, judged by their encoding, or about 250 wait for a node that answers no ping, the oldest
@@ -137,22 +137,22 @@ func gatherQuorum(ctx context.Context, c Caller, call *Call, peers []string, quo
 	defer cancel(rpcstate.ErrDetached)
 
 	answers := scatter(ctx, c, call, peers)
-	count := tally{tolerated: len(peers) - quorum}
-	var tooLate <-chan time.Time // set once the quorum is out of reach
-	for len(results)-len(count.failed) < quorum {
+	failures := tally{tolerated: len(peers) - quorum}
+	var verdictTimeout <-chan time.Time // set once the quorum is out of reach
+	for len(results)-len(failures.failed) < quorum {
 		select {
 		case r := <-answers:
 			results = append(results, r)
-			count.add(r)
-		case <-tooLate:
-			return results, count.errMissed(spec, quorum)
+			failures.add(r)
+		case <-verdictTimeout:
+			return results, failures.errMissed(spec, quorum)
 		}
 		switch {
-		case len(count.failed) <= count.tolerated:
-		case !count.mayBecomePermanent(len(peers) - len(results)):
-			return results, count.errMissed(spec, quorum)
-		case tooLate == nil:
-			tooLate = time.After(verdictWait)
+		case len(failures.failed) <= failures.tolerated:
+		case !failures.isUndecided(len(peers) - len(results)):
+			return results, failures.errMissed(spec, quorum)
+		case verdictTimeout == nil:
+			verdictTimeout = time.After(verdictWait)
 		}
 	}
 	return results, nil
@@ -167,6 +167,7 @@ type tally struct {
 	tolerated int // how many may fail
 	failed    []gathered
 	permanent []gathered // those that a retry would repeat
+	throttled int        // of the others, those with ResourceExhausted
 }
 
 func (t *tally) add(r gathered) {
@@ -176,9 +177,12 @@ func (t *tally) add(r gathered) {
 	t.failed = append(t.failed, r)
 	if isPermanent(AsError(r.err)) {
 		t.permanent = append(t.permanent, r)
+	} else if CodeOf(r.err) == ResourceExhausted {
+		t.throttled++
 	}
 }
 
+// isPermanent includes unknown codes, such as the application's own, so that no retry is invited without a reason.
 func isPermanent(e *Error) bool {
 	if e.RetryAfter != 0 {
 		return e.RetryAfter < 0
@@ -186,9 +190,10 @@ func isPermanent(e *Error) bool {
 	return !slices.Contains([]Code{Unavailable, DeadlineExceeded, Canceled, ResourceExhausted, Aborted, NotOwner}, e.Code)
 }
 
-// mayBecomePermanent reports whether the pending calls decide if a retry is useless.
-func (t *tally) mayBecomePermanent(pending int) bool {
-	return len(t.permanent) <= t.tolerated && len(t.permanent)+pending > t.tolerated
+// isUndecided reports whether the pending calls could show that a retry is useless, or must wait.
+func (t *tally) isUndecided(pending int) bool {
+	rejected := max(len(t.permanent), t.throttled)
+	return rejected <= t.tolerated && rejected+pending > t.tolerated
 }
 
 // errMissed returns the error that Quorum describes.

@@ -38,6 +38,7 @@ func TestMissedQuorumWaitsOnlyForAnswersThatMatter(t *testing.T) {
 		{scriptedReplicas{Unavailable, InvalidArgument, InvalidArgument}, 2, InvalidArgument, 0, 600},
 		{scriptedReplicas{Unavailable, nil, InvalidArgument}, 3, Unavailable, 0, 500},
 		{scriptedReplicas{busy.After(time.Minute), busy.After(time.Second), nil}, 2, ResourceExhausted, time.Minute, 300},
+		{scriptedReplicas{Unavailable, busy.After(time.Second), busy.After(time.Minute)}, 2, ResourceExhausted, time.Minute, 600},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()

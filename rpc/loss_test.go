@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -99,5 +100,27 @@ func TestDataThatOnlyAForeignEncodingReachesIsRefused(t *testing.T) {
 	body, err := Encode(nil, []*amount[string]{{"EUR", 250}, nil})
 	if err = errors.Join(err, Decode(body, &arrived)); err != nil || arrived[0].cents != 250 || arrived[1] != nil {
 		t.Errorf("got %v, %v", arrived, err)
+	}
+}
+
+// A sample of pendingResult would block, and one of mappedFile would exhaust the memory.
+type pendingResult struct {
+	cachedName
+	done chan struct{}
+}
+
+type mappedFile struct {
+	cachedName
+	data *[math.MaxInt >> 16]byte
+}
+
+func (p pendingResult) MarshalJSON() ([]byte, error) {
+	<-p.done
+	return p.cachedName.MarshalJSON()
+}
+
+func TestSamplesNeitherBlockNorAllocateMuch(t *testing.T) {
+	if got := declarationPanic[pendingResult]() + declarationPanic[mappedFile](); got != "" || new(mappedFile).data != nil {
+		t.Error(got)
 	}
 }

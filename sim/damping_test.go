@@ -1,6 +1,7 @@
 package sim_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -130,5 +131,23 @@ func TestRejoinIsDampedOnce(t *testing.T) {
 			t.Errorf("it waits until %v, and then until %v", until, again)
 		}
 		c.MustConverge(t, time.Minute)
+	})
+}
+
+// Right after the network has healed, the node sees too few members to be held down.
+func TestIsolatedNodeIsDampedOnceItSeesTheOthers(t *testing.T) {
+	sim.Test(t, sim.Config{Nodes: 4, Table: testTable}, func(t *testing.T, c *sim.Cluster) {
+		for range 3 {
+			c.MustConverge(t, 5*time.Minute)
+			c.Isolate(3)
+			time.Sleep(40 * time.Second)
+			c.Heal()
+		}
+		c.Eventually(t, time.Minute, func() error {
+			if m, _ := c.Node(0).Members().Find("n003"); m.State != membership.StateStandby {
+				return errors.New("it is not held down")
+			}
+			return nil
+		})
 	})
 }

@@ -16,11 +16,11 @@ func (c *Cluster) damp(wait time.Duration) {
 }
 
 // DampedUntil returns when this node's hold-down expires. A node that repeatedly fails and returns
-// is held down: it should own no keys until then. The result is zero if it never was.
+// is held down: it should own no keys until then. The result is zero without such a request.
 func (c *Cluster) DampedUntil() time.Time { return c.damping.Until() }
 
-// CancelHoldDown forgets the requested hold-down.
-func (c *Cluster) CancelHoldDown() { c.damping.Cancel() }
+// RejectHoldDown resets DampedUntil if it is still until, so that the next request counts as new.
+func (c *Cluster) RejectHoldDown(until time.Time) { c.damping.Reject(until) }
 
 const flappingBacklog = 64
 

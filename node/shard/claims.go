@@ -9,12 +9,15 @@ import (
 	"github.com/meshnode/meshnode/router"
 )
 
+// notServing is the id of the view of a node that may not serve.
+const notServing = 0
+
 // view is what a node knows about its group.
 type view struct {
-	id        uint64 // a hash of the table and of the members' processes; 0 while this node may not serve
+	id        uint64 // a hash of the table and of the members' processes, or notServing
 	table     *router.Table
 	peers     []string // the other members
-	joiners   []string // without peers, the members that are joining; they have not announced their services yet
+	joiners   []string // the members that have not announced their services yet; set only if peers is empty
 	hasQuorum bool
 }
 
@@ -23,7 +26,7 @@ type view struct {
 //  1. A node that loses a partition or its quorum closes the partition, and cancels its functions.
 //  2. A node confirms the id of a view only while it has that id itself. It names the canceled keys that have not returned.
 //  3. An owner opens a partition once all other members have confirmed its view. Without other members, the joiners must
-//     confirm the id 0 instead, because two nodes that start together may each see the other as a joiner.
+//     confirm notServing instead, because two nodes that start together may each see the other as a joiner.
 //  4. It starts the keys of its open partitions, except those that a member named in its latest confirmation.
 //
 // Invariant: no node opens a partition that one of its members has open. A partition stays open through later views, so a
@@ -86,7 +89,7 @@ func (c *claims) openIfConfirmed() {
 }
 
 func (c *claims) wants(partition int) bool {
-	return c.view.id != 0 && c.view.hasQuorum && c.view.table.Owner(uint32(partition)) == c.self
+	return c.view.id != notServing && c.view.hasQuorum && c.view.table.Owner(uint32(partition)) == c.self
 }
 
 // awaits reports whether the member must be asked again.

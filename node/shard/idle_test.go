@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/shard"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
 )
@@ -42,7 +43,7 @@ func TestKeysThatTheirOwnerLacksAreReported(t *testing.T) {
 		l.wantIdle(t, 0, 0)
 		time.Sleep(35 * time.Second)
 		l.wantIdle(t, 0, lost-10)
-		wantWarning(t, c.Node(0), "its owner n001 has not got it from Set")
+		wantWarning(t, c.Node(0), "its owner n001 lacks the key")
 	})
 }
 
@@ -51,21 +52,30 @@ func TestKeysThatKeepFailingAreReported(t *testing.T) {
 	var isRepaired atomic.Bool
 	l.work = func(ctx context.Context, key string) error {
 		// The first two fail for good. The third works for a while each time, and the last finishes.
-		pause.For(ctx, map[string]time.Duration{"1": 10 * time.Second, "2": 35 * time.Second}[key])
+		pause.For(ctx, map[string]time.Duration{"1": 30 * time.Second, "2": 65 * time.Second}[key])
 		if key == "3" || isRepaired.Load() {
 			return nil
 		}
 		return errors.New("no route")
 	}
 	l.test(t, sim.Config{Nodes: 1, Table: smallTable, Setup: l.setup}, func(t *testing.T, c *sim.Cluster) {
-		time.Sleep(75 * time.Second)
+		time.Sleep(2 * time.Minute)
 		for range 20 {
 			time.Sleep(10 * time.Second)
 			l.wantIdle(t, 0, 2)
 		}
 		wantWarning(t, c.Node(0), "its function keeps failing: no route")
 		isRepaired.Store(true)
-		time.Sleep(time.Minute)
+		time.Sleep(80 * time.Second)
 		l.wantIdle(t, 0, 0)
+	})
+}
+
+func TestForgottenSetIsReported(t *testing.T) {
+	sim.Test(t, sim.Config{Nodes: 1, Table: smallTable}, func(t *testing.T, c *sim.Cluster) {
+		_, err := shard.New(c.Node(0), "jobs", newLedger(0).run)
+		must(t, err)
+		time.Sleep(65 * time.Second)
+		wantWarning(t, c.Node(0), "Set has not been called")
 	})
 }

@@ -69,7 +69,7 @@ func (g *Group) followViews(ctx context.Context, applied view, quorumChanges <-c
 				go g.ask(round, peer, v.id)
 			}
 			for _, joiner := range v.joiners {
-				go g.ask(round, joiner, 0)
+				go g.ask(round, joiner, notServing)
 			}
 		}
 		if canWork := hasKeys && hasQuorum; canWork != announced { // Otherwise the members that can work get the keys.
@@ -118,7 +118,7 @@ func (g *Group) ask(ctx context.Context, peer string, view uint64) {
 		reply, err := confirm.Call(ctx, g.caller(), &confirmRequest{Group: g.name, View: view}, rpc.Peer(peer), rpc.Timeout(confirmTimeout))
 		if errors.Is(err, rpc.Unimplemented) { // Without the group it runs no keys, and with it, it needs this node's confirmation first.
 			reply, err = &confirmReply{Agrees: true}, nil
-			if view != 0 {
+			if view != notServing {
 				g.log.Warn().Str("member", peer).Msg("a member serves the service of a shard group, but lacks the group; its keys do not run")
 			}
 		}

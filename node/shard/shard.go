@@ -8,7 +8,7 @@
 // starts once the members have declared the old owner dead.
 //
 // If the group's service has a handoff (node.Node.OnHandoff), a function counts as a call in flight: it returns, the state
-// of its partition moves, and then it starts on the new owner. Until it has returned, its node still serves local calls to
+// of its partition moves, and then it starts on the new owner. Until it has returned, its node still serves local unary calls to
 // that partition, so the function can make a last call to its own key. Calls from other nodes wait for the new owner.
 //
 // This is no lock. A frozen node finds out late that it has lost its keys, and without Quorum, each side of a network

@@ -24,13 +24,13 @@ type Status struct {
 	Finished []string // their function has returned nil
 	Stuck    []string // their function has ignored its cancellation for 10 s
 	// Idle has the keys that no node has run successfully for about a minute: this node's own, which are in another list too, and
-	// those that their owner lacks. After a failure, a run is successful once it returns nil or has lasted for 30 s.
+	// those that their owner lacks. After a failure, a run is successful once it returns nil or has lasted for a minute.
 	Idle []string
 	// HasQuorum is always true without the option Quorum.
 	HasQuorum bool
 }
 
-// Status returns the keys that this node owns or still runs.
+// Status returns the keys that this node owns or still runs, and the idle keys that it knows of.
 func (g *Group) Status() (s Status) {
 	lists := [...]*[]string{waiting: &s.Waiting, running: &s.Running, stopping: &s.Running, failing: &s.Failing, finished: &s.Finished, stuck: &s.Stuck}
 	g.mu.Lock()
@@ -44,7 +44,7 @@ func (g *Group) Status() (s Status) {
 		}
 	}
 	for key, idle := range g.idle {
-		if time.Since(idle.since) >= idleAfter-auditInterval { // The first audit may have been late by an interval.
+		if idle.isOverdue {
 			s.Idle = append(s.Idle, key)
 		}
 	}
@@ -66,6 +66,8 @@ func (g *Group) problem(s *Status) string {
 		return fmt.Sprintf("it runs nothing, because it reaches fewer than %d members", g.quorum)
 	case len(s.Waiting) > 0 && len(silent) > 0 && time.Since(g.viewSince) > stuckAfter:
 		return fmt.Sprintf("keys wait for %s, which is silent or sees other members", silent[0])
+	case g.keys == nil && g.claims.view.table.Has(g.claims.self) && time.Since(g.viewSince) > idleAfter: // Any member with keys would own all.
+		return "it runs nothing, because Set has not been called"
 	case len(s.Idle) > 0:
 		return fmt.Sprintf("no node has run %.128q successfully for a minute or more (idle keys: %d); %s", s.Idle[0], len(s.Idle), g.idle[s.Idle[0]].why)
 	}

@@ -72,7 +72,7 @@ func (g *Group) startLocked(key string) {
 	w := &worker{key: key, cancel: cancel}
 	g.workers[key] = w
 	go func() {
-		g.supervise(ctx, key, w)
+		g.supervise(ctx, w)
 		g.remove(key, w)
 	}()
 }
@@ -103,24 +103,23 @@ func (g *Group) remove(key string, w *worker) {
 }
 
 // supervise restarts the function after each failure. It returns once ctx is done and the function has returned.
-func (g *Group) supervise(ctx context.Context, key string, w *worker) {
-	jitter := rand.NewPCG(hashOf(key), 0)
+func (g *Group) supervise(ctx context.Context, w *worker) {
+	jitter := rand.NewPCG(hashOf(w.key), 0)
 	var delay time.Duration
 	for ctx.Err() == nil {
-		began := time.Now()
-		switch canceled, err := g.runOnce(ctx, key, w); {
-		case canceled: // A merge closes the partition although the key stays here.
+		switch took, canceled, err := g.runOnce(ctx, w); {
+		case canceled: // Run again unless ctx is done: a merge or a new handoff cancels only this run.
 		case err == nil:
 			g.setState(w, finished, nil)
 			<-ctx.Done()
 		default:
-			if time.Since(began) >= maxBackoff {
+			if took >= maxBackoff {
 				delay = 0
 			}
 			delay = backoff.Next(delay, minBackoff, maxBackoff)
 			g.failures.Add(1)
 			failure := rpc.AsError(err)
-			g.log.Warn().Str("key", key).Str("error", failure.Message).Msg("a shard function has failed; starting it again")
+			g.log.Warn().Str("key", w.key).Str("error", failure.Message).Msg("a shard function has failed; starting it again")
 			g.setState(w, failing, failure)
 			pause.For(ctx, backoff.Jitter(delay, jitter.Uint64()))
 		}
@@ -128,23 +127,25 @@ func (g *Group) supervise(ctx context.Context, key string, w *worker) {
 }
 
 // runOnce waits for the key's state, and runs the function. A panic or runtime.Goexit is logged, and becomes an error.
-func (g *Group) runOnce(ctx context.Context, key string, w *worker) (canceled bool, err error) {
+func (g *Group) runOnce(ctx context.Context, w *worker) (took time.Duration, canceled bool, err error) {
 	inside := extension.Of(g.node)
 	g.setState(w, waiting, nil)
 	canceled = true
-	inside.RunTask(ctx, wire.ServiceID(g.name), g.node.ClusterTable().Partition(key), func(ctx context.Context) {
+	inside.RunTask(ctx, wire.ServiceID(g.name), g.node.ClusterTable().Partition(w.key), func(ctx context.Context) {
 		g.setState(w, running, nil)
-		err = inside.Guard("shard function of "+g.name, func() error { return g.run(ctx, key) })
+		began := time.Now()
+		err = inside.Guard("shard function of "+g.name, func() error { return g.run(ctx, w.key) })
+		took = time.Since(began)
 		canceled = ctx.Err() != nil
 	})
-	return canceled, err
+	return took, canceled, err
 }
 
 // setState changes a worker that is not canceled. A nil failure keeps the previous one.
 func (g *Group) setState(w *worker, state workerState, failure *rpc.Error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if w.state == running && time.Since(w.since) >= maxBackoff {
+	if w.state == running && time.Since(w.since) >= idleAfter {
 		delete(g.idle, w.key) // No audit may have seen this successful run.
 	}
 	if !w.isCanceled() {

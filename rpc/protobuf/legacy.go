@@ -26,23 +26,31 @@ const (
 
 var errTooDeep = errors.New("the protobuf message is nested too deeply")
 
-// estimateLegacy returns about how many bytes a message of type t takes once it is decoded. Unlike package proto, generated
-// decoders limit neither that nor their recursion. t is a struct, or the map whose entry the message is.
-func (a adapter) estimateLegacy(b []byte, t reflect.Type, depth int) (size int, _ error) {
+// nestedField is a message or the entry of a map.
+type nestedField struct {
+	typ                reflect.Type   // a struct, or the map
+	keyType, valueType protowire.Type // of a map
+}
+
+// estimateLegacy returns about how many bytes a message takes once it is decoded. Unlike package proto, generated decoders
+// limit neither that nor their recursion.
+func (a adapter) estimateLegacy(b []byte, message nestedField, depth int) (size int, _ error) {
 	if depth == 0 {
 		return 0, errTooDeep
 	}
-	nested := a.nestedTypesOf(t)
-	for size = fieldBytes + int(t.Size()); len(b) > 0; {
+	nested := a.nestedFieldsOf(message.typ)
+	for size = fieldBytes + int(message.typ.Size()); len(b) > 0; {
 		number, typ, length := protowire.ConsumeField(b)
 		if length < 0 {
 			return 0, protowire.ParseError(length)
 		}
+		inner, isNested := nested[number]
 		// The generated decoder of a map entry ignores wire types, so a wrong one could hide a message.
-		if t.Kind() == reflect.Map && isMistypedEntry(t, nested, number, typ) {
+		fitsEntry := number == keyField && typ == message.keyType || number == valueField && typ == message.valueType
+		if message.typ.Kind() == reflect.Map && !fitsEntry {
 			return 0, errors.New("an entry of a protobuf map has a wrong wire type")
 		}
-		if inner := nested[number]; inner != nil {
+		if isNested {
 			innerSize, err := a.estimateLegacy(contentOf(b[:length]), inner, depth-1)
 			if err != nil {
 				return 0, err
@@ -52,14 +60,6 @@ func (a adapter) estimateLegacy(b []byte, t reflect.Type, depth int) (size int, 
 		b = b[length:]
 	}
 	return size, nil
-}
-
-// isMistypedEntry reports whether a map's key or message is not of the wire type that its decoder assumes.
-func isMistypedEntry(t reflect.Type, nested nestedTypes, number protowire.Number, typ protowire.Type) bool {
-	if number == keyField {
-		return typ == protowire.StartGroupType || (typ == protowire.BytesType) != (t.Key().Kind() == reflect.String)
-	}
-	return number != valueField || nested[number] != nil && typ != protowire.BytesType
 }
 
 // contentOf returns the message in a well-formed field, or nil if that field is a number.
@@ -73,43 +73,62 @@ func contentOf(field []byte) (content []byte) {
 	return content
 }
 
-// nestedTypes are the fields of a message that are messages or maps themselves.
-type nestedTypes map[protowire.Number]reflect.Type
+// nestedFields are the fields of a message that are messages or maps themselves.
+type nestedFields map[protowire.Number]nestedField
 
-func (a adapter) nestedTypesOf(t reflect.Type) nestedTypes {
-	if cached, ok := a.nestedTypes.Load(t); ok {
-		return cached.(nestedTypes)
+func (a adapter) nestedFieldsOf(t reflect.Type) nestedFields {
+	if cached, ok := a.nestedFields.Load(t); ok {
+		return cached.(nestedFields)
 	}
-	nested := nestedTypes{}
+	nested := nestedFields{}
 	if t.Kind() == reflect.Map {
-		nested.add(valueField, t.Elem())
+		nested.add(valueField, t.Elem(), "")
 	} else {
 		nested.addFields(t)
 		for _, wrapper := range oneofWrappersOf(t) {
 			nested.addFields(reflect.TypeOf(wrapper).Elem())
 		}
 	}
-	a.nestedTypes.Store(t, nested)
+	a.nestedFields.Store(t, nested)
 	return nested
 }
 
 // addFields reads tags such as protobuf:"bytes,3,rep".
-func (n nestedTypes) addFields(t reflect.Type) {
+func (n nestedFields) addFields(t reflect.Type) {
 	for f := range t.Fields() {
 		if parts := strings.Split(f.Tag.Get("protobuf"), ","); len(parts) > 1 {
 			number, _ := strconv.Atoi(parts[1])
-			n.add(protowire.Number(number), f.Type)
+			n.add(protowire.Number(number), f.Type, f.Tag)
 		}
 	}
 }
 
-func (n nestedTypes) add(number protowire.Number, t reflect.Type) {
+func (n nestedFields) add(number protowire.Number, t reflect.Type, tag reflect.StructTag) {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()
 	}
-	if t.Kind() == reflect.Map || protobridge.IsLegacyMessage(t) {
-		n[number] = t
+	switch {
+	case t.Kind() == reflect.Map || protobridge.IsLegacyMessage(t):
+		n[number] = nestedField{t, wireTypeOf(tag.Get("protobuf_key")), wireTypeOf(tag.Get("protobuf_val"))}
+	case t.Kind() == reflect.Struct: // A custom type may wrap a message.
+		for f := range t.Fields() {
+			if f.Anonymous && (protobridge.IsLegacyMessage(f.Type) || f.Type.Kind() == reflect.Pointer && protobridge.IsLegacyMessage(f.Type.Elem())) {
+				n.add(number, f.Type, "")
+			}
+		}
 	}
+}
+
+func wireTypeOf(tag string) protowire.Type {
+	switch name, _, _ := strings.Cut(tag, ","); name {
+	case "bytes":
+		return protowire.BytesType
+	case "fixed32":
+		return protowire.Fixed32Type
+	case "fixed64":
+		return protowire.Fixed64Type
+	}
+	return protowire.VarintType
 }
 
 // oneofWrappersOf returns a nil pointer to the struct of each case of t's oneofs.

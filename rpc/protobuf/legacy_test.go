@@ -11,9 +11,10 @@ import (
 
 // tree has the shape that gogo/protobuf generates, but keeps its encoding as it is. tests/types has real messages.
 type tree struct {
-	Children map[string]*tree      `protobuf:"bytes,1,rep"`
+	Children map[string]*tree      `protobuf:"bytes,1,rep" protobuf_key:"bytes,1,opt" protobuf_val:"bytes,2,opt"`
 	Kind     interface{ isKind() } `protobuf_oneof:"kind"`
 	Encoded  string
+	Large    [1024]byte
 }
 
 type subtree struct {
@@ -38,12 +39,13 @@ func nested(times int, innermostFirst ...protowire.Number) string {
 
 func TestLegacyMessagesAreCheckedBeforeTheyAreDecoded(t *testing.T) {
 	for encoded, want := range map[string]string{
-		nested(10, 2, 2, 1): "",
-		nested(200, 2):      "nested too deeply",
-		nested(100, 2, 1):   "nested too deeply",
-		"\x0a\x02\x10\x00":  "wrong wire type",
-		"\x0a\x02\x08\x00":  "wrong wire type",
-		"\x12\x7f":          "unexpected EOF",
+		nested(10, 2, 2, 1):                   "",
+		strings.Repeat(nested(1, 2), 100_000): "bytes of memory",
+		nested(200, 2):                        "nested too deeply",
+		nested(100, 2, 1):                     "nested too deeply",
+		"\x0a\x02\x10\x00":                    "wrong wire type",
+		"\x0a\x02\x08\x00":                    "wrong wire type",
+		"\x12\x7f":                            "unexpected EOF",
 	} {
 		var arrived tree
 		body, _ := rpc.Encode(nil, &tree{Encoded: encoded})

@@ -9,7 +9,8 @@
 // fields. JSON shows it as base64. Callers without protobuf may send the object that protojson reads, up to 160 KiB.
 //
 // A message from gogo/protobuf, or from golang/protobuf before 1.4, is sent in that format only if it could not be sent like
-// any other struct, such as for a oneof. Callers without protobuf may send its other fields, by their json tags.
+// any other struct, such as for a oneof. Callers without protobuf may send its other fields, by their json tags. If such a message has a
+// map, generate it with stable_marshaler, or a repeated rpc.IdempotencyKey may count as a different request.
 //
 // If a handler returns or wraps a status of gRPC, the caller gets an rpc.Error with its code and message. [Status] converts
 // that back, with its details. Unknown, OutOfRange and DataLoss keep their numbers, but have no names in package rpc.
@@ -60,7 +61,7 @@ func Status(err error) *status.Status {
 
 // adapter implements protobridge.Adapter.
 type adapter struct {
-	nestedTypes *sync.Map // caches nestedTypesOf
+	nestedFields *sync.Map // caches nestedFieldsOf
 }
 
 func (adapter) Append(dst []byte, message any) ([]byte, error) {
@@ -93,7 +94,7 @@ func (a adapter) Estimate(b []byte, message any) (int, error) {
 	content, isBinary := cutBinary(b)
 	switch _, isLegacy := message.(protobridge.LegacyMessage); {
 	case isLegacy && isBinary:
-		return a.estimateLegacy(content, reflect.TypeOf(message).Elem(), maxDepth)
+		return a.estimateLegacy(content, nestedField{typ: reflect.TypeOf(message).Elem()}, maxDepth)
 	case isLegacy:
 		return 0, fmt.Errorf("want the bytes of the protobuf message %T", message)
 	case isBinary:

@@ -174,16 +174,12 @@ func applyRemedies() {
 	rpc.RegisterJSON[bson.Decimal128]()
 }
 
-func TestHostileLegacyMessagesAreRejected(t *testing.T) {
+func TestDeepLegacyMessageIsRejected(t *testing.T) {
 	deep := new(gogo.Value)
 	for range 200 {
 		deep = &gogo.Value{Kind: &gogo.Value_StructValue{StructValue: &gogo.Struct{Fields: map[string]*gogo.Value{"": deep}}}}
 	}
 	if _, why := of(deep).send(); !strings.Contains(why, "nested too deeply") {
 		t.Errorf("600 levels: %.200s", why)
-	}
-	emptyHistograms, _ := rpc.Encode(nil, []byte(strings.Repeat("\x22\x00", 1<<20)))
-	if _, err := of(new(prompb.TimeSeries)).codec().Decode(emptyHistograms); err == nil || !strings.Contains(err.Error(), "bytes of memory") {
-		t.Errorf("a million empty histograms: %v", err)
 	}
 }

@@ -145,13 +145,13 @@ type heldLease struct {
 	used  atomic.Bool  // a retriable attempt has arrived
 	until atomic.Int64 // written only by the reader
 
-	mu      sync.Mutex
-	granted chan struct{} // closed when the renewal in flight is answered; nil if there is none
-	askedAt int64         // of the latest renewal
-	length  time.Duration // of the latest renewal
-	missed  time.Duration // a length that would have expired during the latest renewal's round trip, or 0
-	queued  int           // the attempts between Lease.Keep and Lease.Release
-	isKept  bool          // keepRenewed is running
+	mu         sync.Mutex
+	granted    chan struct{} // closed when the renewal in flight is answered; nil if there is none
+	askedAt    int64         // of the latest renewal
+	length     time.Duration // of the latest renewal
+	missed     time.Duration // a length that would have expired during the latest renewal's round trip, or 0
+	queued     int           // the attempts that use Lease.KeepAlive
+	isRenewing bool          // keepRenewed is running
 }
 
 // extendLease sets the startBy of a retriable attempt, and extends the lease to it. It runs on the reader.
@@ -202,7 +202,7 @@ func (c *Conn) handleGrant(clock uint64) error {
 	switch needed := time.Duration(now-l.askedAt) * 4 / 3; { // The waiting attempts need some time to start.
 	case needed > l.length:
 		l.missed = l.length
-	case needed <= l.missed, l.queued == 0:
+	case needed <= l.missed, l.queued == 0: // Queued attempts keep the longer lease until the shorter one would suffice.
 		l.missed = 0
 	}
 	close(l.granted)

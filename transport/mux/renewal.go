@@ -9,7 +9,7 @@ import (
 // rounds its refills down, so renewals that are less than two refills apart would use up all of them.
 const minRenewalGap = 2 * pingEvery
 
-// Lease is a receiver's permission to start the retriable attempts of one connection; see lease.go. It is safe for
+// Lease is the permission that a caller grants to start the retriable attempts of one connection; see lease.go. It is safe for
 // concurrent use.
 type Lease Conn
 
@@ -67,23 +67,27 @@ func (l *Lease) Await(ctx context.Context) error {
 	return nil
 }
 
-// Keep renews the lease ahead of its expiry until Release is called, so that a queued attempt can start when its turn comes.
-func (l *Lease) Keep() {
+// KeepAlive renews the lease ahead of its expiry until stop is called, so that a queued attempt can start when its turn comes.
+func (l *Lease) KeepAlive() (stop func()) {
 	held := &l.lease
 	held.mu.Lock()
 	defer held.mu.Unlock()
 	held.queued++
-	if !held.isKept {
-		held.isKept = true
+	if !held.isRenewing {
+		held.isRenewing = true
 		go l.keepRenewed()
+	}
+	return func() {
+		held.mu.Lock()
+		defer held.mu.Unlock()
+		held.queued--
 	}
 }
 
-// Release ends one Keep.
-func (l *Lease) Release() {
-	l.lease.mu.Lock()
-	defer l.lease.mu.Unlock()
-	l.lease.queued--
+// CountExpired counts an attempt that a queue has failed with ErrLeaseExpired, as AwaitStart would.
+func (l *Lease) CountExpired() {
+	l.ep.stats.add(callsLate, 1)
+	l.ep.stats.add(callsAbandoned, 1)
 }
 
 // keepRenewed renews the lease whenever half of it is left. New attempts extend it too, so a busy connection needs no renewal.
@@ -94,21 +98,21 @@ func (l *Lease) keepRenewed() {
 		length := c.leaseLength()
 		held.mu.Lock()
 		isNeeded := held.queued > 0
-		held.isKept = isNeeded
+		held.isRenewing = isNeeded
 		due := max(held.askedAt+int64(minRenewalGap), held.until.Load()-int64(max(length, held.length)/2))
 		held.mu.Unlock()
 		if !isNeeded {
 			return
 		}
-		var isDue <-chan time.Time
+		var timer <-chan time.Time
 		var granted <-chan struct{}
 		if wait := time.Duration(due - l.now()); wait > 0 {
-			isDue = time.After(wait)
+			timer = time.After(wait)
 		} else {
 			granted = c.renewLease(length)
 		}
 		select {
-		case <-isDue:
+		case <-timer:
 		case <-granted:
 		case <-c.closed:
 			return

@@ -51,19 +51,15 @@ func (c *compiler) checkWithEmbedded(t reflect.Type, outer []reflect.Type) error
 	return c.checkHiddenData(t)
 }
 
-// needsProtobuf reports whether t is a message of an older generator that release 0.4 refused, such as for a oneof. Other
-// such messages are encoded like any struct, and must keep those bytes.
+// needsProtobuf reports whether t is a message of an older generator that cannot be encoded like a struct, such as for a
+// oneof. All other such messages keep the bytes that they had in release 0.4, even if they contain one that needs protobuf.
 func (c *compiler) needsProtobuf(t reflect.Type) bool {
-	if c.asRelease04 || !protobridge.IsLegacyMessage(t) {
+	if c.asStruct != nil || !protobridge.IsLegacyMessage(t) {
 		return false
 	}
-	refused, ok := c.types.refusedBy04.Load(t)
-	if !ok {
-		old := &compiler{types: c.types, known: map[reflect.Type]*node{}, checkOnly: true, asRelease04: true}
-		_, err := old.compile(t)
-		refused, _ = c.types.refusedBy04.LoadOrStore(t, err != nil)
-	}
-	return refused == true
+	trial := &compiler{types: c.types, known: map[reflect.Type]*node{}, checkOnly: true, asStruct: t}
+	_, err := trial.compile(t)
+	return err != nil
 }
 
 // isImplemented reports whether a registered type implements an interface.

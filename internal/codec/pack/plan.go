@@ -73,11 +73,11 @@ type node struct {
 // opIncomplete or opCustom. Their other fields are not valid yet. Other nodes may point to them but
 // must not copy them.
 type compiler struct {
-	types       *Types
-	known       map[reflect.Type]*node
-	done        []reflect.Type // the types in known whose nodes are complete, in order of completion
-	checkOnly   bool           // the plans are discarded, so their types can still be registered
-	asRelease04 bool           // see needsProtobuf
+	types     *Types
+	known     map[reflect.Type]*node
+	done      []reflect.Type // the types in known whose nodes are complete, in order of completion
+	checkOnly bool           // the plans are discarded, so their types can still be registered
+	asStruct  reflect.Type   // the message that needsProtobuf tries; otherwise nil
 }
 
 // maxPointerChain limits consecutive pointer types, to detect a type that points to itself.
@@ -119,6 +119,9 @@ func (c *compiler) rollback(from int) {
 // choose plans t by its custom marshalling if it has any, and otherwise by its kind. n is the
 // placeholder node of t.
 func (c *compiler) choose(t reflect.Type, n *node) (*node, error) {
+	if c.asStruct != nil && t != c.asStruct && protobridge.IsLegacyMessage(t) { // It gets a trial of its own.
+		return &node{op: opCustom, typ: t}, nil
+	}
 	custom := c.customCodecOf(t)
 	if err := c.checkLoss(t, custom); err != nil {
 		return nil, err

@@ -13,65 +13,62 @@ import (
 // of Kubernetes does with MarshalJSON. But such fields may also be a mere cache, and reflection does not tell. So this file
 // looks for a proof: a value that the type's own decoder returns, and whose own encoding changes without those fields.
 
-// foreignEncoding is a pair of methods, bound to one value.
-type foreignEncoding struct {
+// ownEncoding is a pair of methods, bound to one value.
+type ownEncoding struct {
 	name   string // of the encoder
 	encode func() ([]byte, error)
 	decode func([]byte) error
 }
 
-// foreignEncodingOf returns the encoding of an addressable value, or nil.
-func foreignEncodingOf(v reflect.Value) *foreignEncoding {
+// ownEncodingOf returns the encoding of an addressable value, or nil.
+func ownEncodingOf(v reflect.Value) *ownEncoding {
 	switch m := v.Addr().Interface().(type) {
 	case interface {
 		MarshalJSON() ([]byte, error)
 		UnmarshalJSON([]byte) error
 	}:
-		return &foreignEncoding{"MarshalJSON", m.MarshalJSON, m.UnmarshalJSON}
+		return &ownEncoding{"MarshalJSON", m.MarshalJSON, m.UnmarshalJSON}
 	case interface {
 		GobEncode() ([]byte, error)
 		GobDecode([]byte) error
 	}:
-		return &foreignEncoding{"GobEncode", m.GobEncode, m.GobDecode}
+		return &ownEncoding{"GobEncode", m.GobEncode, m.GobDecode}
 	case interface {
 		MarshalCBOR() ([]byte, error)
 		UnmarshalCBOR([]byte) error
 	}:
-		return &foreignEncoding{"MarshalCBOR", m.MarshalCBOR, m.UnmarshalCBOR}
+		return &ownEncoding{"MarshalCBOR", m.MarshalCBOR, m.UnmarshalCBOR}
 	case interface {
 		Marshal() ([]byte, error)
 		Unmarshal([]byte) error
 	}:
-		return &foreignEncoding{"Marshal", m.Marshal, m.Unmarshal}
+		return &ownEncoding{"Marshal", m.Marshal, m.Unmarshal}
 	}
 	return nil
 }
 
-// checkHiddenData refuses a struct if there is such a proof.
+// checkHiddenData refuses a struct if a sample loses data without its hidden fields.
 func (c *compiler) checkHiddenData(t reflect.Type) error {
-	if c.asRelease04 {
+	if c.asStruct != nil {
 		return nil
 	}
 	hidden := c.hiddenFields(t, nil)
 	if len(hidden) == 0 {
 		return nil
 	}
-	own := foreignEncodingOf(reflect.New(t).Elem())
-	if own == nil {
+	own := ownEncodingOf(reflect.New(t).Elem())
+	if own == nil || isActive(t) {
 		return nil
 	}
-	for _, sample := range samplesOf(t, hidden) {
-		if !c.losesData(sample, hidden) {
-			continue
-		}
-		remedy := fmt.Sprintf("pass functions that use %s to msgpack.Register, and call rpc.RegisterType[%v]()", own.name, t)
-		if own.name == "MarshalJSON" {
-			remedy = fmt.Sprintf("call rpc.RegisterJSON[%v]()", t)
-		}
-		return fmt.Errorf("%v has data that only its %s encodes, so that data would be lost; %s before you declare this "+
-			"(for a package variable, in the init function of a package that you import)", t, own.name, remedy)
+	if !slices.ContainsFunc(samplesOf(t, hidden), func(sample reflect.Value) bool { return c.losesData(sample, hidden) }) {
+		return nil
 	}
-	return nil
+	remedy := fmt.Sprintf("pass functions that use %s to msgpack.Register, and call rpc.RegisterType[%v]()", own.name, t)
+	if own.name == "MarshalJSON" {
+		remedy = fmt.Sprintf("call rpc.RegisterJSON[%v]()", t)
+	}
+	return fmt.Errorf("%v (from %s) has data that only its %s encodes, so that data would be lost; %s before you declare this "+
+		"(for a package variable, in the init function of a package that you import)", t, t.PkgPath(), own.name, remedy)
 }
 
 // hiddenFields returns the index paths of the fields that are not encoded, in t and in the plain structs that it contains.
@@ -80,10 +77,10 @@ func (c *compiler) hiddenFields(t reflect.Type, path []int) (hidden [][]int) {
 	for f := range t.Fields() {
 		index := slices.Concat(path, f.Index)
 		switch _, skip, _ := c.tag(f); {
-		case f.Tag.Get(c.types.cfg.Tag) == "-", strings.HasPrefix(f.Name, "XXX_"), f.Type.Size() == 0, isSynchronization(f.Type):
+		case f.Tag.Get(c.types.cfg.Tag) == "-", strings.HasPrefix(f.Name, "XXX_"), f.Type.Size() == 0, isHandle(f.Type):
 		case skip, !f.IsExported() && !(f.Anonymous && indirect(f.Type).Kind() == reflect.Struct):
 			hidden = append(hidden, index)
-		case f.Type.Kind() == reflect.Struct && !c.encodesItself(f.Type) && foreignEncodingOf(reflect.New(f.Type).Elem()) == nil:
+		case f.Type.Kind() == reflect.Struct && !c.encodesItself(f.Type) && ownEncodingOf(reflect.New(f.Type).Elem()) == nil:
 			hidden = append(hidden, c.hiddenFields(f.Type, index)...)
 		}
 	}
@@ -97,10 +94,23 @@ func indirect(t reflect.Type) reflect.Type {
 	return t
 }
 
-// isSynchronization reports whether arbitrary contents of t could block or crash the process.
-func isSynchronization(t reflect.Type) bool {
-	return slices.Contains([]string{"sync", "sync/atomic", "reflect", "unique", "weak"}, indirect(t).PkgPath())
+// isHandle reports whether arbitrary contents of t could block or crash the process.
+func isHandle(t reflect.Type) bool {
+	return slices.Contains([]string{"sync", "os", "reflect", "unique", "weak"}, indirect(t).PkgPath())
 }
+
+// isActive reports whether a struct has a channel, on which the methods of a sample could wait for ever.
+func isActive(t reflect.Type) bool {
+	for f := range t.Fields() {
+		if f.Type.Kind() == reflect.Chan {
+			return true
+		}
+	}
+	return false
+}
+
+// maxSampleBytes limits each allocation of a sample. A pointer to a huge array may stand for a mapped file.
+const maxSampleBytes = 4 << 10
 
 // samplesOf returns a value with all fields set, and one for each hidden field alone. Some may be invalid.
 func samplesOf(t reflect.Type, hidden [][]int) (samples []reflect.Value) {
@@ -128,7 +138,8 @@ func setToOne(v reflect.Value, depth int) {
 		return elem
 	}
 	switch kind := t.Kind(); {
-	case depth < 0 || isSynchronization(t) || kind == reflect.Uintptr:
+	case depth < 0 || isHandle(t) || kind == reflect.Uintptr || kind == reflect.Struct && isActive(t):
+	case (kind == reflect.Pointer || kind == reflect.Slice || kind == reflect.Map) && t.Elem().Size() > maxSampleBytes:
 	case t == reflect.TypeFor[time.Time]():
 		v.Set(reflect.ValueOf(time.Unix(1e9, 0).UTC()))
 	case v.CanInt() || v.CanUint() || v.CanFloat():
@@ -153,12 +164,12 @@ func setToOne(v reflect.Value, depth int) {
 	}
 }
 
-// losesData reports whether a sample leads to the proof.
+// losesData reports whether zeroing the hidden fields changes a decoded sample's own encoding.
 func (c *compiler) losesData(sample reflect.Value, hidden [][]int) (loses bool) {
 	defer func() { _ = recover() }() // The sample is invalid, or the value is unusable without its hidden fields.
-	text, err := foreignEncodingOf(sample).encode()
+	text, err := ownEncodingOf(sample).encode()
 	v := reflect.New(sample.Type()).Elem()
-	own := foreignEncodingOf(v)
+	own := ownEncodingOf(v)
 	if err != nil || own.decode(text) != nil {
 		return false
 	}
@@ -178,10 +189,10 @@ func (c *compiler) losesData(sample reflect.Value, hidden [][]int) (loses bool) 
 	return err != nil || !bytes.Equal(whole, rest)
 }
 
-// sortedBytes returns what is equal for two encodings that differ only in the order of a map.
-func (f *foreignEncoding) sortedBytes() ([]byte, error) {
+// sortedBytes returns what is equal for two encodings that differ only in spaces, quotes or the order of a map.
+func (f *ownEncoding) sortedBytes() ([]byte, error) {
 	b, err := f.encode()
-	return slices.Sorted(slices.Values(b)), err
+	return slices.DeleteFunc(slices.Sorted(slices.Values(b)), func(c byte) bool { return c == ' ' || c == '"' }), err
 }
 
 // registeredBytes returns nil unless v's type is registered. A registration without functions loses the same fields.

@@ -47,8 +47,6 @@ type Types struct {
 	registered sync.Map
 	// checked has the types that have passed Check.
 	checked sync.Map
-	// refusedBy04 caches compiler.needsProtobuf.
-	refusedBy04 sync.Map
 }
 
 func New(cfg Config) *Types { return &Types{cfg: cfg} }

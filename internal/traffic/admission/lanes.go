@@ -28,7 +28,7 @@ const backgroundTurn = 8
 
 // Waiter is work that has asked a Queue for a slot.
 //
-// Invariant: ready is closed exactly if it is in neither a flow nor a lapse. It then has a slot, unless err is set.
+// Invariant: ready is closed exactly if it is neither in a flow nor parked. It then has a slot, unless err is set.
 type Waiter struct {
 	queue   *Queue
 	work    Work
@@ -43,15 +43,15 @@ type Waiter struct {
 	expiry  *time.Timer   // rejects it when it is too late to start; nil without a deadline
 	startBy time.Duration // when that is
 	flow    *flow
-	lapse   *lapse
-	place   *list.Element // in the waiters of flow or lapse
+	parked  *parkedWaiters
+	place   *list.Element // in the waiters of flow or parked
 	rank    uint64        // orders the waiters of a flow
 }
 
 // Ready returns a channel that is closed when the wait is over. Call either Result then, or Cancel.
 func (w *Waiter) Ready() <-chan struct{} { return w.ready }
 
-// Result returns the slot, or a *Rejection.
+// Result returns the slot, a *Rejection, or the error of Lease.Await.
 func (w *Waiter) Result() (Slot, error) { return w.slot, w.err }
 
 // Cancel leaves the queue, or frees the slot if it has just arrived.
@@ -96,7 +96,7 @@ func (l *lanes) find(work Work) *flow {
 	return nil
 }
 
-// push inserts w by its rank. earlier, which may be nil, is a waiter of a lower rank that shortens the search.
+// push inserts w by its rank. earlier, which may be nil, is a waiter from which to start the search.
 func (l *lanes) push(w, earlier *Waiter) {
 	if w.flow = l.find(w.work); w.flow == nil {
 		w.flow = &flow{name: w.work.Flow}
@@ -108,7 +108,7 @@ func (l *lanes) push(w, earlier *Waiter) {
 		return
 	}
 	next := waiters.Front()
-	if earlier != nil && earlier.flow == w.flow {
+	if earlier != nil && earlier.flow == w.flow && earlier.rank <= w.rank {
 		next = earlier.place
 	}
 	for next.Value.(*Waiter).rank <= w.rank {
@@ -167,7 +167,7 @@ func (l *lanes) tails() (all []*Waiter) {
 
 // ahead returns about how many of the current waiters would get a slot before new work.
 func (l *lanes) ahead(work Work) int {
-	if work.HadTurn {
+	if work.Requeued {
 		return 0
 	}
 	own := 0

@@ -47,7 +47,7 @@ func TestPassedWaiterKeepsItsPlace(t *testing.T) {
 		}
 		lease.renewal <- nil
 		synctest.Wait()
-		serve(q.Enqueue(Work{HadTurn: true}))
+		serve(q.Enqueue(Work{Requeued: true}))
 		serve(first)
 		serve(third)
 		serve(fourth)

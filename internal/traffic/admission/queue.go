@@ -42,8 +42,8 @@ type Work struct {
 	Timeout time.Duration
 	// Lease, if not nil, must be valid when waiting work gets its slot. TryAcquire does not check it.
 	Lease Lease
-	// HadTurn puts the work at the front of its flow, because it has given a slot back without running.
-	HadTurn bool
+	// Requeued puts the work at the front of its flow, because it has given a slot back without running.
+	Requeued bool
 }
 
 // Queue hands out a limited number of slots. Work that finds none waits, unless it would then miss its deadline.
@@ -68,7 +68,7 @@ type Queue struct {
 	policy    policy
 	cohorts   map[time.Duration]*cohort // by leaksAt
 	lanes     lanes
-	lapses    map[Lease]*lapse
+	parked    map[Lease]*parkedWaiters
 	arrivals  uint64 // of waiters, so far
 	bytes     int    // of the waiters
 	pace      pace
@@ -91,7 +91,7 @@ func NewBackgroundQueue(memory Memory, maxSlots int) *Queue {
 func NewWindow() *Queue { return newQueue(newStartWindow(), nil) }
 
 func newQueue(p policy, memory Memory) *Queue {
-	q := &Queue{created: time.Now(), memory: memory, policy: p, cohorts: map[time.Duration]*cohort{}, lapses: map[Lease]*lapse{}}
+	q := &Queue{created: time.Now(), memory: memory, policy: p, cohorts: map[time.Duration]*cohort{}, parked: map[Lease]*parkedWaiters{}}
 	q.limit.Store(int64(p.limit(pressure{})))
 	return q
 }
@@ -242,7 +242,7 @@ func (q *Queue) Enqueue(work Work) *Waiter {
 			q.removeLocked(w, q.rejectionLocked("no slot became free within %v", maxWait.Round(time.Millisecond)))
 		})
 	}
-	if q.arrivals++; !work.HadTurn {
+	if q.arrivals++; !work.Requeued {
 		w.rank = q.arrivals
 	}
 	q.pushLocked(w, nil, w.arrived)
@@ -259,10 +259,10 @@ func (q *Queue) pushLocked(w, earlier *Waiter, now time.Duration) {
 	}
 }
 
-// unlinkLocked takes w out of the lanes or its lapse, and reports whether it was in either.
+// unlinkLocked takes w out of the lanes or its parkedWaiters, and reports whether it was in either.
 func (q *Queue) unlinkLocked(w *Waiter) bool {
 	if !q.lanes.remove(w) {
-		return q.leaveLapseLocked(w)
+		return q.removeParkedLocked(w)
 	}
 	if q.waiting.Add(-1) == 0 {
 		q.ticker.Stop()
@@ -300,7 +300,7 @@ func (q *Queue) dispatchLocked(now time.Duration) {
 	for q.waiting.Load() > 0 {
 		w := q.lanes.next()
 		if w.hasLapsed() {
-			q.passLocked(w)
+			q.parkLocked(w)
 			continue
 		}
 		if !q.grantLocked(w, now) {

@@ -244,10 +244,10 @@ func (d *Damper) HoldDown(wait time.Duration, now time.Time) bool {
 	return true
 }
 
-// Cancel reverts HoldDown, so the next request is no duplicate.
-func (d *Damper) Cancel() { d.until.Store(0) }
+// Reject resets Until if it is still until, so that the next request is no duplicate.
+func (d *Damper) Reject(until time.Time) { d.until.CompareAndSwap(until.UnixNano(), 0) }
 
-// Until returns when this node's hold-down expires, or the zero time if it never had one.
+// Until returns when this node's hold-down expires, or the zero time if it has none.
 func (d *Damper) Until() time.Time {
 	if at := d.until.Load(); at != 0 {
 		return time.Unix(0, at)

@@ -84,7 +84,7 @@ func (t *Tracker) Of(id uint64) *Service {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.services[id] == nil {
-		t.services[id] = &Service{tracker: t, id: id, served: map[uint32]string{}}
+		t.services[id] = &Service{tracker: t, id: id, served: map[uint32]string{}, changedAt: time.Now()}
 	}
 	return t.services[id]
 }

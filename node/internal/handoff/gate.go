@@ -17,7 +17,7 @@ type Gate struct {
 
 	mu      sync.Mutex
 	waiting map[uint32]chan struct{} // closed when the partition opens
-	streams map[uint32]map[*func()]struct{}
+	onClose map[uint32]map[*func()]struct{}
 	tasks   map[uint32]int // see Set.RunTask
 }
 
@@ -29,7 +29,7 @@ const (
 func newGate(partitions uint32, onEmpty func(uint32)) *Gate {
 	return &Gate{
 		states: make([]atomic.Uint32, partitions), onEmpty: onEmpty,
-		waiting: map[uint32]chan struct{}{}, streams: map[uint32]map[*func()]struct{}{}, tasks: map[uint32]int{},
+		waiting: map[uint32]chan struct{}{}, onClose: map[uint32]map[*func()]struct{}{}, tasks: map[uint32]int{},
 	}
 }
 
@@ -56,8 +56,8 @@ func (g *Gate) Enter(partition uint32) (Permit, <-chan struct{}) {
 	return Permit{}, g.waiting[partition]
 }
 
-// EnterNested admits a call unless the partition is sealed. It is for calls made by a handler that
-// holds a permit, because the partition may be waiting for that handler.
+// EnterNested admits a call unless the partition is sealed. It is for calls that may come from a handler or
+// task with a permit, because the partition may be waiting for that permit.
 func (g *Gate) EnterNested(partition uint32) (Permit, bool) {
 	return g.tryEnter(partition, flagUnsealed)
 }
@@ -85,7 +85,7 @@ func (p Permit) Release() {
 }
 
 // OnClose runs f on a new goroutine when the partition is no longer open, unless stop is called
-// first. Streams use it, because they would keep the partition from being sealed.
+// first. Streams and tasks use it, because they would keep the partition from being sealed.
 func (p Permit) OnClose(f func()) (stop func()) {
 	g := p.gate
 	if g == nil {
@@ -97,14 +97,14 @@ func (p Permit) OnClose(f func()) (stop func()) {
 		go f()
 		return func() {}
 	}
-	if g.streams[p.partition] == nil {
-		g.streams[p.partition] = map[*func()]struct{}{}
+	if g.onClose[p.partition] == nil {
+		g.onClose[p.partition] = map[*func()]struct{}{}
 	}
-	g.streams[p.partition][&f] = struct{}{}
+	g.onClose[p.partition][&f] = struct{}{}
 	return func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		delete(g.streams[p.partition], &f)
+		delete(g.onClose[p.partition], &f)
 	}
 }
 
@@ -122,10 +122,10 @@ func (g *Gate) close(partition uint32) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.states[partition].And(^uint32(flagOpen))
-	for f := range g.streams[partition] {
+	for f := range g.onClose[partition] {
 		go (*f)()
 	}
-	delete(g.streams, partition)
+	delete(g.onClose, partition)
 }
 
 // trySeal seals a closing partition that has no calls in flight.

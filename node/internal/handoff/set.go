@@ -16,7 +16,7 @@ import (
 // Set holds the drivers of a node, by wire.ServiceID. The zero value is empty. Reads take no lock.
 type Set struct {
 	drivers atomic.Pointer[map[uint64]*Driver]
-	tasks   sync.Map // the *context.CancelFunc of each RunTask → its service
+	cancels sync.Map // the *context.CancelFunc of each RunTask → its service
 }
 
 func (s *Set) all() map[uint64]*Driver {
@@ -31,7 +31,7 @@ func (s *Set) Add(d *Driver) {
 	all := map[uint64]*Driver{wire.ServiceID(d.cfg.Service): d}
 	maps.Copy(all, s.all())
 	s.drivers.Store(&all)
-	for cancel, service := range s.tasks.Range {
+	for cancel, service := range s.cancels.Range {
 		if service == wire.ServiceID(d.cfg.Service) {
 			(*cancel.(*context.CancelFunc))()
 		}

@@ -10,8 +10,8 @@ import "context"
 func (s *Set) RunTask(ctx context.Context, service uint64, partition uint32, task func(context.Context)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	s.tasks.Store(&cancel, service) // before the lookup, so that Add cannot come in between
-	defer s.tasks.Delete(&cancel)
+	s.cancels.Store(&cancel, service) // before the lookup, so that Add cannot come in between
+	defer s.cancels.Delete(&cancel)
 	d := s.Of(service)
 	if d == nil {
 		task(ctx)

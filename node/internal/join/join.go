@@ -59,10 +59,9 @@ func (j *Joiner) joinOnce(ctx context.Context) error {
 	if err := j.router.Verifier.Await(ctx, cluster); err != nil {
 		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
 	}
-	if j.confirmHoldDown(ctx, cluster) {
-		if err := j.waitHoldDown(ctx, cluster); err != nil {
-			return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
-		}
+	j.confirmHoldDown(ctx, cluster)
+	if err := j.waitHoldDown(ctx); err != nil {
+		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
 	}
 	if err := j.events.BeforeServing(ctx); err != nil {
 		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)

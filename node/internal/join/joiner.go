@@ -38,7 +38,8 @@ type Joiner struct {
 	router    *routing.Router
 	announcer *announce.Announcer
 	caller    rpc.Caller
-	waived    atomic.Int64 // the DampedUntil of the last waived hold-down, in Unix nanoseconds
+	requested atomic.Int64 // the end of the latest hold-down that confirmHoldDown has seen, in Unix nanoseconds
+	heldUntil atomic.Int64 // the same for the confirmed one; 0 once it is waived
 
 	// Start sets these. Read them only after the router has a Cluster.
 	hasSeeds   bool
@@ -111,7 +112,7 @@ func (j *Joiner) WhyWaiting(v *routing.View) string {
 	if !cluster.Joined() {
 		return j.whyNotJoined(cluster)
 	}
-	if left := j.holdDownLeft(v, cluster); left > 0 {
+	if left := j.holdDownLeft(v); left > 0 {
 		return fmt.Sprintf("it is flapping and is held down for another %v", left.Round(time.Second))
 	}
 	return ""

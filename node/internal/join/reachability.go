@@ -18,11 +18,12 @@ import (
 var Reach = rpc.NewMethod[ReachRequest, ReachReply]("mesh.Reach", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 
 type (
-	// ReachRequest identifies the caller and the address to test.
+	// ReachRequest identifies the caller and the address to test. Without Addr and Yours, it only asks for the
+	// caller's remaining hold-down.
 	ReachRequest struct {
 		Node string `json:"node"` // name of the caller; Boot is its boot id
 		Boot uint64 `json:"boot"`
-		Addr string `json:"addr"` // "ip:port", for TCP and UDP; empty: only report Yours, or without that, get the hold-down
+		Addr string `json:"addr"` // "ip:port", for TCP and UDP; empty: only report Yours
 		// Yours is the callee's advertised address if the caller could not reach it there, and
 		// empty otherwise.
 		Yours string `json:"yours,omitempty"`

@@ -164,9 +164,9 @@ func (v *View) HasOtherServer(service string) bool {
 	})
 }
 
-// MayWithhold reports whether at least two thirds of a service's live servers would serve it without this node. A joining
+// HasEnoughOtherServers reports whether at least two thirds of a service's live servers would serve it without this node. A joining
 // member counts as a server of every service, because it has not announced its own yet.
-func (v *View) MayWithhold(service string) bool {
+func (v *View) HasEnoughOtherServers(service string) bool {
 	serving, live := 0, 1
 	for _, m := range v.Members.Members {
 		has, can := m.Services.Has(wire.ServiceID(service))

@@ -36,8 +36,8 @@ func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, re
 	if in != nil && in.Lease() != nil {
 		work.Lease = in.Lease()
 	}
-	for ; ; work.HadTurn = true {
-		if reply, err := s.tryInSlots(ctx, in, h, req, work); err != errLapsed {
+	for ; ; work.Requeued = true {
+		if reply, err := s.tryInSlots(ctx, in, h, req, work); err != errRequeue {
 			return reply, err
 		}
 		if err := in.AwaitStart(ctx); err != nil {
@@ -46,14 +46,14 @@ func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, re
 	}
 }
 
-// errLapsed means that a call has given its slots back, because its lease had lapsed by the time that it had them all.
-var errLapsed = errors.New("the lease has lapsed")
+// errRequeue means that a call has given its slots back, because its lease had lapsed by the time that it had them all.
+var errRequeue = errors.New("the lease has lapsed")
 
 func refuseLate(ctx *callContext, cause error) error {
 	return dispatch.Refuse(ctx, rpc.Errorf(rpc.Unavailable, "%v", cause))
 }
 
-// tryInSlots waits for the slots, and runs the handler or returns errLapsed.
+// tryInSlots waits for the slots, and runs the handler or returns errRequeue.
 func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req any, work admission.Work) (_ any, err error) {
 	state := rpcstate.OfInfo(&ctx.Info)
 	var bounded bool
@@ -72,7 +72,7 @@ func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req 
 		if bounded { // The unused wait is not available for running.
 			work.Deadline = work.Deadline.Add(min(slot.Waited()-admission.BackgroundWait, 0))
 		}
-		work.Lease = nil // If the next queue passed the call, it would keep this slot.
+		work.Lease = nil // The next queue must not park a call that holds this slot.
 	}
 	if h.limits != nil && !h.limits.Exempts(work.Lane) {
 		slot, rejected := s.awaitSlot(ctx, in, h, h.limits.Handlers, work)
@@ -82,7 +82,7 @@ func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req 
 		defer releaseSlot(slot, state, state.Waited, &err)
 	}
 	if in != nil && !in.MayStart(ctx) {
-		return nil, errLapsed
+		return nil, errRequeue
 	}
 	if bounded && state.Origin == wire.Background {
 		ctx.call.Shorten(work.Deadline)
@@ -92,7 +92,7 @@ func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req 
 
 // releaseSlot frees a slot that the call has got after it had waited for waitedBefore in all.
 func releaseSlot(slot admission.Slot, state *rpcstate.InfoState, waitedBefore time.Duration, result *error) {
-	if state.Shed || state.Refused() || *result == errLapsed {
+	if state.Shed || state.Refused() || *result == errRequeue {
 		slot.Abandon()
 	} else {
 		slot.Release(state.Waited-waitedBefore, *result)
@@ -120,6 +120,9 @@ func (s *Server) awaitSlot(ctx *callContext, in *mux.Incoming, h *handler, queue
 	info := &ctx.Info
 	defer func(began time.Time) {
 		inbound.Of(info).AddWaited(time.Since(began))
+		if err == mux.ErrLeaseExpired {
+			in.Lease().CountExpired()
+		}
 		err = s.waitError(ctx, err)
 	}(time.Now())
 
@@ -128,8 +131,7 @@ func (s *Server) awaitSlot(ctx *callContext, in *mux.Incoming, h *handler, queue
 	// A handoff waits for the caller of a call that EnterNested has admitted, so the new owner cannot serve that call.
 	holdsUpMove := in == nil && s.cfg.Handoffs.Of(h.Spec.ServiceID()) != nil && !owns(s.router.View())
 	if in != nil && in.Lease() != nil {
-		in.Lease().Keep()
-		defer in.Lease().Release()
+		defer in.Lease().KeepAlive()()
 	}
 	waiter := queue.Enqueue(work)
 	for {

@@ -25,7 +25,7 @@ const PoolService = "pool"
 type Write struct {
 	Key   string
 	Value int
-	Work  time.Duration // for the handler, which ignores its context
+	Work  time.Duration // how long a handler of the registers or the replicas takes
 }
 
 // Set is a configuration.

@@ -71,7 +71,7 @@ func callOptions() []option {
 			s.addDestination(func(key, _ string) rpc.CallOption { return rpc.Owners(key, n) })
 		}, 2, 3),
 		flag("rpc.Peer", seldom, func(s *Set) { s.addDestination(func(_, peer string) rpc.CallOption { return rpc.Peer(peer) }) }),
-		oneOf("rpc.Quorum", often, func(s *Set, n int) { s.addToCall(rpc.Quorum(n)) }, 1), // The service replica always has one of 2.
+		oneOf("rpc.Quorum", often, func(s *Set, n int) { s.addToCall(rpc.Quorum(n)) }, 1), // The replica service already covers Quorum(2).
 		flag("rpc.OwnerOnly", sometimes, func(s *Set) { s.addToCall(rpc.OwnerOnly()) }),
 		oneOf("rpc.Timeout", sometimes, func(s *Set, d time.Duration) { s.addToCall(rpc.Timeout(d)) }, 3*time.Second, 6*time.Second),
 		oneOf("rpc.CallPriority", sometimes, func(s *Set, p rpc.Priority) { s.addToCall(rpc.CallPriority(p)) }, rpc.Critical, rpc.Sheddable),

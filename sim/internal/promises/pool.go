@@ -96,6 +96,7 @@ func (w *Workload) CheckRecovery(ctx context.Context) {
 	}
 	pause.For(ctx, recoveryTime)
 	if after := w.pool.measure(ctx); ctx.Err() == nil {
+		w.cfg.Check(invRecovery, len(after.latencies) >= len(before.latencies)/4, "%d calls have ended, and %d did before", len(after.latencies), len(before.latencies))
 		w.cfg.Check(invRecovery, after.failure == nil, "calls still fail: %v", after.failure)
 		w.cfg.Check(invRecovery, after.median() <= 2*before.median()+recoverySlack, "the median latency was %v, and stays at %v", before.median(), after.median())
 	}

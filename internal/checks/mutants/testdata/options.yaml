@@ -10,10 +10,7 @@
       old: 'work.Lease = in.Lease()'
       new: 'work.Lease = nil'
     - file: node/internal/server/slots.go
-      old: 'in.Lease().Keep()'
-      new: ''
-    - file: node/internal/server/slots.go
-      old: 'defer in.Lease().Release()'
+      old: 'defer in.Lease().KeepAlive()()'
       new: ''
     - file: node/internal/server/slots.go
       old: '!in.MayStart(ctx)'
@@ -113,8 +110,8 @@
   reports: has lost its keys
   edits: &any-member-may-damp
     - file: node/internal/join/holddown.go
-      old: '2*votes < len(j.router.View().Members.Members)'
-      new: 'votes < 0'
+      old: '2*votes >= len(j.router.View().Members.Members)'
+      new: 'votes >= 0'
 
 - name: any-member-may-damp-by-search
   why: As above.
