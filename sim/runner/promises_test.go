@@ -1,14 +1,19 @@
 package runner
 
 import (
+	"runtime"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/sim/scenario"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 // The mutants in promises.yaml and options.yaml rely on this search, from its first seed on.
 func TestMeshKeepsItsPromises(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // as in the workers of sim fuzz, because it is faster
 	for seed := range testkit.Size[uint64](2, 100) {
 		result, err := Run(scenario.RandomMesh(seed+1), Options{StopOnViolation: true})
 		if err != nil {
@@ -16,6 +21,24 @@ func TestMeshKeepsItsPromises(t *testing.T) {
 		}
 		for _, v := range result.Broken {
 			t.Fatalf("seed %d broke %s: %s", result.Seed, v.Invariant, v.Detail)
+		}
+	}
+}
+
+// Each node first joins one other, so four can form two pairs.
+func TestDistantNodesThatStartTogetherFormOneCluster(t *testing.T) {
+	for seed := range uint64(40) {
+		result, err := Run(&scenario.Scenario{
+			Name: "start", Seed: seed + 1, Nodes: 4, Profile: membership.Local, Partitions: 16, Join: scenario.JoinName, Duration: 1,
+			Link: scenario.Link{Latency: simnet.Constant(15 * time.Millisecond)},
+		}, Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, tables := range result.Series.Tables {
+			if tables > 1 && result.Series.SeenMax[i] < 4 {
+				t.Fatalf("seed %d: two clusters serve after %v s", result.Seed, result.Series.T[i])
+			}
 		}
 	}
 }

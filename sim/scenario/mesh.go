@@ -33,9 +33,10 @@ func RandomMesh(seed uint64) *Scenario {
 		g.unit *= 3
 	}
 	g.configure()
+	kinds := g.rnd.Perm(passingKinds)[:oneOf(g.rnd, 1, 2, passingKinds)] // Most faults suspend promises, and so hide the bugs that others show.
 	at := g.between(2, 4)
 	for i := range 2 + g.rnd.IntN(4) {
-		f := g.passingFault()
+		f := g.passingFault(oneOf(g.rnd, kinds...))
 		if isCallersTurn := g.rnd.IntN(2+4*i) == 0; isCallersTurn && g.Workload.Clients > 0 { // Mostly first, before other faults can explain a failure.
 			f = g.callerFault()
 		}
@@ -64,8 +65,9 @@ func (g meshGenerator) configure() {
 		g.Link.Latency = simnet.Constant(time.Duration(roundTrip / 2))
 	}
 	g.Services = map[string]Nodes{options.PoolService: g.someNodes(oneOf(g.rnd, 1, 2, 3))}
+	sizes := oneOf(g.rnd, []int{g.Nodes}, []int{1, 2, 3, g.Nodes})
 	for _, service := range meshServices() {
-		g.Services[service] = g.someNodes(oneOf(g.rnd, 1, 2, 3, g.Nodes, g.Nodes))
+		g.Services[service] = g.someNodes(oneOf(g.rnd, sizes...))
 	}
 }
 
@@ -92,14 +94,17 @@ func (g meshGenerator) someNodes(count int) (nodes Nodes) {
 	return nodes
 }
 
+// passingKinds is the number of cases of passingFault. Those that share a fault make it more likely.
+const passingKinds = 15
+
 // passingFault returns a fault without its time.
-func (g meshGenerator) passingFault() Fault {
+func (g meshGenerator) passingFault(kind int) Fault {
 	pair := g.someNodes(2)
 	one := pair[:1]
 	briefly := logUniform(g.rnd, 200*time.Millisecond, 600*time.Millisecond)
 	times := 2 + g.rnd.IntN(6)
 	every := logUniform(g.rnd, 2*time.Second, 4*time.Second)
-	switch g.rnd.IntN(14) {
+	switch kind {
 	case 0:
 		return Fault{Do: "cut", Nodes: one, To: pair[1:], OneWay: true, For: briefly, Times: times, Every: every}
 	case 1, 2:
@@ -115,9 +120,9 @@ func (g meshGenerator) passingFault() Fault {
 		return Fault{Do: "crash", Nodes: one, For: g.between(0.2, 1.5), Times: times, Every: g.between(2, 3)}
 	case 7:
 		return Fault{Do: "partition", Nodes: g.someNodes(1 + g.rnd.IntN(g.Nodes/2)), For: g.between(1, 6)}
-	case 11: // a zone that is cut off again and again, for about as long as its detection takes
-		length := g.between(2, 4)
-		return Fault{Do: "partition", Nodes: g.someNodes(max(g.Nodes/3, 1)), For: length, Times: times, Every: length + g.between(3, 6)}
+	case 11, 14: // a zone that is cut off again and again, for about as long as its detection takes
+		length := g.between(1.5, 3.5)
+		return Fault{Do: "partition", Nodes: g.someNodes(max(g.Nodes/3, 1)), For: length, Times: 2 + times, Every: length + g.between(2, 4)}
 	case 12, 13: // a deploy, whose leaves may overlap
 		return Fault{Do: "stop", Nodes: g.someNodes(min(3, g.Nodes-1)), For: g.between(0.5, 2), Each: g.between(0.3, 3)}
 	case 8:

@@ -119,9 +119,10 @@ func (d *search) backoff(err error) time.Duration {
 // the next step.
 func (d *search) findCluster(ctx context.Context) time.Duration {
 	c := d.c
+	began := time.Now()
 	err := d.round(ctx)
 	if err == nil {
-		d.succeed(ctx)
+		d.succeed(ctx, time.Since(began))
 		return d.healInterval()
 	}
 	if ctx.Err() != nil {
@@ -132,7 +133,7 @@ func (d *search) findCluster(ctx context.Context) time.Duration {
 	switch {
 	case reason != "":
 		d.bootstrap(reason)
-		d.succeed(ctx)
+		d.succeed(ctx, 0)
 		return d.healInterval()
 	case listen > 0:
 		return listen
@@ -154,10 +155,11 @@ func (d *search) findCluster(ctx context.Context) time.Duration {
 	return d.backoff(err)
 }
 
-// succeed completes the search after this node has joined or bootstrapped a cluster.
-func (d *search) succeed(ctx context.Context) {
+// succeed completes the search after this node has joined or bootstrapped a cluster. took is how long the join took.
+func (d *search) succeed(ctx context.Context, took time.Duration) {
 	d.found = time.Now()
-	d.joinRemaining(ctx)
+	// A join takes over ten round trips, which is longer than a probe on a slow network.
+	d.joinRemaining(ctx, d.c.tune.ProbeTimeout+2*min(took, d.c.tune.ContactTimeout))
 	if !d.bootstrapped {
 		d.listenForCluster(ctx)
 	}
@@ -166,9 +168,8 @@ func (d *search) succeed(ctx context.Context) {
 }
 
 // joinRemaining joins the other seeds and known peers that are not yet in the cluster this node has
-// just found. Nodes that start simultaneously first form small groups, and this merges them. It
-// stops probing after one probe timeout.
-func (d *search) joinRemaining(ctx context.Context) {
+// just found. Nodes that start simultaneously first form small groups, and this merges them.
+func (d *search) joinRemaining(ctx context.Context, timeout time.Duration) {
 	c := d.c
 	targets := d.missingSeeds(ctx)
 	for _, k := range d.unseenPeers(time.Now()) {
@@ -177,7 +178,7 @@ func (d *search) joinRemaining(ctx context.Context) {
 	if len(targets) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.tune.ProbeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -179,8 +179,8 @@ func (c *caller) writeQuorums() {
 // makeSlowCalls makes calls that a graceful stop of this node must wait for.
 func (c *caller) makeSlowCalls() {
 	for c.next() {
-		slow := &write{Work: time.Duration(c.rnd.Int64N(int64(4500 * time.Millisecond)))}
-		_, _ = putReplica.Call(context.Background(), c.node, slow, rpc.Key(c.ownKey())) // The other callers check the results.
+		slow := &write{Work: 7 * time.Second}
+		_, _ = putReplica.Call(context.Background(), c.node, slow, rpc.Key(c.ownKey()), rpc.Timeout(8*time.Second)) // The other callers check the results.
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/internal/options"
@@ -46,7 +45,7 @@ func (p *process) serve() {
 		{cacheService, p.serveCache},
 		{counterService, func() { p.serveCounters(raiseCounter) }},
 		{feedService, p.serveFeed},
-		{replicaService, func() { putReplica.Handle(p.node, serveReplica) }},
+		{replicaService, func() { putReplica.Handle(p.node, p.serveReplica) }},
 		{jobsService, p.serveJobs},
 		{options.PoolService, p.servePool},
 	} {
@@ -56,8 +55,13 @@ func (p *process) serve() {
 	}
 }
 
-func serveReplica(ctx context.Context, req *write) (*int, error) {
-	pause.For(ctx, req.Work)
+// serveReplica ends its work early if its node leaves, as a long poll does.
+func (p *process) serveReplica(ctx context.Context, req *write) (*int, error) {
+	select {
+	case <-time.After(req.Work):
+	case <-p.node.Stopping():
+	case <-ctx.Done():
+	}
 	return &req.Value, nil
 }
 

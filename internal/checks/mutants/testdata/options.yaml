@@ -168,3 +168,13 @@
     - file: rpc/gather.go
       old: 'time.After(verdictWait)'
       new: 'time.After(0)'
+
+- name: joins-are-as-quick-as-probes
+  why: They are on a fast network.
+  package: sim/runner
+  test: TestDistantNodesThatStartTogetherFormOneCluster
+  reports: two clusters serve
+  edits:
+    - file: membership/internal/discovery/discovery.go
+      old: 2*min(took,
+      new: 0*min(took,
