@@ -63,6 +63,7 @@ type amount[Tag any] struct {
 }
 
 func (a amount[Tag]) MarshalJSON() ([]byte, error) { return json.Marshal([]any{a.Currency, a.cents}) }
+
 func (a *amount[Tag]) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, &[]any{&a.Currency, &a.cents})
 }

@@ -40,6 +40,7 @@ const (
 // Under half of the load that the cluster can serve, the nodes and apps stop using more resources. Each round has
 // new tenants and deletes the previous ones, so the live data stays the same while keys come and go.
 func TestEndurance(t *testing.T) {
+	fixture.Apps(t) // needs the real network
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		roundTime := time.Duration(fixture.EnvUint("ENDURANCE_MINUTES", 14)) * time.Minute / enduranceRounds
 		c := shopload.Start(t, network, fixture.Builtin, "--store-retention", "1m")

@@ -48,6 +48,8 @@ func emptyStore(t *testing.T, name string) (s fixture.Store) {
 }
 
 func withShop(t *testing.T, store string, test func(*upgrade)) {
+	fixture.Apps(t) // needs the real network
+	fixture.AppsAt(t, fixture.Baseline)
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		seed := fixture.Seed(t)
 		u := &upgrade{next: fixture.Meshnode(t), random: rand.New(rand.NewPCG(seed, 0))}

@@ -14,6 +14,7 @@ import (
 )
 
 func TestShopOnPostgres(t *testing.T) {
+	fixture.Apps(t) // needs the real network
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		store := fixture.Postgres(t)
 		store.SetClock = fixture.FakeClock(t, store.Postgres)
@@ -22,6 +23,7 @@ func TestShopOnPostgres(t *testing.T) {
 }
 
 func TestShopOnMongo(t *testing.T) {
+	fixture.Apps(t) // needs the real network
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		store := fixture.MongoDB(t)
 		// MongoDB yields the CPU many times in each flush of its journal. Beside busy processes of the same priority,

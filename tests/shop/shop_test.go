@@ -20,6 +20,7 @@ import (
 
 // The shop keeps its invariants and recovers while faults, operations and load overlap. See package sim/shop.
 func TestShop(t *testing.T) {
+	fixture.Apps(t) // needs the real network
 	fixture.InNetwork(t, func(network *fixture.Network) { playRounds(t, shopload.Start(t, network, fixture.Builtin)) })
 }
 

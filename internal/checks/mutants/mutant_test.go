@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -90,7 +91,7 @@ func TestEditsApply(t *testing.T) {
 // Rows that share a test need one mutant each.
 func TestEachGuaranteeHasItsMutant(t *testing.T) {
 	unused := map[[2]string]int{}
-	for _, m := range append(load(t, "guarantees.yaml"), load(t, "promises.yaml")...) {
+	for _, m := range slices.Concat(load(t, "guarantees.yaml"), load(t, "promises.yaml"), load(t, "options.yaml")) {
 		test, _, _ := strings.Cut(m.Test, "/")
 		unused[[2]string{test, m.Package}]++
 	}

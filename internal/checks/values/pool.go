@@ -3,7 +3,6 @@ package values
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -44,7 +43,7 @@ func ServePool(_ int, n *node.Node) {
 	})
 }
 
-// LoadPool calls Work on one node from random callers, at a share of its capacity. It fails the test if a call fails, and
+// LoadPool calls Work on one node from the callers in turn, at a share of its capacity. It fails the test if a call fails, and
 // returns the median latency.
 func LoadPool(t *testing.T, callers []rpc.Caller, server string, load float64, duration time.Duration) time.Duration {
 	t.Helper()
@@ -57,7 +56,7 @@ func LoadPool(t *testing.T, callers []rpc.Caller, server string, load float64, d
 	for i := range latencies {
 		began := <-ticker.C
 		calls.Go(func() {
-			_, errs[i] = Work.Call(t.Context(), callers[rand.N(len(callers))], nil, rpc.Peer(server), rpc.Timeout(node.DefaultCallTimeout))
+			_, errs[i] = Work.Call(t.Context(), callers[i%len(callers)], nil, rpc.Peer(server), rpc.Timeout(node.DefaultCallTimeout))
 			latencies[i] = time.Since(began)
 		})
 	}
