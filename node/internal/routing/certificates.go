@@ -117,7 +117,7 @@ func (vf *Verifier) reverify(p *Peer) {
 			vf.cfg.Stats.Add(stats.IdentitiesProven)
 			vf.cfg.Log.Info().Str("member", p.Name()).Msg("member identity verified again")
 		}
-		vf.submitResult(verifyResult{peer: p.Peer, identity: identityVerified, chain: chain})
+		vf.submitResult(verifyResult{peer: p.Peer, boot: p.boot, identity: identityVerified, chain: chain})
 		return
 	}
 	if bad := vf.cfg.TLS.Verify(p.chain); bad != nil && p.identity == identityVerified {
@@ -127,7 +127,7 @@ func (vf *Verifier) reverify(p *Peer) {
 
 // markExpired records that a member's certificate chain has expired or is no longer trusted.
 func (vf *Verifier) markExpired(p *Peer, why error) {
-	vf.submitResult(verifyResult{peer: p.Peer, identity: identityExpired, chain: p.chain, err: fmt.Errorf("%w: certificate no longer valid: %w", errIdentity, why)})
+	vf.submitResult(verifyResult{peer: p.Peer, boot: p.boot, identity: identityExpired, chain: p.chain, err: fmt.Errorf("%w: certificate no longer valid: %w", errIdentity, why)})
 }
 
 // acceptExpiry reports whether the expiry f applies to p, that is, whether p is still verified by

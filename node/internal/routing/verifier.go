@@ -67,6 +67,7 @@ func (vf *Verifier) Describe(v *View, m *member.Info) (identity, doubt string, d
 
 type verifyResult struct {
 	peer     *mux.Peer
+	boot     uint64 // A restarted member may keep its handle, so that alone does not identify the process.
 	identity identityState
 	chain    []*x509.Certificate // the chain that was verified or has expired
 	err      error               // why the peer is not verified
@@ -90,12 +91,14 @@ func (vf *Verifier) verify(p *mux.Peer, boot uint64) {
 	for failures := 0; ; {
 		chain, err := vf.verifyOnce(slots, p, boot)
 		slots = vf.retrySlots
+		current := vf.router.View().Peers[p.Name()]
+		hasRestarted := current != nil && current.boot > boot && current.Peer == p
 		switch {
 		case err == nil:
 			vf.cfg.Stats.Add(stats.IdentitiesProven)
-			vf.submitResult(verifyResult{peer: p, identity: identityVerified, chain: chain})
+			vf.submitResult(verifyResult{peer: p, boot: boot, identity: identityVerified, chain: chain})
 			return
-		case errors.Is(err, transport.ErrClosed) || vf.ctx.Err() != nil:
+		case hasRestarted || errors.Is(err, transport.ErrClosed) || vf.ctx.Err() != nil:
 			return
 		case !errors.Is(err, transport.ErrBackoff):
 			failures++
@@ -105,7 +108,7 @@ func (vf *Verifier) verify(p *mux.Peer, boot uint64) {
 					Int("tries", failures).Msg("not routing to member")
 			}
 			if failures == maxVerifyFailures || failures < maxVerifyFailures && isRejection(err) {
-				vf.submitResult(verifyResult{peer: p, identity: identityRejected, err: err})
+				vf.submitResult(verifyResult{peer: p, boot: boot, identity: identityRejected, err: err})
 			}
 		}
 		wait := backoff.Delay(failures, minVerifyBackoff, maxVerifyBackoff)
@@ -173,7 +176,7 @@ func (vf *Verifier) submitResult(f verifyResult) {
 
 func (vf *Verifier) applyResults(batch []verifyResult, peers map[string]*Peer) (changed bool) {
 	for _, f := range batch {
-		if p := peers[f.peer.Name()]; p != nil && p.Peer == f.peer {
+		if p := peers[f.peer.Name()]; p != nil && p.Peer == f.peer && p.boot == f.boot {
 			if f.identity == identityExpired && !vf.acceptExpiry(p, f) {
 				continue
 			}
