@@ -225,14 +225,14 @@ func TestFollowerCatchesUpWithATakeoverAndDelaysNoStop(t *testing.T) {
 }
 
 func TestDampingLeavesAServiceItsLastServer(t *testing.T) {
-	cfg := sim.Config{Nodes: 5, Table: testTable, Setup: func(i int, n *node.Node) {
-		if serveWhere(i, n); i >= 3 {
+	cfg := sim.Config{Nodes: 7, Table: testTable, Setup: func(i int, n *node.Node) {
+		if serveWhere(i, n); i >= 5 {
 			values.Serve(i, n)
 		}
 	}}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		for range 6 {
-			_ = errors.Join(c.Restart(3), c.Restart(4))
+			_ = errors.Join(c.Restart(5), c.Restart(6))
 			time.Sleep(3 * time.Second)
 		}
 		values.SetAll(t, c.Node(0), 1)
