@@ -44,7 +44,7 @@ func (o *Overlaps) Add(events []FaultRecord) {
 	}
 }
 
-// AddOptions counts the Scenario.Options of a run.
+// AddOptions counts each pair of options that one run has used together. choices is that run's Scenario.Options.
 func (o *Overlaps) AddOptions(choices []string) {
 	for _, a := range choices {
 		for _, b := range choices {

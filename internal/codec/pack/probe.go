@@ -13,7 +13,7 @@ import (
 // of Kubernetes does with MarshalJSON. But such fields may also be a mere cache, and reflection does not tell. So this file
 // looks for a proof: a value that the type's own decoder returns, and whose own encoding changes without those fields.
 
-// ownEncoding is a pair of methods, bound to one value.
+// ownEncoding holds a value's own encoder and decoder, such as its MarshalJSON and UnmarshalJSON.
 type ownEncoding struct {
 	name   string // of the encoder
 	encode func() ([]byte, error)

@@ -196,7 +196,7 @@ func (an *Announcer) SetUncallable(uncallable bool, withdrawn []string) {
 	})
 }
 
-// Retire stops announcing the services, which are sorted.
+// Retire stops announcing services of a leaving node, so that no member waits for it. The names must be sorted.
 func (an *Announcer) Retire(services []string) {
 	_ = an.publish(func(a *announcement) { a.retired = serviceNames(strings.Join(services, " ")) }) // fails only after the node has left
 }

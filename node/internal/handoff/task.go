@@ -6,8 +6,11 @@ import "context"
 // it starts once the partition is open, and a handoff cancels its context and waits for it to return. A service without
 // a Driver runs the task at once, and cancels it if a Driver is added.
 //
-// If ctx is done first, the task does not run.
+// If ctx is done before the task can start, RunTask returns without running it.
 func (s *Set) RunTask(ctx context.Context, service uint64, partition uint32, task func(context.Context)) {
+	if ctx.Err() != nil {
+		return
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.cancels.Store(&cancel, service) // before the lookup, so that Add cannot come in between

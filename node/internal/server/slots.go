@@ -53,7 +53,8 @@ func refuseLate(ctx *callContext, cause error) error {
 	return dispatch.Refuse(ctx, rpc.Errorf(rpc.Unavailable, "%v", cause))
 }
 
-// tryInSlots waits for the slots, and runs the handler or returns errRequeue.
+// tryInSlots waits for the concurrency slots that a call needs, and runs its handler. If the caller's lease has lapsed
+// by then, it releases the slots and returns errRequeue instead.
 func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req any, work admission.Work) (_ any, err error) {
 	state := rpcstate.OfInfo(&ctx.Info)
 	var bounded bool
@@ -128,7 +129,8 @@ func (s *Server) awaitSlot(ctx *callContext, in *mux.Incoming, h *handler, queue
 
 	servesAsOwner := info.Keyed && !info.Failover && !info.Spilled && !rpcstate.OfInfo(info).Relayed
 	owns := func(v *routing.View) bool { return v.Of(h.Spec.ServiceID()).Table.Owner(info.Partition) == s.cfg.Name }
-	// A handoff waits for the caller of a call that EnterNested has admitted, so the new owner cannot serve that call.
+	// A local call to a moving partition must run here (see EnterNested). The handoff is waiting for its caller, so sending
+	// it to the new owner would deadlock.
 	holdsUpMove := in == nil && s.cfg.Handoffs.Of(h.Spec.ServiceID()) != nil && !owns(s.router.View())
 	if in != nil && in.Lease() != nil {
 		defer in.Lease().KeepAlive()()

@@ -102,7 +102,8 @@ type failureJSON struct {
 	Message string `json:"message"`
 	File    string `json:"file"`
 	Faults  int    `json:"faults"` // left after shrinking
-	// Again of Reruns native runs had the failure. Both are 0 after an exact replay, and for a hang.
+	// Without an exact replay, the schedule is run natively Reruns times, and Again counts the runs that failed in the same way.
+	// Both are 0 after an exact replay, and for a hang.
 	Again  int `json:"again"`
 	Reruns int `json:"reruns"`
 }
