@@ -25,6 +25,17 @@ func TestMeshKeepsItsPromises(t *testing.T) {
 	}
 }
 
+// In seed 282, clients return from a partition, and send their backlog through their contact nodes to a queue with little memory.
+func TestBacklogOfReturningCallersFailsNoOtherCaller(t *testing.T) {
+	result, err := Run(scenario.RandomMesh(282), Options{StopOnViolation: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !result.Held() {
+		t.Error(result.Broken)
+	}
+}
+
 // Each node first joins one other, so four can form two pairs.
 func TestDistantNodesThatStartTogetherFormOneCluster(t *testing.T) {
 	for seed := range uint64(40) {

@@ -1,6 +1,7 @@
 package mux
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -123,6 +124,9 @@ func (in *Incoming) ConnValue() *atomic.Value { return &in.conn.value }
 
 // PeerName returns Peer().Name without copying the Identity.
 func (in *Incoming) PeerName() string { return in.conn.peer.Name }
+
+// Sender identifies the process that has sent the call: a node by its boot id, and a client, which has none, by its connection.
+func (in *Incoming) Sender() uint64 { return cmp.Or(in.conn.peer.Boot, in.conn.id) }
 
 func (in *Incoming) Peer() Identity { return in.conn.peer }
 

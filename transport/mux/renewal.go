@@ -32,10 +32,12 @@ func (in *Incoming) MayStart(ctx context.Context) bool {
 // AwaitStart blocks until MayStart is true. It fails if the caller may have abandoned the attempt. The wait can last for
 // a second or more, so hold nothing meanwhile that other callers need.
 func (in *Incoming) AwaitStart(ctx context.Context) error {
-	for !in.MayStart(ctx) {
+	for waits := 0; !in.MayStart(ctx); waits++ {
 		err := ctx.Err()
 		if err == nil {
-			in.conn.ep.stats.add(callsLate, 1)
+			if waits == 0 {
+				in.conn.ep.stats.add(callsLate, 1)
+			}
 			err = in.Lease().Await(ctx)
 		}
 		if err != nil {

@@ -56,6 +56,9 @@ func (c Call) Refused() bool { return c.state.Refused() }
 // Relayed reports whether this node serves the call for its key's owner; see outbound.Relay.
 func (c Call) Relayed() bool { return c.state.Relayed }
 
+// Sender returns the value for admission.Work.Sender.
+func (c Call) Sender() uint64 { return c.state.Sender }
+
 // MarkOrdered records that the call has its place among those of its key: it has the turn, or waits for it.
 // The sender's next call may proceed.
 func (c Call) MarkOrdered() {

@@ -124,6 +124,8 @@ type InfoState struct {
 	Queued Queued // nil unless the call holds an admission slot or a place in its sender's order
 	// Waited is how long the handler has waited for its key's turn, which is not load on the node.
 	Waited time.Duration
+	// Sender is the value for admission.Work.Sender.
+	Sender uint64
 	// Counted means that the handler itself adds the call to the hot keys.
 	Counted bool
 	// Consumed means that the handler has completed the stored message that the call delivers.

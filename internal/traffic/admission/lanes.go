@@ -39,7 +39,7 @@ type Waiter struct {
 
 	slot    Slot
 	err     error
-	bytes   int           // counted in the queue's Memory
+	charge  *list.Element // in its sender's backlog; nil unless it counts towards the Memory
 	expiry  *time.Timer   // rejects it when it is too late to start; nil without a deadline
 	startBy time.Duration // when that is
 	flow    *flow

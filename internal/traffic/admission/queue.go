@@ -18,14 +18,6 @@ const (
 	tickInterval = 250 * time.Millisecond
 )
 
-// Memory bounds the bytes that wait in the queues of one node.
-type Memory interface {
-	// Reserve counts bytes if they fit, and reports whether it did.
-	Reserve(bytes int) bool
-	// Add counts bytes even if they do not fit. Negative ones are given back.
-	Add(bytes int)
-}
-
 // Work describes something that needs a slot.
 type Work struct {
 	Lane Lane
@@ -33,6 +25,8 @@ type Work struct {
 	Flow string
 	// Bytes is the size of its request.
 	Bytes int
+	// Sender identifies the process that has sent it. When the Memory is full, senders get equal shares.
+	Sender uint64
 	// Deadline is when it must be complete. Work without one waits for as long as it takes, is never
 	// rejected, and does not count towards the Memory.
 	Deadline time.Time
@@ -69,8 +63,9 @@ type Queue struct {
 	cohorts   map[time.Duration]*cohort // by leaksAt
 	lanes     lanes
 	parked    map[Lease]*parkedWaiters
-	arrivals  uint64 // of waiters, so far
-	bytes     int    // of the waiters
+	arrivals  uint64              // of waiters, so far
+	bytes     int                 // of the waiters
+	backlogs  map[uint64]*backlog // by Work.Sender
 	pace      pace
 	overload  overload
 	busySince time.Duration // work has been waiting since then
@@ -91,7 +86,10 @@ func NewBackgroundQueue(memory Memory, maxSlots int) *Queue {
 func NewWindow() *Queue { return newQueue(newStartWindow(), nil) }
 
 func newQueue(p policy, memory Memory) *Queue {
-	q := &Queue{created: time.Now(), memory: memory, policy: p, cohorts: map[time.Duration]*cohort{}, parked: map[Lease]*parkedWaiters{}}
+	q := &Queue{
+		created: time.Now(), memory: memory, policy: p,
+		cohorts: map[time.Duration]*cohort{}, parked: map[Lease]*parkedWaiters{}, backlogs: map[uint64]*backlog{},
+	}
 	q.limit.Store(int64(p.limit(pressure{})))
 	return q
 }
@@ -279,10 +277,7 @@ func (q *Queue) removeLocked(w *Waiter, err error) {
 	if w.expiry != nil {
 		w.expiry.Stop()
 	}
-	if w.bytes > 0 {
-		q.bytes -= w.bytes
-		q.memory.Add(-w.bytes)
-	}
+	q.refundLocked(w)
 	w.err = err
 	close(w.ready)
 }

@@ -181,3 +181,29 @@ func TestGroupIsBounded(t *testing.T) {
 		t.Errorf("%d queues", len(g.All()))
 	}
 }
+
+func TestFullQueueSharesMemoryAmongSenders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		memory := &account{limit: 10 << 20}
+		q, _ := fullQueue(memory)
+		var waiters []*Waiter
+		for _, sender := range "aaaaaaaaaaaabbbbbbbca" {
+			waiters = append(waiters, q.Enqueue(Work{Sender: uint64(sender), Bytes: 1<<20 - waiterBytes, Deadline: time.Now().Add(callTimeout)}))
+		}
+		waiting := map[rune]int{}
+		for _, w := range waiters {
+			if w.err == nil {
+				waiting[rune(w.work.Sender)]++
+			}
+		}
+		if min(waiting['a'], waiting['b']) != 4 || waiting['c'] != 1 || waiters[0].err != nil || memory.used.Load() != memory.limit {
+			t.Errorf("waiters by sender: %v, with %d bytes; want the oldest 4 or 5 of a and b, and that of c", waiting, memory.used.Load())
+		}
+		for _, w := range waiters {
+			w.Cancel()
+		}
+		if memory.used.Load() != 0 || len(q.backlogs) != 0 {
+			t.Errorf("%d bytes and %d backlogs remain", memory.used.Load(), len(q.backlogs))
+		}
+	})
+}

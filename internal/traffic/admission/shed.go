@@ -6,10 +6,6 @@ import (
 )
 
 const (
-	// waiterBytes is about the memory of a waiting goroutine, which is counted in addition to Work.Bytes.
-	waiterBytes = 8 << 10
-	// guaranteedBytes may wait in a queue even if other queues have used up the Memory.
-	guaranteedBytes = 256 << 10
 	// minBackgroundWaiters may wait for background slots, however few of those there are.
 	minBackgroundWaiters = 64
 	// Up to maxBriefWaiters may, if they are expected to get them within briefWait.
@@ -75,19 +71,7 @@ func (q *Queue) reserveLocked(w *Waiter) error {
 	if w.work.MaxWait > 0 && crowded && !brief {
 		return q.rejectionLocked("%d others wait for its %d slots", stats.Waiting, stats.Limit)
 	}
-
-	bytes := w.work.Bytes + waiterBytes
-	switch {
-	case q.memory == nil:
-		return nil
-	case q.bytes+bytes <= guaranteedBytes:
-		q.memory.Add(bytes)
-	case !q.memory.Reserve(bytes):
-		return q.rejectionLocked("the calls that wait for a slot have used up their share of the memory limit")
-	}
-	w.bytes = bytes
-	q.bytes += bytes
-	return nil
+	return q.chargeLocked(w)
 }
 
 // checkWaitLocked returns a *Rejection if work behind that many others would wait for longer than patience.

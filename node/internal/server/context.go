@@ -56,6 +56,7 @@ func (s *Server) contextFor(in *mux.Incoming, h *handler, key *Key) *callContext
 	} else {
 		ctx.Info.Caller = s.callerOf(in)
 	}
+	rpcstate.OfInfo(&ctx.Info).Sender = senderOf(in.Sender(), in.Meta.Caller != 0)
 	if in.Meta.Origin != wire.Ordinary && s.router.Vouches(in.Peer()) {
 		rpcstate.OfInfo(&ctx.Info).Origin = in.Meta.Origin
 	}
@@ -65,6 +66,15 @@ func (s *Server) contextFor(in *mux.Incoming, h *handler, key *Key) *callContext
 		rpcstate.OfInfo(&ctx.Info).SetKey(string(in.Meta.Key))
 	}
 	return ctx
+}
+
+// senderOf returns the InfoState.Sender of a call from a process, which is 0 for this node. The calls that a node forwards
+// count apart from its own, so that the burst of a client does not fail those of its contact node.
+func senderOf(process uint64, isForwarded bool) uint64 {
+	if isForwarded {
+		return ^process
+	}
+	return process
 }
 
 // validateKey returns a refusal if the key is too long or does not hash to the call's partition. It

@@ -165,6 +165,7 @@ func (s *Server) initContext(c *callContext, req *LocalRequest, deadline time.Ti
 		Keyed: key.Keyed, Partition: key.Partition, Attempt: req.Attempt, Priority: req.Priority,
 		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled, Waited: key.Waited,
 	}
+	rpcstate.OfInfo(&c.Info).Sender = senderOf(0, call.For != nil)
 	rpcstate.OfInfo(&c.Info).Origin = req.Origin
 	rpcstate.OfInfo(&c.Info).SetKey(call.Dest.Key)
 	if peer := rpcstate.OfCall(call).RelayedPeer; peer != nil {

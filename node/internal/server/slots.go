@@ -32,7 +32,7 @@ func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, re
 		return s.handle(ctx, h, req)
 	}
 	defer s.recordWait(h, state)
-	work := admission.Work{Lane: inbound.Of(&ctx.Info).Lane(ctx.Info.Priority), Bytes: bytes}
+	work := admission.Work{Lane: inbound.Of(&ctx.Info).Lane(ctx.Info.Priority), Bytes: bytes, Sender: state.Sender}
 	if in != nil && in.Lease() != nil {
 		work.Lease = in.Lease()
 	}

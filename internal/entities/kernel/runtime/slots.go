@@ -76,7 +76,7 @@ func (r *Run) limits() (_ *admission.Method, work admission.Work) {
 	if c.method.Code == SystemCode || c.method.Spec.Unlimited() || r.IsParticipant() {
 		return nil, work
 	}
-	work = admission.Work{Lane: inbound.Of(c.Info).Lane(c.Info.Priority), Bytes: len(r.input.Data)}
+	work = admission.Work{Lane: inbound.Of(c.Info).Lane(c.Info.Priority), Bytes: len(r.input.Data), Sender: inbound.Of(c.Info).Sender()}
 	work.Deadline, _ = c.Deadline()
 	if limits := c.kind.limits.Of(c.method.Spec.Name()); !limits.Exempts(work.Lane) {
 		return limits, work
