@@ -62,7 +62,7 @@ func (n *core) collectState(s *metrics.Sink) {
 	ready, _ := n.Healthy()
 	unreachable := 0
 	for _, p := range v.Peers {
-		if n.router.Links.Bypasses(p) {
+		if n.router.Links.IsDown(p) {
 			unreachable++
 		}
 	}

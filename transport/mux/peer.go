@@ -22,7 +22,7 @@ const (
 )
 
 // Peer maintains one connection to another process. It dials on first use and whenever the
-// connection is unusable. Except for Probe, it runs one dial at a time, with jittered backoff.
+// connection is unusable. Except for Redial, it runs one dial at a time, with jittered backoff.
 //
 // Invariant: no lock is held while dialling. Callers that need the connection in the meantime wait
 // for the same dial.
@@ -68,9 +68,9 @@ func (p *Peer) Addr() string { return p.addr }
 
 func (p *Peer) Name() string { return p.name }
 
-// Failing returns the error of the last dial, or nil if there is a usable connection or no dial has
+// dialError returns the error of the last dial, or nil if there is a usable connection or no dial has
 // failed. It never dials or blocks.
-func (p *Peer) Failing() error {
+func (p *Peer) dialError() error {
 	if p.Current() != nil {
 		return nil
 	}
@@ -111,10 +111,10 @@ func (p *Peer) Conn(ctx context.Context) (*Conn, error) {
 	return p.conn.Load(), nil
 }
 
-// Probe returns a connection that accepts new calls, like Conn. But if there is none, it always
+// Redial returns a connection that accepts new calls, like Conn. But if there is none, it always
 // dials: it ignores the backoff and does not wait for a dial already in flight. Use it to test
 // liveness, not for ordinary calls.
-func (p *Peer) Probe(ctx context.Context) (*Conn, error) {
+func (p *Peer) Redial(ctx context.Context) (*Conn, error) {
 	if c := p.Current(); c != nil {
 		return c, nil
 	}
@@ -206,7 +206,7 @@ func (p *Peer) dial(done chan struct{}) {
 		}
 	case p.closed:
 		p.lastErr = ErrClosed
-	case p.Current() != nil: // Probe has connected in the meantime
+	case p.Current() != nil: // Redial has connected in the meantime
 		p.lastErr = nil
 	default:
 		delay := backoff.Delay(p.failures, minRedial, maxRedial)

@@ -29,9 +29,9 @@ func (p *Peer) Reach(ctx context.Context, effort Effort) (*Conn, error) {
 		return p.Conn(ctx)
 	}
 	patience := max(p.ep.cfg.Liveness.After, p.LikelyLatency().Dial)
-	earlierErr := p.Failing()
+	earlierErr := p.dialError()
 	for {
-		if c := p.Best(); c != nil {
+		if c := p.best(); c != nil {
 			return c, nil
 		}
 		c, err := p.connWithin(ctx, patience)
@@ -39,12 +39,12 @@ func (p *Peer) Reach(ctx context.Context, effort Effort) (*Conn, error) {
 			return c, err
 		}
 		_, _ = p.relayedPeer().Conn(ctx)
-		if c := p.Best(); c != nil {
+		if c := p.best(); c != nil {
 			return c, nil
 		}
 
 		isDialing := errors.Is(err, errSlowDial)
-		if failure := p.Failing(); isDialing && failure != nil && failure != earlierErr {
+		if failure := p.dialError(); isDialing && failure != nil && failure != earlierErr {
 			isDialing = false
 			err = unsent(failure)
 		}
@@ -77,9 +77,9 @@ func (p *Peer) connWithin(ctx context.Context, timeout time.Duration) (*Conn, er
 	return c, err
 }
 
-// Best returns the direct connection if it accepts new calls, else the relayed one, else nil. With the relayed one, it
+// best returns the direct connection if it accepts new calls, else the relayed one, else nil. With the relayed one, it
 // also dials in the background, so that calls return to the direct link once that works. It never waits.
-func (p *Peer) Best() *Conn {
+func (p *Peer) best() *Conn {
 	if c := p.Current(); c != nil {
 		return c
 	}
@@ -98,10 +98,17 @@ func (p *Peer) Best() *Conn {
 	return c
 }
 
-// IsSilent reports whether the peer has left a ping unanswered, and no other connection works.
-func (p *Peer) IsSilent() bool {
+// Path describes the connections of one Peer. It is evidence, not a verdict: other connections to the process may work.
+type Path struct {
+	Conn         *Conn // the one that calls use, direct or relayed; nil if there is none
+	DialFailed   bool  // the latest direct dial
+	Unresponsive bool  // the latest direct connection has left a ping unanswered
+}
+
+// Path never waits. While calls cross a relay, it starts a direct dial in the background, as a call would.
+func (p *Peer) Path() Path {
 	last := p.conn.Load()
-	return last != nil && last.unresponsive() && p.Best() == nil
+	return Path{Conn: p.best(), DialFailed: p.dialError() != nil, Unresponsive: last != nil && last.unresponsive()}
 }
 
 // DialAnew opens an additional connection, through a relay if calls use one. The caller must close it.
@@ -135,7 +142,7 @@ func (c *Conn) reroute() bool {
 	if p.ctx.Err() != nil { // The member is gone, and closing its handle has closed only the latest connection.
 		return true
 	}
-	if best := p.Best(); best != nil {
+	if best := p.best(); best != nil {
 		return best != c
 	}
 	_, _ = p.startDial()

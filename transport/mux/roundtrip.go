@@ -1,6 +1,7 @@
 package mux
 
 import (
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -156,14 +157,20 @@ func (p *Peer) LikelyLatency() Latency {
 	return p.ep.latencyOf(own)
 }
 
-// HeardAfter reports whether a frame has arrived after t from the peer's process with the given boot id, on any
-// connection that is still open.
-func (p *Peer) HeardAfter(t time.Time, boot uint64) bool {
-	since := int64(t.Sub(p.ep.start))
+// Silence returns the time since the latest frame from the peer's process with the given boot id, on any direct
+// connection that is still open. Without one, it returns the longest duration.
+func (p *Peer) Silence(boot uint64) time.Duration {
 	rs := &p.ep.remotes
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	return slices.ContainsFunc(p.remote.conns, func(c *Conn) bool { return c.peer.Boot == boot && c.LastActivity() > since })
+	now := time.Since(p.ep.start)
+	silence := time.Duration(math.MaxInt64)
+	for _, c := range p.remote.conns {
+		if c.peer.Boot == boot {
+			silence = min(silence, now-time.Duration(c.LastActivity()))
+		}
+	}
+	return silence
 }
 
 // livenessTimeout returns how long the peer may be silent before it is pinged, and before that ping times out.

@@ -32,7 +32,7 @@ func (s *service) explain(_ context.Context, req *adminrpc.ExplainRequest) (*adm
 	for _, name := range table.Owners(reply.Partition, routing.MaxOwners, nil) {
 		m, _ := table.Member(name)
 		p := v.Peers[name]
-		reply.Owners = append(reply.Owners, adminrpc.OwnerInfo{Name: name, Zone: m.Zone, Passed: p != nil && s.Router.Links.Bypasses(p)})
+		reply.Owners = append(reply.Owners, adminrpc.OwnerInfo{Name: name, Zone: m.Zone, Passed: p != nil && s.Router.Links.IsDown(p)})
 	}
 	if h := s.Handoffs.Of(service); h != nil && table.Owner(reply.Partition) == s.Name {
 		reply.Held = !h.Gate().IsOpen(reply.Partition)

@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
+	"github.com/meshnode/meshnode/node/internal/reach"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -34,12 +35,12 @@ func (s *service) describeMembers(ctx context.Context, req *admin.MembersRequest
 	if servers := slices.DeleteFunc(slices.Clone(known), lacksService); req.Service != "" && len(servers) > 0 {
 		known = servers
 	}
-	reach := s.reachability(ctx, v, known, req.Check)
+	reachOf := s.reachability(ctx, v, known, req.Check)
 	reply := &admin.MembersReply{Members: make([]admin.MemberInfo, 0, len(known))}
 	for _, m := range known {
 		one := admin.MemberInfo{
 			Name: m.Name, Addr: m.Addr.String(), State: m.Health.String(), Labels: m.Labels.Map(),
-			Zone: m.Zone, Weight: m.Weight, Incarnation: m.Incarnation, Boot: member.FormatBoot(m.Boot), Reach: reach[m.Name],
+			Zone: m.Zone, Weight: m.Weight, Incarnation: m.Incarnation, Boot: member.FormatBoot(m.Boot), Reach: reachOf[m.Name],
 			AgeSeconds: time.Since(member.BootTime(m.Boot)).Seconds(),
 		}
 		var doubted bool
@@ -70,7 +71,7 @@ const (
 func (s *service) reachability(ctx context.Context, v *routing.View, members []member.Info, check bool) map[string]string {
 	var probing sync.WaitGroup
 	slots := make(chan struct{}, maxConcurrentChecks)
-	found := make([]routing.LinkState, len(members))
+	found := make([]reach.State, len(members))
 	lost := make([]bool, len(members))
 	asked := 0
 	for i := range members {
@@ -79,19 +80,18 @@ func (s *service) reachability(ctx context.Context, v *routing.View, members []m
 		if p == nil || p.Boot() != m.Boot || m.Health != member.HealthAlive && m.Health != member.HealthSuspect {
 			continue
 		}
-		found[i] = s.Router.Links.StateOf(p)
+		found[i] = s.Router.Links.State(p)
 		if !check || asked == maxChecked || s.Router.Config().ProbeTimeout <= 0 {
 			continue
 		}
 		asked++
 		slots <- struct{}{}
 		probing.Go(func() {
-			alive, err := s.Router.Links.Probe(ctx, p)
+			state, err := s.Router.Links.Probe(ctx, p)
 			<-slots
-			if err == nil && alive {
-				found[i] = routing.LinkUp
-			} else if err == nil {
-				found[i], lost[i] = routing.LinkDown, !s.Router.Cluster().Ping(m.Name)
+			if err == nil {
+				found[i] = state
+				lost[i] = state != reach.Direct && !s.Router.Cluster().Ping(m.Name)
 			}
 		})
 	}
@@ -107,15 +107,15 @@ func (s *service) reachability(ctx context.Context, v *routing.View, members []m
 
 // reachText combines the TCP result from calls with the UDP result from gossip, which reports only
 // failures. It returns "" if there is no data.
-func reachText(calls routing.LinkState, packetsLost bool) string {
-	switch {
-	case calls == routing.LinkDown && packetsLost:
+func reachText(calls reach.State, packetsLost bool) string {
+	switch isCut := calls != reach.Direct && calls != reach.Unknown; {
+	case isCut && packetsLost:
 		return adminrpc.ReachNone
-	case calls == routing.LinkDown:
+	case isCut:
 		return adminrpc.ReachUDP
 	case packetsLost:
 		return adminrpc.ReachTCP
-	case calls == routing.LinkUp:
+	case calls == reach.Direct:
 		return adminrpc.ReachOK
 	}
 	return ""

@@ -28,10 +28,11 @@ type attempt struct {
 	fingerprint uint64
 	hops        int
 	takeover    wire.Takeover
-	boot        uint64 // boot id of the process that was reached
-	counted     bool   // whether it counts among the peer's in-flight calls
-	relayed     bool   // its connection crosses a relay
-	canFailOver bool   // other owners exist, so wait only briefly for a connection
+	boot        uint64        // boot id of the process that was reached
+	connected   time.Duration // a Router.Now by which that process had accepted the connection
+	counted     bool          // whether it counts among the peer's in-flight calls
+	relayed     bool          // its connection crosses a relay
+	canFailOver bool          // other owners exist, so wait only briefly for a connection
 }
 
 // send makes one attempt at a remote peer. owner is set only if f is redirect.
@@ -54,6 +55,7 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 		start = cc.caller.router.Now()
 	}
 	cc.sent++
+	t.connected = start
 	reply, err := cc.exchange(ctx, &t)
 	f, owner, err = cc.conclude(ctx, &t, start, reply, err)
 	if rpcstate.OfCall(cc.call).Attempts != nil && !dedup.IsRefusal(err) {
@@ -137,6 +139,7 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mux.Conn, error
 		cc.caller.router.Links.AwaitDirect(bounded, t.peer, to)
 	}
 	conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.effort(t))
+	t.connected = cc.caller.router.Now()
 	if t.relayed = err == nil && conn.Relay() != ""; t.relayed {
 		cc.caller.stats.Add(stats.RelayedCalls)
 	}
@@ -190,7 +193,7 @@ func (cc *clientCall) abandon(ctx context.Context, t *attempt, cause error) erro
 	lease, cancel := context.WithDeadline(ctx, deadline.Earlier(failed.Abandoned.StartBy, cc.deadline))
 	defer cancel()
 	mayHaveCrashed := !t.relayed && rpcwire.BrokenByPeer(cause)
-	if mayHaveCrashed && t.peer.RedialProvesExit(lease, t.partition, t.boot) {
+	if mayHaveCrashed && cc.caller.router.Links.ProbeSince(lease, t.peer, t.connected).ProvesExit(t.boot) {
 		return nil
 	}
 	<-lease.Done()

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/node/internal/reach"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -53,11 +54,22 @@ func (cc *clientCall) recordCrash(p process) {
 // exited returns the names of the processes that have exited. It may probe them.
 func (c *Caller) exited(ctx context.Context, processes []process) (names []string) {
 	for _, p := range processes {
-		if c.router.Links.HasExited(ctx, p.name, p.boot) {
+		if c.seemsToHaveExited(ctx, p) {
 			names = append(names, p.name)
 		}
 	}
 	return names
+}
+
+// seemsToHaveExited accepts less than a proof, because a mistake only costs a retry. It also counts a process that is no
+// longer a member, and one whose address drops connections. A process that is merely silent may still be running.
+func (c *Caller) seemsToHaveExited(ctx context.Context, p process) bool {
+	member := c.router.View().Peers[p.name]
+	if member == nil || member.Boot() > p.boot { // Boot ids increase with the start time.
+		return true
+	}
+	probe := c.router.Links.ProbeSince(ctx, member, c.router.Now())
+	return probe.ProvesExit(p.boot) || probe.Outcome == reach.Dropped
 }
 
 // reportLoss fills in the CallState.Loss of a failed call. Its probe may outlast the call's deadline.

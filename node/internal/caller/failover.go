@@ -5,11 +5,13 @@ import (
 	"slices"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/node/internal/reach"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -30,7 +32,7 @@ func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition
 	before := owners[:n]
 	name := owners[n]
 	if name == cc.caller.cfg.Name {
-		return cc.takeover(ctx, v, partition, before, n == placement.Table.Len()-1)
+		return cc.takeover(ctx, v, partition, before)
 	}
 	p := v.Peers[name]
 	if p == nil {
@@ -43,11 +45,11 @@ func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition
 	switch rank := slices.Index(before, owner); {
 	case cc.served == wire.ServedByFallback:
 		cc.caller.stats.Add(stats.Failovers)
-		cc.caller.router.Links.MarkDown(v, before)
+		cc.caller.router.Links.ConfirmDown(v, before)
 	case cc.served == wire.OwnerReachable && f == redirect && rank >= 0:
-		cc.caller.router.Links.MarkDown(v, before[:rank])
+		cc.caller.router.Links.ConfirmDown(v, before[:rank])
 		if p := v.Peers[owner]; p != nil {
-			p.MarkUp()
+			cc.caller.router.Links.RefuteDown(p)
 		}
 		cc.reachableRank = rank
 		f = reachable
@@ -58,30 +60,20 @@ func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition
 // takeover serves a call on this node as the fallback for the owners in before, if each fails a
 // probe and another node has recently confirmed that it is down; this node may itself be
 // partitioned. Without that confirmation the outcome is unsent, and the route tries the next
-// fallback owner, which sends the call back to this node if it cannot reach them either. If
-// there is none, a call with an id needs no confirmation, because its store rejects a second writer.
-func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition uint32, before []string, last bool) (outcome, string, error) {
-	now := cc.caller.router.Now()
+// fallback owner, which sends the call back to this node if it cannot reach them either.
+func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition uint32, before []string) (outcome, string, error) {
 	bounded, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
-	for _, name := range before {
-		p := v.Peers[name]
-		if p == nil {
-			continue // no longer a live member
-		}
-		alive, err := cc.caller.router.Links.IsAlive(bounded, p)
-		switch {
-		case bounded.Err() != nil:
-			return done, "", cc.contextError(bounded)
-		case err != nil:
-			return done, "", cc.stopped()
-		case alive:
-			p.MarkUp()
-			return unsent, "", rpc.Errorf(rpc.Unavailable, "owner %s was temporarily unreachable", name)
-		case !p.ConfirmedDown(now) && !(last && rpcstate.OfCall(cc.call).ID.Sent()):
-			cc.lost = rpcwire.NoConnection
-			return unsent, "", rpc.Errorf(rpc.Unavailable, "no other node has confirmed that owner %s is down: %v", name, cc.lastErr)
-		}
+	switch owners, err := cc.caller.router.Links.ProbeOwners(bounded, v, before); {
+	case bounded.Err() != nil:
+		return done, "", cc.contextError(bounded)
+	case err != nil:
+		return done, "", cc.stopped()
+	case owners.Reachable != nil:
+		return unsent, "", rpc.Errorf(rpc.Unavailable, "owner %s was temporarily unreachable", owners.Reachable.Name())
+	case owners.Unconfirmed != nil && cc.needsConfirmation(bounded, v, len(before), owners.Unconfirmed):
+		cc.lost = rpcwire.NoConnection
+		return unsent, "", rpc.Errorf(rpc.Unavailable, "no other node has confirmed that owner %s is down: %v", owners.Unconfirmed.Name(), cc.lastErr)
 	}
 	if !cc.caller.server.MayTakeOver(cc.call.Spec.ServiceID()) {
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "%s", server.NoTakeover(before[0]))
@@ -91,4 +83,20 @@ func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition u
 	cc.caller.router.Journal.RecordTakeover(before[0])
 	f, err := cc.local(ctx, server.Key{Keyed: true, Partition: partition, Takeover: wire.ServedByFallback})
 	return f, "", err
+}
+
+// needsConfirmation reports whether this node's own failed probe of an owner is too little for a takeover. rank is the number of
+// owners before this node.
+func (cc *clientCall) needsConfirmation(ctx context.Context, v *routing.View, rank int, owner *routing.Peer) bool {
+	links := cc.caller.router.Links
+	switch servers := v.Of(cc.call.Spec.ServiceID()).Table.Len(); {
+	case rank < servers-1: // A later owner can confirm.
+		return true
+	case rpcstate.OfCall(cc.call).ID.Sent(): // The store rejects a second writer.
+		return false
+	case servers == 2 && links.State(owner) == reach.Exited: // A firewall refuses connections too, but a relay gets around it.
+		_, err := links.Connect(ctx, owner, owner.Peer, mux.TryRelays)
+		return err == nil || ctx.Err() != nil
+	}
+	return true
 }

@@ -222,7 +222,8 @@ func (cc *clientCall) hedgeAtFallback(ctx context.Context) error {
 	}
 	bounded, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
-	alive, err := cc.caller.router.Links.Probe(bounded, owner)
+	state, err := cc.caller.router.Links.Probe(bounded, owner)
+	alive := state.IsReachable()
 	if err != nil || alive && cc.spillFactor() == 0 || !cc.chargeHedge() {
 		return errNoAlternative
 	}

@@ -98,7 +98,7 @@ func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, st
 		}
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "no live node owns the key")
 	}
-	if w.bypassed == 0 && cc.caller.router.Links.Bypasses(p) && cc.isFirstPass() && cc.mayFailOver(v) {
+	if w.bypassed == 0 && cc.caller.router.Links.IsDown(p) && cc.isFirstPass() && cc.mayFailOver(v) {
 		w.next(event{outcome: bypassed})
 	}
 	if w.bypassed > 0 {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/node/internal/reach"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -37,8 +38,10 @@ func (c *Caller) invokeDetachable(awaited context.Context, call *rpc.Call) error
 	onDone := func() {
 		switch {
 		case context.Cause(awaited) == rpcstate.ErrDetached:
-			if p := c.router.View().Peers[peer]; p != nil && p.IsSilent() {
-				size += silentPeerBytes
+			if p := c.router.View().Peers[peer]; p != nil {
+				if state := c.router.Links.State(p); state == reach.Suspect || state == reach.Down {
+					size += silentPeerBytes
+				}
 			}
 			entry, evicted := c.stragglers.add(straggler{size, cancel})
 			c.stats.AddN(stats.StragglersCanceled, evicted)

@@ -204,20 +204,16 @@ func (is *Isolation) check(p *Peer) linkCheck {
 	return linkOutbound
 }
 
-// responds reports whether p answers a ping, or a handshake if the open connection is silent. That connection may have lost
-// its route, or a handler may block it.
+// responds reports whether p answers on the direct link. It shares no probe with calls, which cannot wait for as long. If the
+// open connection is silent, the second ping dials: that connection may have lost its route, or a handler may block it.
 func (is *Isolation) responds(ctx context.Context, p *Peer) bool {
 	ctx, cancel := context.WithTimeout(ctx, linkTimeout)
 	defer cancel()
-	if conn := p.Current(); conn != nil {
-		heard := conn.LastActivity()
-		brief, cancel := context.WithTimeout(ctx, linkTimeout/2)
-		defer cancel()
-		if err := sendPing(brief, conn); err == nil || rejectedByLivePeer(err) {
+	pinger := is.router.Links.newPinger(p, linkTimeout/2)
+	for range 2 {
+		if pinger.pingDirect(ctx).HasAnswer() {
 			return true
 		}
-		conn.MarkUnresponsive(heard)
 	}
-	_, err := p.Probe(ctx)
-	return err == nil || p.Current() != nil || ctx.Err() == nil && rejectedByLivePeer(err)
+	return false
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/inflight"
+	"github.com/meshnode/meshnode/node/internal/reach"
 	"github.com/meshnode/meshnode/transport/mux"
 )
 
@@ -103,6 +104,7 @@ func (ls *Links) peerOf(m *member.Info, old *Peer) *Peer {
 		}
 	}
 	p.Peer = p.link.conns[0]
+	p.link.reach.Store(new(reach.New(m.Boot)))
 	ls.router.Verifier.start(p)
 	ls.closePeer(old, p.link.conns...)
 	return p

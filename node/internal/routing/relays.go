@@ -23,7 +23,7 @@ func (r *Router) Candidates(target string, limit int) (relays []*mux.Peer) {
 	pick := func(peers []*Peer, count int) {
 		for _, i := range random.Perm(len(peers)) {
 			p := peers[i]
-			mayRelay := p.identity == identityVerified && p.state != membership.StateDraining && !p.ConfirmedDown(r.Now())
+			mayRelay := p.identity == identityVerified && p.state != membership.StateDraining && !r.Links.IsDown(p)
 			if count > 0 && mayRelay && !slices.Contains(relays, p.Peer) {
 				relays = append(relays, p.Peer)
 				count--
@@ -76,7 +76,7 @@ const (
 func (ls *Links) AwaitDirect(ctx context.Context, p *Peer, handle *mux.Peer) {
 	began := ls.router.Now()
 	for ls.router.Now() >= time.Duration(p.link.slowUntil.Load()) && ctx.Err() == nil {
-		if _, err := handle.Reach(ctx, mux.DialBriefly); handle.Current() != nil || err != nil && handle.Failing() != nil {
+		if _, err := handle.Reach(ctx, mux.DialBriefly); handle.Current() != nil || err != nil && handle.Path().DialFailed {
 			return
 		}
 		if ls.router.Now()-began >= directPatience {
@@ -86,31 +86,14 @@ func (ls *Links) AwaitDirect(ctx context.Context, p *Peer, handle *mux.Peer) {
 	}
 }
 
-// IsAlive reports whether the owner p responds, so that this node must not take over. It is Probe, unless calls to p
-// already cross a relay. The failure of a probe would then show only the cut link.
-func (ls *Links) IsAlive(ctx context.Context, p *Peer) (bool, error) {
-	if conn := p.Best(); conn != nil && conn.Relay() != "" && conn.Peer().Boot == p.boot {
-		heard := conn.LastActivity()
-		brief, cancel := context.WithTimeout(ctx, max(ls.cfg.ProbeTimeout, 2*p.LikelyLatency().Reply))
-		defer cancel()
-		if sendPing(brief, conn) == nil || conn.LastActivity() != heard {
-			return true, nil
-		}
-		if ctx.Err() == nil {
-			conn.MarkUnresponsive(heard)
-		}
-	}
-	return ls.Probe(ctx, p)
-}
-
-// Relay returns the member through which calls to p go, or "" if there is none.
-func (p *Peer) Relay() string {
+// relayedConn returns a relayed connection that calls to p use, or nil.
+func (p *Peer) relayedConn() *mux.Conn {
 	for _, handle := range p.link.conns {
-		if conn := handle.Best(); conn != nil && conn.Relay() != "" {
-			return conn.Relay()
+		if conn := handle.Path().Conn; conn != nil && conn.Relay() != "" {
+			return conn
 		}
 	}
-	return ""
+	return nil
 }
 
 // Warnings returns the cut links that calls have found, and whether no member can call this node.
@@ -121,10 +104,11 @@ func (r *Router) Warnings() (all []adminrpc.MeshWarning) {
 	}
 	v := r.View()
 	for _, p := range v.successors(r.cfg.Name, len(v.Peers)) {
-		relay := p.Relay()
-		if relay == "" {
+		conn := p.relayedConn()
+		if conn == nil {
 			continue
 		}
+		relay := conn.Relay()
 		if relay == p.Name() {
 			relay = "a connection that " + relay + " has opened"
 		}

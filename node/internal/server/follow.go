@@ -129,12 +129,9 @@ func (s *Server) stillServes(v *routing.View, stream *followedStream) bool {
 	}
 	owners := placement.Owners(stream.partition, routing.MaxOwners)
 	rank := slices.Index(owners, s.cfg.Name)
-	return rank >= 0 && !slices.ContainsFunc(owners[:rank], func(name string) bool {
-		p := v.Peers[name]
-		if p == nil {
-			return false
-		}
-		alive, _ := s.router.Links.IsAlive(s.ctx, p)
-		return alive
-	})
+	if rank < 0 {
+		return false
+	}
+	probed, _ := s.router.Links.ProbeOwners(s.ctx, v, owners[:rank]) // fails only when the node stops
+	return probed.Reachable == nil
 }

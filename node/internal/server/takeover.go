@@ -41,22 +41,14 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 	case m.Takeover != wire.ForFailover:
 		return Key{}, nil, s.notOwner(v, partition, placement.Table.Owner(partition))
 	}
-	for i, name := range owners[:rank] {
-		p := v.Peers[name]
-		if p == nil {
-			continue
-		}
-		alive, err := s.router.Links.IsAlive(ctx, p)
-		switch {
-		case err != nil: // the call was canceled or timed out, so the caller will not see this
-			return Key{}, nil, s.refusal(v, "the call was canceled or timed out while probing %s", name)
-		case !alive:
-			continue
-		}
-		s.router.Links.MarkDown(v, owners[:i])
-		return Key{}, p, nil
+	probed, err := s.router.Links.ProbeOwners(ctx, v, owners[:rank])
+	if err != nil { // The caller will not see this.
+		return Key{}, nil, s.refusal(v, "the call was canceled or timed out while probing the key's owner")
 	}
-	s.router.Links.MarkDown(v, owners[:rank])
+	s.router.Links.ConfirmDown(v, probed.Failed)
+	if probed.Reachable != nil {
+		return Key{}, probed.Reachable, nil
+	}
 	if !s.MayTakeOver(spec.ServiceID()) {
 		return Key{}, nil, s.refusal(v, "%s", NoTakeover(owners[0]))
 	}

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"net"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/base/sockerr"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -85,7 +85,7 @@ func awaitStop(ctx context.Context, a *cli.App, before *adminrpc.PingReply, time
 		p, err := ping(pingCtx, a)
 		cancelPing()
 		switch {
-		case isRefused(err), err == nil && p.Boot != before.Boot:
+		case sockerr.IsRefused(err), err == nil && p.Boot != before.Boot:
 			return nil
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
 			return cli.Failf(rpc.DeadlineExceeded, "%s has not released %s within %v; it may still be leaving", before.Node, a.Addr, timeout)
@@ -94,11 +94,6 @@ func awaitStop(ctx context.Context, a *cli.App, before *adminrpc.PingReply, time
 		}
 		pause.For(ctx, stopPoll)
 	}
-}
-
-func isRefused(err error) bool {
-	const onWindows = syscall.Errno(10061) // WSAECONNREFUSED
-	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, onWindows)
 }
 
 // pinAddr replaces --addr with one resolved IP address. A hostname with several addresses could

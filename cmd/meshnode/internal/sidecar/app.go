@@ -13,12 +13,12 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/base/sockerr"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/call/inbound"
@@ -275,7 +275,7 @@ func (a *App) transportError(ctx context.Context, method string, err error) erro
 
 // refused reports whether err is a refused connection. If so, it triggers a health check.
 func (a *App) refused(err error) bool {
-	if !errors.Is(err, syscall.ECONNREFUSED) {
+	if !sockerr.IsRefused(err) {
 		return false
 	}
 	pause.Wake(a.changed)

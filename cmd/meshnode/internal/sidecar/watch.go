@@ -10,12 +10,12 @@ import (
 	"net/http"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/base/sockerr"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -249,7 +249,7 @@ func (a *App) probeHTTP(ctx context.Context) (err error) {
 	switch {
 	case err == nil, err == errNoKinds:
 		return err
-	case errors.Is(err, syscall.ECONNREFUSED):
+	case sockerr.IsRefused(err):
 		return fmt.Errorf("nothing listens on port %s", a.port())
 	case ctx.Err() != nil:
 		return errProbeTimeout

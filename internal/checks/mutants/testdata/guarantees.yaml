@@ -182,8 +182,8 @@
   reports: 'as a takeover: true'
   edits:
     - file: node/internal/server/takeover.go
-      old: 'case !alive:'
-      new: 'case !alive || m.Hops == 0:'
+      old: 'if probed.Reachable != nil {'
+      new: 'if probed.Reachable != nil && m.Hops > 0 {'
 
 - name: minority-keeps-table
   why: A node that has lost most members assumes that it is the one at fault.

@@ -10,32 +10,32 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// TestProbeIgnoresBackoff checks that Probe dials even if an earlier dial failed a moment ago.
-func TestProbeIgnoresBackoff(t *testing.T) {
+// TestRedialIgnoresBackoff checks that Probe dials even if an earlier dial failed a moment ago.
+func TestRedialIgnoresBackoff(t *testing.T) {
 	_, n, _, p := peerHarness(t, memnet.New(1000), echo{})
 	broken := errors.New("no route")
 	n.set(func(context.Context, string) error { return broken })
 	for try := range int32(8) {
-		_, err := p.Probe(context.Background())
+		_, err := p.Redial(context.Background())
 		is(t, "dial", err, broken, true)
 		isNot(t, "dial", err, ErrBackoff)
 		same(t, "dials", n.dials.Load(), try+1)
 	}
 	n.set(nil)
-	c, err := p.Probe(context.Background())
+	c, err := p.Redial(context.Background())
 	if err != nil {
 		t.Fatal(err)
 	}
 	call(t, c, "echo", nil)
 	same(t, "connection", p.Current(), c)
-	again, err := p.Probe(context.Background())
+	again, err := p.Redial(context.Background())
 	same(t, "second answer", again, c)
 	same(t, "error", err, nil)
 }
 
-// TestProbeDuringBlockedDial checks that Probe does not wait for a dial that hangs. If that dial
+// TestRedialDuringBlockedDial checks that Probe does not wait for a dial that hangs. If that dial
 // succeeds later, its connection must not replace the one in use.
-func TestProbeDuringBlockedDial(t *testing.T) {
+func TestRedialDuringBlockedDial(t *testing.T) {
 	for name, network := range networks(t) {
 		t.Run(name, func(t *testing.T) {
 			_, n, h, p := peerHarness(t, network(), echo{})
@@ -50,9 +50,9 @@ func TestProbeDuringBlockedDial(t *testing.T) {
 			})
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Millisecond)
 			defer cancel()
-			_, err := p.Probe(ctx)
+			_, err := p.Redial(ctx)
 			is(t, "first answer", err, context.DeadlineExceeded, true)
-			c, err := p.Probe(context.Background())
+			c, err := p.Redial(context.Background())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -81,7 +81,7 @@ func TestCloseCancelsProbe(t *testing.T) {
 	asked := make(chan error, 2)
 	for range 2 {
 		go func() {
-			_, err := p.Probe(context.Background())
+			_, err := p.Redial(context.Background())
 			asked <- err
 		}()
 		receive(t, "dial", dialling)
@@ -90,6 +90,6 @@ func TestCloseCancelsProbe(t *testing.T) {
 	for range 2 {
 		is(t, "answer", receive(t, "end", asked), ErrClosed, true)
 	}
-	_, err := p.Probe(context.Background())
+	_, err := p.Redial(context.Background())
 	is(t, "after Close", err, ErrClosed, true)
 }
