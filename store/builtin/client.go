@@ -192,9 +192,9 @@ func (s *Store) EraseResults(ctx context.Context, results []store.ResultID) erro
 // Export implements store.Store. It reads from the leader, and fails if that node exits meanwhile.
 func (s *Store) Export(ctx context.Context, q store.ExportQuery, yield func(store.Item) error) error {
 	var failed error // a failure after the export has started; a retry would repeat items
-	err := s.retry(ctx, true, func(ctx context.Context, to target, answered func()) error {
+	err := s.retry(ctx, true, func(ctx context.Context, to route, answered func()) error {
 		started := false
-		err := s.mesh.stream(ctx, exportStream, to.node(), s.newFrame(to, state.EncodeExportQuery(q)), nil, func(chunk []byte) (err error) {
+		err := s.mesh.stream(ctx, exportStream, to.Leader, s.newFrame(to, state.EncodeExportQuery(q)), nil, func(chunk []byte) (err error) {
 			if started {
 				failed = state.DecodeExport(chunk, yield)
 				return failed
@@ -223,7 +223,7 @@ func (s *Store) call(ctx context.Context, req *state.Request) (state.Reply, erro
 	}
 	var reply []byte
 	request := req.Encode()
-	err := s.retry(ctx, req.Op.IsRepeatable(), func(ctx context.Context, to target, _ func()) (err error) {
+	err := s.retry(ctx, req.Op.IsRepeatable(), func(ctx context.Context, to route, _ func()) (err error) {
 		reply, err = s.send(ctx, to, request, s.format)
 		return err
 	})
@@ -234,7 +234,7 @@ func (s *Store) call(ctx context.Context, req *state.Request) (state.Reply, erro
 }
 
 // send executes a request at the target, without retries. format is that of the node that has made it.
-func (s *Store) send(ctx context.Context, to target, request []byte, format int) ([]byte, error) {
+func (s *Store) send(ctx context.Context, to route, request []byte, format int) ([]byte, error) {
 	if to.Leader == s.node.Name() {
 		return s.execute(ctx, to.Group, request, replica.Sender{Format: format})
 	}
@@ -242,16 +242,16 @@ func (s *Store) send(ctx context.Context, to target, request []byte, format int)
 	frame[formatOffset] = byte(format)
 	// A read is repeated on a stream if its reply is too large. A claim cannot be, so it starts on one.
 	useStream := state.OpOf(request) == state.Claim
-	reply, err := decodeReply(s.mesh.call(ctx, to.node(), frame, useStream))
+	reply, err := decodeReply(s.mesh.call(ctx, to.Leader, frame, useStream))
 	if errors.Is(err, errTooLarge) {
-		return decodeReply(s.mesh.call(ctx, to.node(), frame, true))
+		return decodeReply(s.mesh.call(ctx, to.Leader, frame, true))
 	}
 	return reply, err
 }
 
 // attemptFunc makes one attempt at a target. A long-running one calls answered after the first
 // reply, so that a change of the leader no longer cancels it.
-type attemptFunc func(ctx context.Context, to target, answered func()) error
+type attemptFunc func(ctx context.Context, to route, answered func()) error
 
 const (
 	minBackoff = 5 * time.Millisecond
@@ -292,14 +292,14 @@ func (s *Store) retry(ctx context.Context, repeatable bool, f attemptFunc) error
 
 // attempt calls f, and cancels it if it is slow and its target turns out to be the wrong one. A
 // frozen leader never answers.
-func (s *Store) attempt(ctx context.Context, to target, f attemptFunc) error {
+func (s *Store) attempt(ctx context.Context, to route, f attemptFunc) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watching, answered := context.WithCancel(ctx)
 	defer answered()
 	defer time.AfterFunc(slowAttempt, func() {
 		for ; watching.Err() == nil; s.locator.await(watching, to, maxBackoff) {
-			if now, err := s.locator.target(); err != nil || now.Group != to.Group || now.Leader != to.Leader || now.via != to.via {
+			if now, err := s.locator.target(); err != nil || now.Group != to.Group || now.Leader != to.Leader {
 				cancel()
 			}
 		}

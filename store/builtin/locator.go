@@ -1,7 +1,6 @@
 package builtin
 
 import (
-	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -20,20 +19,12 @@ type route struct {
 	Leader string
 }
 
-// target is where a request goes.
-type target struct {
-	route
-	via string // a follower that relays requests, because this node cannot reach the leader
-}
-
-func (t target) node() string { return cmp.Or(t.via, t.Leader) }
-
 // searchResult is the outcome of one search for the leader.
 type searchResult struct {
-	answered bool   // the leader has answered
-	exists   bool   // some node holds the known store
-	via      string // a follower that is in contact with the leader
-	outage   error  // why no leader can be elected; nil if one can
+	answered   bool  // the leader has answered
+	exists     bool  // some node holds the known store
+	isFollowed bool  // the leader has not answered this node, but a follower is in contact with it
+	outage     error // why no leader can be elected; nil if one can
 }
 
 // locator tracks which store this node uses, and its leader.
@@ -65,7 +56,6 @@ const (
 
 // Thresholds for a missing leader, in grace periods. After one, requests fail if there is no quorum.
 const (
-	relayAfter      = 2 // requests go through a follower, which would have noticed a dead leader by now
 	slowSearchAfter = 3 // searches become less frequent
 	noQuorumAfter   = 5 // callers stop retrying; it exceeds a failover, so late probes fail no call
 )
@@ -141,26 +131,25 @@ func (l *locator) known() (route, roster.Config) {
 }
 
 // target returns where a request should go, or the reason why it should fail at once.
-func (l *locator) target() (target, error) {
+func (l *locator) target() (route, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.isMissingLocked() {
-		return target{route: l.route}, nil
+		return l.route, nil
 	}
 	pause.Wake(l.wanted)
 	switch missing := l.searched.Sub(l.missingSince); {
-	case l.latest.via != "" && missing >= relayAfter*l.grace:
-		return target{l.route, l.latest.via}, nil
-	case l.latest.via == "" && missing >= noQuorumAfter*l.grace && l.latest.outage != nil:
-		return target{route: l.route}, noQuorum{l.latest.outage}
-	case l.latest.via == "" && missing >= l.grace:
-		return target{route: l.route}, l.latest.outage
+	case l.latest.isFollowed: // Either the transport finds a relay, or the followers elect another leader.
+	case missing >= noQuorumAfter*l.grace && l.latest.outage != nil:
+		return l.route, noQuorum{l.latest.outage}
+	case missing >= l.grace:
+		return l.route, l.latest.outage
 	}
-	return target{route: l.route}, nil
+	return l.route, nil
 }
 
 // await requests a search, and waits up to d for the route to change from old.
-func (l *locator) await(ctx context.Context, old target, d time.Duration) {
+func (l *locator) await(ctx context.Context, old route, d time.Duration) {
 	pause.Wake(l.wanted)
 	l.mu.Lock()
 	changed := l.changed
@@ -179,13 +168,11 @@ func (l *locator) await(ctx context.Context, old target, d time.Duration) {
 }
 
 // confirm records that the target has executed a request.
-func (l *locator) confirm(to target) {
+func (l *locator) confirm(to route) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.pinLocked(to.Group)
-	if to.via == "" {
-		l.missingSince = time.Time{}
-	}
+	l.missingSince = time.Time{}
 }
 
 // pin binds this node to the group's store, unless the group is zero or the node is already pinned.

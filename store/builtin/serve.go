@@ -12,7 +12,7 @@ import (
 )
 
 // The frame of a call is: u64 store, u64 epoch, a byte that is 1 if the receiver should relay the
-// call to the leader, u64 replica.Clock.Stamp, u64 id and u64 term of a replica.Witness, a byte with
+// call to the leader (only release 0.4 asks for that), u64 replica.Clock.Stamp, u64 id and u64 term of a replica.Witness, a byte with
 // replica.Sender.Format, and the state.Request.
 const (
 	epochOffset   = 8
@@ -23,13 +23,10 @@ const (
 	frameHeader   = 42
 )
 
-func (s *Store) newFrame(to target, request []byte) []byte {
+func (s *Store) newFrame(to route, request []byte) []byte {
 	frame := make([]byte, frameHeader, frameHeader+len(request))
 	binary.LittleEndian.PutUint64(frame, to.Store)
 	binary.LittleEndian.PutUint64(frame[epochOffset:], to.Epoch)
-	if to.via != "" {
-		frame[relayOffset] = 1
-	}
 	binary.LittleEndian.PutUint64(frame[stampOffset:], s.clock.Stamp())
 	if r := s.dir.current(); r != nil && r.Status().Group == to.Group {
 		w := r.Witness()
@@ -161,7 +158,7 @@ func (s *Store) executeFrame(ctx context.Context, frame []byte) ([]byte, error) 
 	if !relay {
 		return encodeReply(s.execute(ctx, group, request, replica.Sender{Witness: witnessOf(frame), Format: int(frame[formatOffset])}))
 	}
-	to := target{route: s.locator.current()}
+	to := s.locator.current()
 	if to.Group != group || to.Leader == "" {
 		return encodeReply(nil, replica.ErrNotLeader)
 	}
@@ -202,7 +199,7 @@ func (s *Store) serveExport(ctx context.Context, _ string, b blobs) error {
 	if err != nil {
 		return err
 	}
-	if to := (target{route: s.locator.current()}); relay && to.Group == group && to.Leader != "" {
+	if to := s.locator.current(); relay && to.Group == group && to.Leader != "" {
 		return s.mesh.stream(ctx, exportStream, to.Leader, s.newFrame(to, query), nil, b.send)
 	}
 	r := s.dir.current() // a backup also works during a split brain

@@ -264,11 +264,11 @@
   reports: call [0-9]+ to entity
   edits:
     - file: store/builtin/locator.go
-      old: 'case l.latest.via == "" && missing >= l.grace:'
+      old: 'case missing >= l.grace:'
       new: |-
-        case l.latest.via == "":
-          return target{route: l.route}, noQuorum{store.ErrUnavailable}
-        case l.latest.via == "" && missing >= l.grace:
+        case !l.latest.isFollowed:
+          return l.route, noQuorum{store.ErrUnavailable}
+        case missing >= l.grace:
 
 - name: lost-majority-awaited
   why: A missing majority looks like a long election.
@@ -277,8 +277,8 @@
   reports: 'loaded: .* after'
   edits:
     - file: store/builtin/locator.go
-      old: 'return target{route: l.route}, noQuorum{l.latest.outage}'
-      new: 'return target{route: l.route}, nil'
+      old: 'return l.route, noQuorum{l.latest.outage}'
+      new: 'return l.route, nil'
 
 - name: follower-acknowledges-before-sync
   why: The leader may send entries before its sync, so the responses seem to belong to the same phase.
