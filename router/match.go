@@ -2,8 +2,8 @@ package router
 
 import "slices"
 
-// lookahead is the number of top-ranked members that are computed at a time for a partition. Most
-// partitions are accepted by their first or second choice.
+// lookahead is the number of top-ranked members that are computed at a time for a partition that has been
+// rejected. Most partitions are accepted by their first choice.
 const lookahead = 4
 
 // capacities returns, for each member, the number of partitions that it may hold: P * w/W * (1 +
@@ -70,6 +70,22 @@ func (h *bidHeap) offer(b bid) (bid, bool) {
 	s[0] = b
 	s.siftDown(0)
 	return out, true
+}
+
+func (h bidHeap) push(b bid) bidHeap {
+	h = append(h, b)
+	for i := len(h) - 1; i > 0 && h[i].weaker(h[(i-1)/2]); i = (i - 1) / 2 {
+		h[i], h[(i-1)/2] = h[(i-1)/2], h[i]
+	}
+	return h
+}
+
+// pop removes the weakest bid.
+func (h bidHeap) pop() bidHeap {
+	last := len(h) - 1
+	h[0] = h[last]
+	h[:last].siftDown(0)
+	return h[:last]
 }
 
 func (h bidHeap) heapify() {
@@ -161,10 +177,12 @@ func (m *matching) nextChoice(partition uint32) (int, uint64) {
 	salt := partitionSalt(partition)
 	if a.at == a.n {
 		after := -1
+		best := m.best[:1]
 		if a.n > 0 {
 			after = int(a.members[a.n-1])
+			best = m.best[:]
 		}
-		n := m.rank.next(salt, after, m.best[:])
+		n := m.rank.next(salt, after, best)
 		for i, c := range m.best[:n] {
 			a.members[i] = uint16(c.member)
 		}

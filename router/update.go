@@ -47,15 +47,15 @@ const fewChanges = 8
 // Vacant members are refilled first, so there are none when an unassigned partition proposes. It
 // proposes from the top of its ranking, which puts it into every queue that it belongs in.
 //
-// held may still list partitions that have moved to another holder. compact removes them in one
-// pass before the list is read, instead of one pass per partition.
+// Most members never reach their capacity, so a member's bids are hashed and ordered only once it must drop one. listed and heaps
+// may also have partitions that have moved away, which weakest skips.
 type update struct {
 	next       *Table
 	was        *placement // the placement of the previous table
 	holder     []int32    // by partition; -1 if unassigned
-	held       []bidHeap  // by member; a heap if heaps is set, otherwise in no order
-	heaps      []bool     // by member
-	dirty      []bool     // by member: held may list partitions that have moved away
+	counts     []uint32   // by member, the number of partitions that it holds
+	listed     [][]uint32 // by member, its partitions that are not in its heap yet
+	heaps      []bidHeap  // by member
 	queue      [][]uint32
 	unassigned []uint32 // partitions without a holder
 	vacant     []int    // members that may have capacity for a partition in their queue
@@ -81,7 +81,7 @@ func newUpdate(old, next *Table) (*update, bool) {
 	n := len(next.members)
 	u := &update{
 		next: next, was: old.place(), holder: make([]int32, next.params.Partitions),
-		held: make([]bidHeap, n), heaps: make([]bool, n), dirty: make([]bool, n),
+		counts: make([]uint32, n), listed: make([][]uint32, n), heaps: make([]bidHeap, n),
 		queue: make([][]uint32, n), isVacant: make([]bool, n),
 	}
 	u.copyHeld(index)
@@ -103,21 +103,13 @@ func newUpdate(old, next *Table) (*update, bool) {
 // copyHeld gives each remaining member the partitions that it held, up to its new capacity. All
 // other partitions become unassigned. index maps old member indexes to new ones, or to -1.
 func (u *update) copyHeld(index []int32) {
-	capacity := make([]uint32, len(u.held))
-	copy(capacity, u.next.bounds)
-	for i, at := range index {
-		if at >= 0 {
-			capacity[at] = max(capacity[at], u.was.counts[i])
+	backing := make([]uint32, len(u.holder))
+	for i, m := range index {
+		if count := u.was.counts[i]; m >= 0 {
+			u.counts[m] = count
+			u.listed[m] = backing[:0:count]
+			backing = backing[count:]
 		}
-	}
-	total := 0
-	for _, r := range capacity {
-		total += int(r)
-	}
-	backing := make([]bid, total)
-	for m, r := range capacity {
-		u.held[m] = backing[:0:r]
-		backing = backing[r:]
 	}
 	for p, was := range u.was.primary {
 		m := index[was]
@@ -126,13 +118,13 @@ func (u *update) copyHeld(index []int32) {
 			u.unassigned = append(u.unassigned, uint32(p))
 			continue
 		}
-		u.held[m] = append(u.held[m], bid{u.hash(uint32(p), int(m)), uint32(p)})
+		u.listed[m] = append(u.listed[m], uint32(p))
 	}
-	for m := range u.held {
-		for len(u.held[m]) > int(u.next.bounds[m]) { // its bound has decreased
-			u.unassign(m, u.popWeakest(m))
+	for m, bound := range u.next.bounds {
+		for u.counts[m] > bound { // its bound has decreased
+			u.unassign(m, u.weakest(m))
 		}
-		if len(u.held[m]) < int(u.next.bounds[m]) {
+		if u.counts[m] < bound {
 			u.markVacant(m)
 		}
 	}
@@ -242,13 +234,12 @@ func (u *update) place(partition uint32) {
 // offer reports whether a member accepts a bid. It does if it has spare capacity or holds a weaker
 // bid, whose partition then becomes unassigned.
 func (u *update) offer(member int, b bid) bool {
-	u.compact(member)
-	if len(u.held[member]) >= int(u.next.bounds[member]) {
-		u.heapify(member)
-		if b.weaker(u.held[member][0]) {
+	if u.counts[member] >= u.next.bounds[member] {
+		weakest := u.weakest(member)
+		if b.weaker(weakest) {
 			return false
 		}
-		u.unassign(member, u.popWeakest(member))
+		u.unassign(member, weakest)
 	}
 	u.accept(member, b)
 	return true
@@ -257,36 +248,29 @@ func (u *update) offer(member int, b bid) bool {
 // unassign records that a member has dropped the partition of b.
 func (u *update) unassign(member int, b bid) {
 	u.holder[b.partition] = -1
+	u.counts[member]--
 	u.unassigned = append(u.unassigned, b.partition)
 	u.queue[member] = append(u.queue[member], b.partition)
 }
 
-func (u *update) heapify(member int) {
-	if !u.heaps[member] {
-		u.held[member].heapify()
-		u.heaps[member] = true
+// weakest returns the weakest bid that a member holds. It must hold one.
+func (u *update) weakest(member int) bid {
+	h := slices.Grow(u.heaps[member], len(u.listed[member]))
+	for _, p := range u.listed[member] {
+		h = h.push(bid{u.hash(p, member), p})
 	}
-}
-
-// popWeakest removes the weakest bid of a member and returns it.
-func (u *update) popWeakest(member int) bid {
-	u.heapify(member)
-	h := u.held[member]
-	weakest := h[0]
-	last := len(h) - 1
-	h[0] = h[last]
-	u.held[member] = h[:last]
-	u.held[member].siftDown(0)
-	return weakest
+	u.listed[member] = u.listed[member][:0]
+	for int(u.holder[h[0].partition]) != member {
+		h = h.pop()
+	}
+	u.heaps[member] = h
+	return h[0]
 }
 
 // accept adds a bid to a member, which must have spare capacity.
 func (u *update) accept(member int, b bid) {
-	h := append(u.held[member], b)
-	for i := len(h) - 1; u.heaps[member] && i > 0 && h[i].weaker(h[(i-1)/2]); i = (i - 1) / 2 {
-		h[i], h[(i-1)/2] = h[(i-1)/2], h[i]
-	}
-	u.held[member] = h
+	u.listed[member] = append(u.listed[member], b.partition)
+	u.counts[member]++
 	u.holder[b.partition] = int32(member)
 }
 
@@ -294,30 +278,18 @@ func (u *update) accept(member int, b bid) {
 // caller must set the new holder.
 func (u *update) leave(partition uint32) {
 	member := int(u.holder[partition])
-	u.dirty[member] = true
+	u.counts[member]--
 	u.markVacant(member)
-}
-
-// compact removes from a member's list the partitions that it no longer holds. It must run before
-// anything is added, so that a partition that returns is not listed twice.
-func (u *update) compact(member int) {
-	if !u.dirty[member] {
-		return
-	}
-	u.dirty[member] = false
-	u.heaps[member] = false
-	u.held[member] = slices.DeleteFunc(u.held[member], func(b bid) bool { return int(u.holder[b.partition]) != member })
 }
 
 // refill fills a member's spare capacity with the strongest partitions in its queue that prefer it.
 // It removes from the queue the partitions that do not prefer it.
 func (u *update) refill(member int) {
-	u.compact(member)
-	capacity := int(u.next.bounds[member]) - len(u.held[member])
+	capacity := int(u.next.bounds[member]) - int(u.counts[member])
 	if capacity <= 0 {
 		return
 	}
-	var bids []bid
+	bids := make([]bid, 0, len(u.queue[member]))
 	for _, p := range u.queue[member] {
 		if u.prefers(p, member) {
 			bids = append(bids, bid{u.hash(p, member), p})
@@ -349,16 +321,14 @@ func (u *update) refill(member int) {
 }
 
 func (u *update) finish() *placement {
-	t := &placement{primary: make([]uint16, len(u.holder))}
+	t := &placement{primary: make([]uint16, len(u.holder)), counts: u.counts}
 	for p, m := range u.holder {
 		t.primary[p] = uint16(m)
 	}
-	t.count(len(u.next.members))
-	last := make([]int32, len(u.holder)) // by partition, the last member listed for it, plus 1
 	for m, queue := range u.queue {
-		for _, p := range queue {
-			if last[p] != int32(m)+1 && u.prefers(p, m) {
-				last[p] = int32(m) + 1
+		slices.Sort(queue)
+		for _, p := range slices.Compact(queue) {
+			if u.prefers(p, m) {
 				t.rejections = append(t.rejections, rejection{p, uint16(m)})
 			}
 		}

@@ -2,6 +2,7 @@ package journal
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
@@ -28,22 +29,9 @@ func (j *Journal) RecordTable(members *member.Snapshot, old, table *router.Table
 	var gone []string
 	c.Joined, gone, c.Changed = compare(old, table)
 	c.Left, c.Crashed = j.classify(members, gone)
-	moves, err := j.Hooks.Diff(old, table)
-	if err != nil {
+	if err := j.countMoves(&c, old, table, gone); err != nil {
 		j.Log.Error().Err(err).Msg("failed to compare ownership tables")
 		return c
-	}
-	c.Moved = len(moves)
-	for _, m := range moves {
-		switch j.Name {
-		case m.To:
-			c.Gained++
-		case m.From:
-			c.Lost++
-		}
-		if old.Len() == 0 || !table.Has(m.From) || !old.Has(m.To) {
-			c.Required++
-		}
 	}
 	event := j.Log.Info()
 	if services != nil {
@@ -61,6 +49,32 @@ func (j *Journal) RecordTable(members *member.Snapshot, old, table *router.Table
 		j.add(adminrpc.Event{Kind: adminrpc.EventMoved, Change: &c})
 	}
 	return c
+}
+
+// countMoves fills in the numbers of partitions. gone and c.Joined are sorted.
+func (j *Journal) countMoves(c *adminrpc.TableChange, old, table *router.Table, gone []string) error {
+	if old.Len() == 0 && table.Len() > 0 { // A list of all partitions would take megabytes.
+		c.Moved = int(table.Params().Partitions)
+		c.Required = c.Moved
+		c.Gained = len(table.Owned(j.Name))
+		return nil
+	}
+	moves, err := j.Hooks.Diff(old, table)
+	c.Moved = len(moves)
+	for _, m := range moves {
+		switch j.Name {
+		case m.To:
+			c.Gained++
+		case m.From:
+			c.Lost++
+		}
+		_, toJoiner := slices.BinarySearch(c.Joined, m.To)
+		_, fromLeaver := slices.BinarySearch(gone, m.From)
+		if toJoiner || fromLeaver {
+			c.Required++
+		}
+	}
+	return err
 }
 
 // compare returns the names of the members that were added to, removed from or changed in table.
