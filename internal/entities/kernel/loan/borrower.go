@@ -97,9 +97,10 @@ func (s *Service) callLend(req *lendRequest) (*lendReply, error) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
 
+	peer := s.nextHop(lender)
 	pinger := time.AfterFunc(pingInterval, func() {
 		for {
-			if err := s.ping(lender); err != nil {
+			if err := s.ping(lender, peer); err != nil {
 				cancel(err)
 			}
 			if !pause.For(ctx, pingInterval) {
@@ -109,7 +110,7 @@ func (s *Service) callLend(req *lendRequest) (*lendReply, error) {
 	})
 	defer pinger.Stop()
 
-	reply, err := lendMethod.Call(ctx, outbound.PlusLatency(s.caller), req, rpc.Peer(lender), rpc.Timeout(req.Wait+answerTimeout))
+	reply, err := lendMethod.Call(ctx, outbound.PlusLatency(s.caller), req, rpc.Peer(peer), rpc.Timeout(req.Wait+answerTimeout))
 	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
@@ -123,7 +124,7 @@ func (s *Service) sendSettlements(l *loan, settlements []durable.Settlement) {
 	for {
 		n := fillMessage(settlements, room)
 		req := &settleRequest{Loan: l.id, Entities: settlements[:n]}
-		if err := s.send(req); err != nil {
+		if err := s.send(s.nextHop(l.lender), req); err != nil {
 			s.avoid(l.lender, err)
 			return
 		}
@@ -160,12 +161,12 @@ func fillMessage(settlements []durable.Settlement, room int) int {
 	return len(settlements)
 }
 
-// send delivers a request to its lender.
-func (s *Service) send(req *settleRequest) error {
-	if req.Loan.Lender == s.node.Name() {
+// send delivers a request to peer, which is the lender or its relay.
+func (s *Service) send(peer string, req *settleRequest) error {
+	if peer == s.node.Name() {
 		s.lender.settle(s.ctx, req)
 		return nil
 	}
-	_, err := settleMethod.Call(s.ctx, outbound.PlusLatency(s.caller), req, rpc.Peer(req.Loan.Lender), rpc.Timeout(answerTimeout))
+	_, err := settleMethod.Call(s.ctx, outbound.PlusLatency(s.caller), req, rpc.Peer(peer), rpc.Timeout(answerTimeout))
 	return err
 }

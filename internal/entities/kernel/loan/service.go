@@ -46,7 +46,7 @@ type Service struct {
 
 	// lastLoan is the Number of the latest loan that this node has asked for.
 	lastLoan atomic.Uint64
-	// unreachable has the names of the lenders that have failed. See avoid.
+	// unreachable maps the name of a lender that has failed to the name of its relay, or to noRelay. See avoid.
 	unreachable sync.Map
 
 	// mu guards queue.
