@@ -7,6 +7,8 @@ import "github.com/spf13/cobra"
 // unixCommands returns the commands that start stores or apps.
 func unixCommands() []*cobra.Command {
 	return []*cobra.Command{
+		clusterCommand(),
+		memberCommand(),
 		quorumCommand(),
 		clientsCommand(),
 		builtinCommand(),

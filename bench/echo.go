@@ -17,9 +17,9 @@ const maxEchoCallers = 4096
 func callsCommand() *cobra.Command {
 	b := &echoBench{
 		name:  "calls",
-		peers: []service{grpcService, meshTypedService},
+		peers: echoServices(),
 	}
-	return b.command("Typed, keyed calls between two processes, versus grpc-go")
+	return b.command("Typed, keyed calls between two processes, versus grpc-go and arpc")
 }
 
 // echoBench compares the echo calls of several peers. A peer is a client and a server of one library.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -23,14 +22,8 @@ func grpcCredentials(with setup, name string) (credentials.TransportCredentials,
 	if with.CertDir == "" {
 		return insecure.NewCredentials(), nil
 	}
-	own, err := with.credentials(name)()
-	if err != nil {
-		return nil, err
-	}
-	return credentials.NewTLS(&tls.Config{
-		Certificates: []tls.Certificate{own.Certificate}, RootCAs: own.CAs, ClientCAs: own.CAs,
-		ClientAuth: tls.RequireAndVerifyClientCert, ServerName: "server", MinVersion: tls.VersionTLS13,
-	}), nil
+	config, err := with.tlsConfig(name)
+	return credentials.NewTLS(config), err
 }
 
 func dialGRPC(_ context.Context, with setup, addr string) (Peer, error) {

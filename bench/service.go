@@ -27,6 +27,8 @@ type service struct {
 	dial  func(ctx context.Context, with setup, addr string) (Peer, error)
 }
 
+func echoServices() []service { return []service{grpcService, arpcService, meshTypedService} }
+
 // connected is a client that stops its server when it closes.
 type connected struct {
 	Peer
@@ -94,7 +96,7 @@ func (s service) spawn(ctx context.Context, with setup) (*childServer, error) {
 // serveChild runs a service, prints its address, and returns at EOF on stdin. So the child never
 // outlives its parent.
 func serveChild(ctx context.Context, name string, stdin io.Reader, stdout io.Writer) error {
-	picked, err := pick([]service{grpcService, meshTypedService}, []string{name}, func(s service) string { return s.name })
+	picked, err := pick(echoServices(), []string{name}, func(s service) string { return s.name })
 	if err != nil {
 		return err
 	}

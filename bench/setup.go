@@ -1,6 +1,7 @@
 package main
 
 import (
+	"crypto/tls"
 	"errors"
 	"path/filepath"
 	"runtime/debug"
@@ -50,4 +51,19 @@ func (s setup) file(name string) string { return filepath.Join(s.CertDir, name) 
 
 func (s setup) credentials(name string) func() (*transport.Credentials, error) {
 	return transport.CredentialFiles(s.file(name+".crt"), s.file(name+".key"), s.file("ca.crt"))
+}
+
+// tlsConfig returns nil for plaintext.
+func (s setup) tlsConfig(name string) (*tls.Config, error) {
+	if s.CertDir == "" {
+		return nil, nil
+	}
+	own, err := s.credentials(name)()
+	if err != nil {
+		return nil, err
+	}
+	return &tls.Config{
+		Certificates: []tls.Certificate{own.Certificate}, RootCAs: own.CAs, ClientCAs: own.CAs,
+		ClientAuth: tls.RequireAndVerifyClientCert, ServerName: "server", MinVersion: tls.VersionTLS13,
+	}, nil
 }

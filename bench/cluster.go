@@ -1,0 +1,195 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// lowLoadGap is the time between two calls of the whole cluster at low load.
+const lowLoadGap = time.Millisecond
+
+// clusterBench compares processes that all call each other. Unlike in a pair, few of their calls share a write.
+type clusterBench struct {
+	selected *selection
+	sizes    []int
+	callers  int
+	output   string
+}
+
+// clusterResult is one round of one library.
+type clusterResult struct {
+	Peer      string  `json:"peer"`
+	Processes int     `json:"processes"`
+	Round     int     `json:"round"`
+	Calls     float64 `json:"calls_per_s"`
+	Packets   float64 `json:"packets_per_call"` // at low load, including gossip; 0 except on Linux
+	StartCPU  float64 `json:"start_cpu_s"`      // of all processes, until each knows all others
+}
+
+func clusterCommand() *cobra.Command {
+	b := &clusterBench{selected: selectAll(namesOf(echoServices(), func(s service) string { return s.name })...)}
+	cmd := comparison{
+		name: "cluster", summary: "Keyed calls among many processes, versus memberlist with grpc-go or arpc",
+		rounds: 3, window: 5 * time.Second, quickWindow: 200 * time.Millisecond, run: b.run,
+	}.command()
+	b.selected.addFlag(cmd, "peers", "the libraries to measure")
+	cmd.Flags().IntSliceVar(&b.sizes, "processes", []int{3, 10, 50}, "sizes of the cluster")
+	setQuickDefault(cmd, "processes", 3)
+	cmd.Flags().IntVar(&b.callers, "callers", 16, "concurrent callers in each process")
+	cmd.Flags().StringVarP(&b.output, "output", "o", "text", "text or json")
+	return cmd
+}
+
+func (b *clusterBench) run(ctx context.Context, o options, stdout, stderr io.Writer) error {
+	err := errors.Join(checkOutput(b.output), checkRange("--callers", b.callers, 1, maxEchoCallers))
+	for _, size := range b.sizes {
+		err = errors.Join(err, checkRange("--processes", size, 2, 200))
+	}
+	if err != nil {
+		return err
+	}
+	var results []clusterResult
+	for round := range o.rounds {
+		for _, size := range b.sizes {
+			for i := range b.selected.names {
+				r := clusterResult{Peer: b.selected.names[(i+round)%len(b.selected.names)], Processes: size, Round: round + 1}
+				fmt.Fprintf(stderr, "round %d of %d: %d processes of %s\n", r.Round, o.rounds, size, r.Peer)
+				if err := b.measure(ctx, o, &r); err != nil {
+					return err
+				}
+				results = append(results, r)
+			}
+		}
+	}
+	if b.output == "json" {
+		return writeJSON(stdout, results)
+	}
+	return clusterTable(results).write(stdout)
+}
+
+func clusterTable(results []clusterResult) *rangeTable {
+	var table rangeTable
+	for _, r := range results {
+		prefix := fmt.Sprintf("%d processes, %s: ", r.Processes, r.Peer)
+		table.add(prefix+"calls/s", r.Calls)
+		table.add(prefix+"packets per call", r.Packets)
+		table.add(prefix+"CPU seconds to start", r.StartCPU)
+		for _, other := range results {
+			if r.Peer == meshTypedService.name && other.Peer != r.Peer && other.Round == r.Round && other.Processes == r.Processes {
+				table.add(prefix+"rate / "+other.Peer, r.Calls/other.Calls)
+			}
+		}
+	}
+	return &table
+}
+
+// measure starts a cluster, and fills in the figures of r.
+func (b *clusterBench) measure(ctx context.Context, o options, r *clusterResult) (err error) {
+	var cluster memberProcesses
+	defer func() { cluster.stop() }()
+	var seeds []string
+	for i := range r.Processes {
+		addr, err := cluster.add(ctx, memberConfig{Library: r.Peer, Name: fmt.Sprint("n", i), Seeds: seeds, Size: r.Processes}, o.profile)
+		if err != nil {
+			return err
+		}
+		if i == 0 {
+			seeds = []string{addr}
+		}
+	}
+	if r.StartCPU, err = cluster.sum(); err != nil {
+		return err
+	}
+	low := memberLoad{Window: 3 * o.window, Gap: lowLoadGap * time.Duration(r.Processes)}
+	if _, err := cluster.apply(low); err != nil { // opens the connections, and lets gossip settle
+		return err
+	}
+	before := loopbackPackets()
+	rate, err := cluster.apply(low)
+	if err != nil {
+		return err
+	}
+	r.Packets = (loopbackPackets() - before) / (rate * low.Window.Seconds())
+	r.Calls, err = cluster.apply(memberLoad{Start: time.Now().Add(o.window / 2), Window: o.window, Callers: b.callers})
+	return err
+}
+
+// loopbackPackets counts the packets of all processes on this machine. It returns 0 except on Linux.
+func loopbackPackets() float64 {
+	text, _ := os.ReadFile("/sys/class/net/lo/statistics/tx_packets")
+	packets, _ := strconv.ParseFloat(strings.TrimSpace(string(text)), 64)
+	return packets
+}
+
+type memberProcess struct {
+	cmd     *exec.Cmd
+	stdin   io.WriteCloser
+	answers *json.Decoder
+}
+
+type memberProcesses []memberProcess
+
+// add starts a process, and returns its address once it has joined.
+func (c *memberProcesses) add(ctx context.Context, cfg memberConfig, profileDir string) (addr string, _ error) {
+	self, selfErr := os.Executable()
+	cmd := exec.CommandContext(ctx, self, "cluster-member")
+	cmd.Env = append(os.Environ(), profileEnv+"="+profileDir)
+	cmd.Stderr = os.Stderr
+	stdin, inErr := cmd.StdinPipe()
+	stdout, outErr := cmd.StdoutPipe()
+	if err := errors.Join(selfErr, inErr, outErr); err != nil {
+		return "", err
+	}
+	if err := cmd.Start(); err != nil {
+		return "", err
+	}
+	p := memberProcess{cmd, stdin, json.NewDecoder(stdout)}
+	*c = append(*c, p)
+	if err := errors.Join(json.NewEncoder(stdin).Encode(cfg), p.answers.Decode(&addr)); err != nil {
+		return "", fmt.Errorf("%s did not start: %w", cfg.Name, err)
+	}
+	return addr, nil
+}
+
+// apply runs a load in all processes at once, and returns their calls per second.
+func (c memberProcesses) apply(load memberLoad) (float64, error) {
+	for _, p := range c {
+		if err := json.NewEncoder(p.stdin).Encode(load); err != nil {
+			return 0, err
+		}
+	}
+	return c.sum()
+}
+
+// sum adds the next answers of all processes.
+func (c memberProcesses) sum() (total float64, _ error) {
+	for i, p := range c {
+		var value float64
+		if err := p.answers.Decode(&value); err != nil {
+			return 0, fmt.Errorf("n%d has failed: %w", i, err)
+		}
+		total += value
+	}
+	return total, nil
+}
+
+func (c memberProcesses) stop() {
+	for _, p := range c {
+		_ = p.stdin.Close()
+	}
+	for _, p := range c {
+		_ = p.cmd.Wait() // A failure has ended the measurement already.
+	}
+}
