@@ -47,6 +47,9 @@ type (
 		Reach string `json:"reach,omitempty"`
 		// AppUnhealthy reports whether the member is live and has an unhealthy app.
 		AppUnhealthy bool `json:"app_unhealthy,omitempty"`
+		// LossPercent is 0 unless the member has found that its own network loses packets. It is then the share of its probes
+		// that get no answer, up to 100. A probe crosses the network twice.
+		LossPercent int `json:"loss_percent,omitempty"`
 		// OverMemory reports whether the member's in-memory entities exceed their share of its memory
 		// limit, as they may after a handoff. It is set with MembersRequest.Check.
 		OverMemory bool `json:"over_memory,omitempty"`

@@ -159,7 +159,7 @@ type Limits struct {
 	// ProbeTimeout is how long a key's owner may be unresponsive before a call goes to a fallback
 	// owner. That node takes over if its own probe times out too. It is a minimum: a distant or busy owner gets
 	// twice its measured round-trip time, and more if that varies. Default 50 ms with the profiles LAN
-	// and Local, 500 ms with WAN. Negative: calls never fail over.
+	// and Local, 500 ms with WAN. Negative: calls never fail over, but still cross relays.
 	ProbeTimeout time.Duration
 	// Damping is the longest hold-down of a flapping node, during which it owns no keys. The hold-down
 	// is ten probe intervals when a node returns from its second failure within 600 intervals, and

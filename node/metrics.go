@@ -81,6 +81,12 @@ func (n *core) collectState(s *metrics.Sink) {
 		s.Family(g.name, g.help)
 		s.Gauge(g.value)
 	}
+	s.Family("meshnode_member_loss_ratio", "Share of a member's probes that its own network loses, from 0 to 1. A node lists itself, and the other members that report a loss.", "member")
+	for _, m := range v.Members.Members {
+		if m.LossPercent > 0 || m.Name == n.cfg.Name {
+			s.Gauge(float64(m.LossPercent)/100, m.Name)
+		}
+	}
 	if n.cfg.TLS != nil {
 		s.Family("meshnode_certificate_expiry_timestamp_seconds", "When this node's certificate expires, in seconds since 1970. Replace it before that time.")
 		s.Gauge(float64(n.cfg.TLS.Own().Certificate.Leaf.NotAfter.UnixMilli()) / float64(time.Second/time.Millisecond))

@@ -163,10 +163,11 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	cfg := &n.cfg
 	limits := &n.cfg.Limits
 	codec := new(rpcwire.Codec)
+	pingTimeout := cmp.Or(max(limits.ProbeTimeout, 0), routing.DefaultProbeTimeout(cfg.Profile)) // also without failover
 	n.router, err = routing.New(n.ctx, routing.Config{
 		Name: cfg.Name, Zone: cfg.Zone, Boot: n.boot, Weight: cfg.Weight, MinMembers: cfg.Join.MinMembers,
 		Connections: limits.Connections,
-		Table:       cfg.Table, Profile: cfg.Profile, ProbeTimeout: limits.ProbeTimeout, Outliers: outlier.Config(limits.Outliers), TLS: cfg.TLS,
+		Table:       cfg.Table, Profile: cfg.Profile, ProbeTimeout: pingTimeout, Outliers: outlier.Config(limits.Outliers), TLS: cfg.TLS,
 		OnUncallable: n.yieldKeys,
 		OnResume:     n.handoffs.Resumed, OnAnswer: func(name string) { n.epochs.Flush(name) },
 		Services:   func() []string { return n.announcer.Services() },
@@ -179,7 +180,7 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	n.epochs = epoch.New(n.ctx, epoch.Config{
 		Caller: n, Router: n.router, Name: cfg.Name, Boot: n.boot,
 		OnNotice:     func(service uint64, partition uint32) { n.server.ReopenFollowed(service, partition) },
-		ProbeTimeout: cmp.Or(max(cfg.Limits.ProbeTimeout, 0), routing.DefaultProbeTimeout(cfg.Profile)),
+		ProbeTimeout: pingTimeout,
 	})
 	n.announcer = announce.New(n.router, announce.Config{Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer})
 	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{
@@ -205,7 +206,7 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		Network: cfg.Network, Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot,
 		KeyIDs: n.keyring.IDs, Handler: n.server, Logger: n.log, TLS: cfg.TLS,
 		Limits: mux.Limits(limits.Transport), RandSeed: seed, Budget: n.budget,
-		Liveness: mux.Liveness{After: max(limits.ProbeTimeout, 0), Yield: n.caller.MayYield},
+		Liveness: mux.Liveness{After: pingTimeout, Yield: n.caller.MayYield},
 		IsMember: n.router.IsMember, AllowExpired: n.router.Vouches, Relays: n.router,
 	})
 	if err == nil {

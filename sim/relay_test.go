@@ -118,6 +118,15 @@ func TestCallsReturnToARepairedLink(t *testing.T) {
 	})
 }
 
+func TestCallsWithoutFailoverStillCrossARelay(t *testing.T) {
+	cfg := sim.Config{Table: testTable, Setup: values.Serve, Node: func(_ int, cfg *node.Config) { cfg.Limits.ProbeTimeout = -1 }}
+	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		values.SetAll(t, c.Node(0), 1)
+		c.Link(0, 1).Cut()
+		values.WantAll(t, c.Node(0), 1)
+	})
+}
+
 func TestStuckHandoffIsReported(t *testing.T) {
 	var broken atomic.Bool
 	cfg := sim.Config{Nodes: 2, Table: testTable, Setup: func(i int, n *node.Node) {

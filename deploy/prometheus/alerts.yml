@@ -21,6 +21,15 @@ groups:
           summary: '{{ $labels.instance }} serves no keyed calls.'
           description: 'The node is running but not ready. /readyz reports the reason.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodenotready
+      - alert: MeshnodeMemberLosesPackets
+        expr: max by (job, member) (meshnode_member_loss_ratio) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.member }} loses {{ $value | humanizePercentage }} of its probes.'
+          description: 'Its own network is at fault. Its calls are slow, and so are the calls to the services that it keeps.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodememberlosespackets
       - alert: MeshnodeAppUnhealthy
         expr: meshnode_app_healthy == 0
         for: 2m

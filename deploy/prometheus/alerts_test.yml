@@ -16,6 +16,10 @@ tests:
         values: 1+0x70
       - series: 'meshnode_ready{job="meshnode", instance="b"}'
         values: 0+0x70
+      - series: 'meshnode_member_loss_ratio{job="meshnode", instance="a", member="a"}'
+        values: 0+0x70
+      - series: 'meshnode_member_loss_ratio{job="meshnode", instance="a", member="b"}'
+        values: 0.5+0x70
       - series: 'meshnode_app_healthy{job="meshnode", instance="a"}'
         values: 1+0x70
       - series: 'meshnode_app_healthy{job="meshnode", instance="c"}'
@@ -161,6 +165,14 @@ tests:
               summary: 'b does not answer.'
               description: 'Prometheus cannot scrape the node. If it has crashed, other nodes have taken over its keys.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedown
+      - eval_time: 1h
+        alertname: MeshnodeMemberLosesPackets
+        exp_alerts:
+          - exp_labels: {job: meshnode, member: b, severity: warning}
+            exp_annotations:
+              summary: 'b loses 50% of its probes.'
+              description: 'Its own network is at fault. Its calls are slow, and so are the calls to the services that it keeps.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodememberlosespackets
       - eval_time: 1h
         alertname: MeshnodeNotReady
         exp_alerts:

@@ -43,6 +43,7 @@ type Cluster struct {
 	tombstones roster.Tombstones
 	damping    *damping.Damper
 	publish    publisher
+	loss       lossMonitor
 	awakeUntil atomic.Pointer[time.Time] // time of the last pause check plus MaxPause; see Paused
 
 	// Queues of the background goroutines.
@@ -89,6 +90,7 @@ func New(cfg Config) (*Cluster, error) {
 		roster:      roster.New(),
 		publish:     publisher{changes: make(chan struct{}, 1), flushes: make(chan chan<- struct{})},
 		updates:     &updateQueue{wake: make(chan struct{}, 1)},
+		loss:        lossMonitor{missed: make(chan struct{}, 1), asked: make(chan struct{}, 1)},
 		probeFailed: make(chan struct{}, 1),
 		suspicions:  make(chan suspicion, suspicionBacklog),
 		flapping:    make(chan string, flappingBacklog),
@@ -147,6 +149,7 @@ func (c *Cluster) start() error {
 	c.tasks.Go(c.updateLoop)
 	c.tasks.Go(c.bridgeLoop)
 	c.tasks.Go(c.dampLoop)
+	c.tasks.Go(c.lossLoop)
 	return nil
 }
 
@@ -289,7 +292,7 @@ func (c *Cluster) Members(ctx context.Context) ([]member.Info, error) {
 		m.Health = s.Health
 		m.Incarnation = swim.RelativeIncarnation(m.Boot, s.Incarnation)
 		m.Since = c.roster.Since(s.Name)
-		m.UDPBlocked = s.Live() && c.updates.packetLoss.has(s.Name, m.Boot)
+		m.UDPBlocked = s.Live() && c.updates.tcpOnly.has(s.Name, m.Boot)
 		members = append(members, m)
 	}
 	sortMembers(members)
@@ -323,5 +326,5 @@ func (c *Cluster) Stats() (stats member.GossipStats, blocked int) {
 	if !c.running() {
 		return stats, 0
 	}
-	return c.list.Stats(), len(c.updates.packetLoss.members(c.roster))
+	return c.list.Stats(), len(c.updates.tcpOnly.members(c.roster))
 }

@@ -101,16 +101,21 @@ func (d delegate) OnConflict(name string, known, other netip.AddrPort) {
 }
 
 func (d delegate) OnAck(name string, roundTrip time.Duration) {
-	d.c.updates.packetLoss.clear(name)
+	d.c.updates.tcpOnly.clear(name)
+	d.c.noteAck()
 	if d.c.cfg.Events.OnAck != nil {
 		d.c.cfg.Events.OnAck(name, roundTrip)
 	}
 }
 
-func (d delegate) OnTCPOnly(name string) { d.c.addPacketLoss(name) }
+func (d delegate) OnTCPOnly(name string) {
+	pause.Wake(d.c.loss.missed)
+	d.c.addTCPOnly(name)
+}
 
 func (d delegate) OnSuspect(name string) {
 	pause.Wake(d.c.probeFailed)
+	pause.Wake(d.c.loss.missed)
 	if d.c.cfg.Events.OnSuspect != nil {
 		d.c.cfg.Events.OnSuspect(name)
 	}
@@ -118,6 +123,7 @@ func (d delegate) OnSuspect(name string) {
 
 func (d delegate) OnRefute() {
 	d.c.updates.add(refuted)
+	pause.Wake(d.c.loss.missed)
 	if d.c.cfg.Events.OnRefute != nil {
 		d.c.cfg.Events.OnRefute()
 	}
@@ -145,6 +151,6 @@ func newMember(n swim.Node) (member.Info, error) {
 		Name: n.Name, Addr: n.Addr, Zone: meta.Zone, Weight: meta.Weight, State: meta.State, Boot: meta.Boot,
 		Protocol: meta.Protocol, Params: meta.Params, Services: meta.Services, AppUnhealthy: meta.AppUnhealthy,
 		Deduplicated: meta.Deduplicated, Attributes: meta.Attributes,
-		Placement: meta.Placement, Labels: meta.Labels,
+		Placement: meta.Placement, Labels: meta.Labels, LossPercent: meta.LossPercent,
 	}, err
 }

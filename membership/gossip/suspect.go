@@ -140,6 +140,6 @@ func (c *Cluster) answers(m member.Info) bool {
 	if err != nil || id.Boot != m.Boot {
 		return false
 	}
-	c.addPacketLoss(m.Name)
+	c.addTCPOnly(m.Name)
 	return true
 }

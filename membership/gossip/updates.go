@@ -42,9 +42,9 @@ const (
 // TCP. Gossip normally spreads changes by UDP, and memberlist itself runs only one push/pull per
 // PushPullInterval. Extra ones keep the cluster current where UDP is blocked.
 type updateQueue struct {
-	packetLoss packetLoss
-	active     atomic.Int32 // push/pulls in progress
-	wake       chan struct{}
+	tcpOnly tcpOnly
+	active  atomic.Int32 // push/pulls in progress
+	wake    chan struct{}
 
 	mu      sync.Mutex
 	pending pendingUpdates
@@ -109,7 +109,7 @@ func (q *updateQueue) take() pendingUpdates {
 // a periodic push/pull with one of them.
 func (c *Cluster) updateLoop() {
 	rnd := c.random(forUpdates)
-	var report lossReport
+	var report tcpOnlyReport
 	var sweeps sweepState
 	var recheck, resolve <-chan time.Time // nil: not due
 	for {
@@ -136,7 +136,7 @@ func (c *Cluster) updateLoop() {
 			}
 		case <-recheck:
 			recheck = nil
-			if c.recheckPacketLoss(&report, rnd) {
+			if c.recheckTCPOnly(&report, rnd) {
 				recheck = time.After(c.pushPullInterval())
 			}
 		case <-resolve:

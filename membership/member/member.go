@@ -60,6 +60,7 @@ type Info struct {
 	Services     Services
 	Deduplicated Services // see Meta
 	Attributes   string   // see Meta
+	LossPercent  int      // see Meta
 	Placement    Placement
 	// Since is when this node first saw the process or, for a member that is dead or left, when it
 	// learned of the departure. It is zero if unknown.
@@ -78,7 +79,7 @@ type Snapshot struct {
 	Self string
 	// Members are sorted by name, without duplicates.
 	Members []Info
-	// Digest is a hash of the members and all that they publish except Labels, AppUnhealthy, Deduplicated, Attributes and
+	// Digest is a hash of the members and all that they publish except Labels, LossPercent, AppUnhealthy, Deduplicated, Attributes and
 	// Placement, including boot ids and addresses.
 	// Equal members have equal digests on every node, whatever the order in
 	// which the node learned of them. Different members have equal digests with a probability of

@@ -42,6 +42,9 @@ type Meta struct {
 	Attributes string
 	Placement  Placement
 	Labels     Labels
+	// LossPercent is 0 unless the member has found that its own network loses packets. It is then the share of its probes
+	// that get no answer, up to 100.
+	LossPercent int
 }
 
 // Placement is a member's part in balancing and rollouts.

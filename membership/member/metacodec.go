@@ -20,7 +20,7 @@ const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
 // partitions and slack. A reserved empty string, Services, AppUnhealthy, the mask of Deduplicated, Attributes, the
-// three of Placement and Labels follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
+// three of Placement, Labels and LossPercent follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
 // validate it before they check the version. Errors: ErrBadMeta for an invalid field, and
 // ErrMetaTooLarge.
 func (m Meta) Encode() ([]byte, error) {
@@ -67,6 +67,9 @@ func (m Meta) Encode() ([]byte, error) {
 		}
 		_ = enc.EncodeString(m.Labels.text)
 	}
+	if fields > metaFields+9 {
+		_ = enc.EncodeUint(uint64(m.LossPercent))
+	}
 	if buf.Len() > metaLimit {
 		return nil, fmt.Errorf("%w: %d bytes, of which the zone is %d and the services are %d; the limit is %d, "+
 			"so shorten these by %d", ErrMetaTooLarge, buf.Len(), len(m.Zone), len(m.Services), metaLimit, buf.Len()-metaLimit)
@@ -77,6 +80,8 @@ func (m Meta) Encode() ([]byte, error) {
 // fieldCount returns the number of elements up to the last that is not zero.
 func (m *Meta) fieldCount() int {
 	switch {
+	case m.LossPercent != 0:
+		return metaFields + 10
 	case m.Labels != Labels{}:
 		return metaFields + 9
 	case m.Placement != Placement{}:
@@ -138,7 +143,10 @@ func DecodeMeta(b []byte) (Meta, error) {
 		err := m.Labels.UnmarshalBinary([]byte(in.text("labels")))
 		in.err = cmp.Or(in.err, err)
 	}
-	if in.err == nil && n <= metaFields+9 && in.r.Len() > 0 {
+	if n > metaFields+9 {
+		m.LossPercent = int(in.uint("loss", 100))
+	}
+	if in.err == nil && n <= metaFields+10 && in.r.Len() > 0 {
 		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
 	}
 	if in.err == nil {

@@ -1,7 +1,6 @@
 package shard
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,8 +43,6 @@ const (
 	confirmWait    = 500 * time.Millisecond
 	confirmTimeout = 5 * time.Second
 	askPause       = 50 * time.Millisecond // between two questions to one member
-	// heartbeatsPerTimeout sets the interval between heartbeats. Each may wait until the quorum expires.
-	heartbeatsPerTimeout = 4
 )
 
 // followViews applies each new view, and has it confirmed, until ctx is done.
@@ -150,49 +147,4 @@ func (g *Group) answer(ctx context.Context, asker string, view uint64) *confirmR
 	return &reply
 }
 
-// watchQuorum reports a quorum for timeout after each heartbeat that enough members have answered. Gossip cannot do that,
-// because the smaller side of a partition is the last to notice it.
-func (g *Group) watchQuorum(ctx context.Context, timeout time.Duration, changes chan<- bool) {
-	report := func(hasQuorum bool) {
-		select {
-		case changes <- hasQuorum:
-		case <-ctx.Done():
-		}
-	}
-	var expiry time.Time // zero without a quorum
-	for ctx.Err() == nil {
-		sent := time.Now()
-		viewChanged := g.node.Changed()
-		bounded, cancel := context.WithDeadline(ctx, cmp.Or(expiry, sent.Add(timeout)))
-		_, err := heartbeat.Gather(bounded, g.caller(), &g.name, rpc.Quorum(g.quorum))
-		switch {
-		case err == nil:
-			report(true)
-			expiry = sent.Add(timeout)
-			viewChanged = nil
-		case !expiry.IsZero() && !time.Now().Before(expiry):
-			expiry = time.Time{}
-			g.log.Warn().Err(err).Int("quorum", g.quorum).Msg("too few members answer; stopping the work of a shard group")
-			report(false)
-		}
-		select {
-		case <-time.After(timeout / heartbeatsPerTimeout):
-		case <-viewChanged: // A new member may complete the quorum.
-		case <-bounded.Done():
-		}
-		cancel()
-	}
-}
-
-// groupCaller makes Gather call the members of one group.
-type groupCaller struct {
-	rpc.Caller
-	group *Group
-}
-
-func (g *Group) caller() rpc.Caller { return groupCaller{dispatch.IsolatedCaller{Caller: g.node}, g} }
-
-func (c groupCaller) Targets(context.Context, rpc.Dest) ([]string, error) {
-	v, _ := c.group.currentView(false)
-	return append(v.peers, c.group.node.Name()), nil
-}
+func (g *Group) caller() rpc.Caller { return dispatch.IsolatedCaller{Caller: g.node} }

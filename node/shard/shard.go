@@ -16,8 +16,8 @@
 //
 // # Where things are
 //
-// claims.go decides when a key may start, peers.go asks the other members, workers.go runs the functions, and idle.go
-// finds the keys that run nowhere.
+// claims.go decides when a key may start, peers.go asks the other members, workers.go runs the functions, heartbeats.go and
+// quorum.go keep the quorum, and idle.go finds the keys that run nowhere.
 package shard
 
 import (
@@ -107,6 +107,7 @@ func New(n *node.Node, name string, run func(ctx context.Context, key string) er
 		all.groups.Delete(name)
 		return nil, fmt.Errorf("shard: %s: %w", name, err)
 	}
+	inside.Announcer.Pin(name)
 	// Stop fails by its drain timeout if a function does not return.
 	n.OnDrain(func(ctx context.Context) { _ = g.awaitIdle(ctx) })
 	inside.OnCordon(g.awaitIdle)
@@ -114,7 +115,7 @@ func New(n *node.Node, name string, run func(ctx context.Context, key string) er
 	go g.followViews(inside.Lifetime, first, quorumChanges)
 	go g.audit(inside.Lifetime)
 	if g.quorum > 1 {
-		go g.watchQuorum(inside.Lifetime, inside.MaxPause, quorumChanges)
+		go g.watchQuorum(inside.Lifetime, all.heartbeats, quorumChanges)
 	}
 	return g, nil
 }

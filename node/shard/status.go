@@ -76,11 +76,12 @@ func (g *Group) problem(s *Status) string {
 
 // registry has the groups of one node, and serves what they have in common.
 type registry struct {
-	groups sync.Map // name → *Group
+	groups     sync.Map // name → *Group
+	heartbeats *sharedHeartbeats
 }
 
 func newRegistry(n *node.Node) *registry {
-	r := new(registry)
+	r := &registry{heartbeats: newSharedHeartbeats(extension.Of(n).MaxPause)}
 	find := func(name string) (*Group, error) {
 		if g, ok := r.groups.Load(name); ok {
 			return g.(*Group), nil

@@ -52,6 +52,9 @@ func RandomMesh(seed uint64) *Scenario {
 	default:
 		g.addLastingFaults()
 	}
+	if g.rnd.IntN(4) == 0 {
+		g.addLossOrLookalike()
+	}
 	return g.Scenario
 }
 
@@ -163,4 +166,24 @@ func (g meshGenerator) addBridge() {
 	g.Timeline = append(g.Timeline, Fault{
 		At: at, For: g.Duration - at, Do: "cut", Nodes: sides[:split], To: sides[split:], OneWay: g.rnd.IntN(3) == 0,
 	})
+}
+
+// addLossOrLookalike ends the script with a member that loses packets, or with a fault that no member may take for that. It lasts
+// long enough for a verdict.
+func (g meshGenerator) addLossOrLookalike() {
+	const length = Duration(40 * time.Second)
+	pair := g.someNodes(2)
+	one := pair[:1]
+	lossy := Link{Loss: oneOf(g.rnd, 0.1, 0.3, 0.5)}
+	f := oneOf(g.rnd,
+		Fault{Do: "link", Nodes: one, Link: lossy},
+		Fault{Do: "link", Nodes: Nodes{"all"}, To: Nodes{"all"}, Link: lossy},
+		Fault{Do: "link", Nodes: one, To: pair[1:], Link: lossy},
+		Fault{Do: "partition", Nodes: g.someNodes(1 + g.rnd.IntN(g.Nodes/2))},
+		Fault{Do: "slow", Nodes: one, Work: logUniform(g.rnd, 2*time.Millisecond, 50*time.Millisecond)},
+	)
+	f.At = g.Duration
+	f.For = length
+	g.Timeline = append(g.Timeline, f)
+	g.Duration += length + Duration(18*g.unit)
 }

@@ -3,6 +3,7 @@
 package fault
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/meshnode/meshnode/tests/fixture"
@@ -58,4 +59,25 @@ func dropMesh(h *fixture.Host, rule string) (repair func()) {
 func powerOff(t Target) func() {
 	reconnect := t.Victim.Host.Drop("OUTPUT ! -o lo", "INPUT -i eth0")
 	return Together(reconnect, kill(t))
+}
+
+// LosePackets drops that share of the packets that a host sends, and of those that it receives.
+func LosePackets(c *fixture.Cluster, victim *fixture.Node, share float64) (repair func()) {
+	return dropMatching(c, victim, fmt.Sprint("-m statistic --mode random --probability ", share))
+}
+
+// WrongMTU silently drops the packets above 1,200 bytes from and to a node.
+func WrongMTU(c *fixture.Cluster, victim *fixture.Node) (repair func()) {
+	return dropMatching(c, victim, "-m length --length 1201:65535")
+}
+
+// dropMatching drops packets on arrival, so that no sender learns of it. The test's process still receives all of them.
+func dropMatching(c *fixture.Cluster, victim *fixture.Node, match string) (repair func()) {
+	repairs := []func(){victim.Host.Drop("INPUT -i eth0 " + match)}
+	for _, n := range c.Nodes() {
+		if n != victim {
+			repairs = append(repairs, n.Host.Drop("INPUT -s "+victim.Host.IP+" "+match))
+		}
+	}
+	return Together(repairs...)
 }

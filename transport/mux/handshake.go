@@ -41,7 +41,7 @@ func (ep *Endpoint) dial(ctx context.Context, connect connector, addr, want stri
 		if end := ctx.Err(); end != nil {
 			err = fmt.Errorf("%w: %w", end, err)
 		}
-		return nil, fmt.Errorf("handshake with %s: %w", addr, err)
+		return nil, fmt.Errorf("%w with %s: %w", ErrHandshake, addr, err)
 	}
 	return c, nil
 }
@@ -247,7 +247,7 @@ func (ep *Endpoint) connectSecurely(ctx context.Context, connect connector, addr
 	_ = nc.SetDeadline(time.Now().Add(ep.cfg.HandshakeTimeout))
 	s, err := mtls.Client(ctx, ep.cfg.TLS, nc, mtls.ClientConfig(ep.cfg.TLS, mtls.ProtoMesh))
 	if err != nil {
-		return nil, fmt.Errorf("handshake with %s: %w", addr, err)
+		return nil, fmt.Errorf("%w with %s: %w", ErrHandshake, addr, err)
 	}
 	return s, nil
 }

@@ -46,7 +46,7 @@ const maxProbeBackoff = 256
 // Liveness.After. An idle stream is normal, unlike an unanswered call.
 const streamSilence = 20
 
-// measureInterval is how often a connection that carries watched calls measures its round trip.
+// measureInterval is how often a connection that carries watched calls may measure its round trip.
 const measureInterval = time.Second
 
 // livenessProbe detects an unresponsive peer. A call that is answered in time costs it only a
@@ -158,12 +158,22 @@ func (q *livenessProbe) refreshTimeout() {
 
 // measureIfDue asks for a ping of a responsive peer, so that the timeout follows its latency in both directions.
 func (q *livenessProbe) measureIfDue(now int64, last uint64) probeAction {
-	if last == q.last || now-q.pingedAt < int64(measureInterval) {
+	if last == q.last || now-q.pingedAt < int64(measureInterval) || q.isFarFromTimeout() {
 		return probeNone
 	}
 	q.last = last
 	q.pingedAt = now
 	return probePing
+}
+
+// isFarFromTimeout reports whether a measurement would change nothing: the timeouts are at their minimums, and the
+// latest calls were answered well within those. In a large cluster, most connections carry less than a call per second, and
+// a ping for each call would double their packets.
+func (q *livenessProbe) isFarFromTimeout() bool {
+	const margin = 4
+	isAtMinimum := q.after == q.minAfter && q.lease == int64(minLease)
+	callsTook := q.lastRead.Load() - q.from // at most
+	return isAtMinimum && margin*callsTook < min(q.after, q.lease)
 }
 
 func (c *Conn) timeouts() (liveness, lease int64) {

@@ -1,5 +1,15 @@
 package adminrpc
 
+import "github.com/meshnode/meshnode/rpc"
+
+// CheckMTU tests the paths from a node to up to eight members. It takes about 3 s if one of them drops large packets.
+var CheckMTU = rpc.NewMethod[struct{}, CheckMTUReply]("mesh.CheckMTU", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
+
+// CheckMTUReply names the members whose path passes only small packets.
+type CheckMTUReply struct {
+	Dropping []string `json:"dropping,omitempty"`
+}
+
 // MeshWarning is a fault that one node has observed, and that does not change its readiness.
 type MeshWarning struct {
 	Type    MeshWarningType `json:"type"`

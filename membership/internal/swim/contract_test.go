@@ -70,6 +70,7 @@ func (m *testNode) OnJoin(n Node)                               { m.record("join
 func (m *testNode) OnUpdate(n Node)                             { m.record("update", n.Name) }
 func (m *testNode) OnRemove(name string)                        { m.record("remove", name) }
 func (m *testNode) OnConflict(name string, _, _ netip.AddrPort) { m.record("conflict", name) }
+func (m *testNode) OnMessage([]byte)                            {}
 func (m *testNode) OnAck(name string, _ time.Duration)          { m.record("ack", name) }
 func (m *testNode) OnTCPOnly(name string)                       { m.record("tcp", name) }
 func (m *testNode) OnRefute()                                   {}

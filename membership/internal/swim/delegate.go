@@ -42,6 +42,8 @@ type Delegate interface {
 	// OnRefute is called when this node has refuted a report that it is suspect or dead.
 	OnRefute()
 
+	// OnMessage is called with what a peer has passed to SendMessage. It must not retain the bytes.
+	OnMessage([]byte)
 	// OnPacket is called for each packet with this cluster's label, before it is authenticated. It
 	// must not retain packet.
 	OnPacket(from netip.AddrPort, packet []byte, now time.Time)
@@ -57,7 +59,7 @@ type callbacks struct {
 }
 
 func (c callbacks) NodeMeta(int) []byte                  { return c.d.Meta() }
-func (c callbacks) NotifyMsg([]byte)                     {}
+func (c callbacks) NotifyMsg(b []byte)                   { c.d.OnMessage(b) }
 func (c callbacks) GetBroadcasts(int, int) [][]byte      { return nil }
 func (c callbacks) AckPayload() []byte                   { return nil }
 func (c callbacks) MergeRemoteState(b []byte, _ bool)    { c.d.MergeJoinState(b) }

@@ -55,7 +55,12 @@ func (l *List) InjectDead(n Node, from string) { l.inject(faultMessage(deadMessa
 func (l *List) SendAlive(n Node, to ...netip.AddrPort) { l.send(aliveMessageOf(n), to...) }
 
 // SendBeacon sends an empty user message. It only makes the receiver call Delegate.OnPacket.
-func (l *List) SendBeacon(to netip.AddrPort) { l.send([]byte{userMessage}, to) }
+func (l *List) SendBeacon(to netip.AddrPort) { l.SendMessage(nil, to) }
+
+// SendMessage sends a user message by UDP, for the Delegate.OnMessage of the receiver.
+func (l *List) SendMessage(b []byte, to netip.AddrPort) {
+	l.send(append([]byte{userMessage}, b...), to)
+}
 
 // send ignores errors, because a packet may be lost anyway.
 func (l *List) send(message []byte, to ...netip.AddrPort) {

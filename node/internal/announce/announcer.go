@@ -64,6 +64,9 @@ type announcement struct {
 	withdrawn  serviceNames // services that it does not announce at all, because it cannot hand off their state
 	retired    serviceNames // likewise, because it is leaving and has nothing left of them
 
+	withheld serviceNames // services that count as down because the node loses packets
+	pinned   serviceNames // services that are never withheld
+
 	appUnhealthy bool
 	cordoned     bool
 	labels       member.Labels
@@ -95,7 +98,7 @@ func (a *announcement) services() member.Services {
 	if !a.uncallable {
 		down = slices.DeleteFunc(slices.Clone(served), a.isUp)
 	}
-	return member.NewServices(served...).WithDown(down...)
+	return member.NewServices(served...).WithDown(down...).WithDown(a.withheld.all()...)
 }
 
 // isUp reports whether neither the application nor the layer above keeps the node from serving a service.
@@ -135,7 +138,7 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 	next := an.announced
 	edit(&next)
 	services := member.NewServices(next.served.all()...)
-	largest := member.Meta{
+	largest := member.Meta{ // LossPercent fits into what the real Protocol and Params leave unused.
 		Boot: math.MaxUint64, Zone: an.cfg.Zone, Protocol: math.MaxUint16, Services: services, Labels: next.labels,
 		Attributes: string(make([]byte, extension.AttributeBytes)),
 		Params:     member.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
@@ -193,6 +196,24 @@ func (an *Announcer) SetUncallable(uncallable bool, withdrawn []string) {
 	_ = an.publish(func(a *announcement) { // fails only after the node has left
 		a.uncallable = uncallable
 		a.withdrawn = serviceNames(strings.Join(withdrawn, " "))
+	})
+}
+
+// Withhold announces these services as down, and ends that for all others. It skips the pinned ones. The names must be sorted.
+func (an *Announcer) Withhold(services []string) {
+	_ = an.publish(func(a *announcement) { // fails only after the node has left
+		a.withheld = serviceNames(strings.Join(services, " "))
+		for _, service := range a.pinned.all() {
+			a.withheld = a.withheld.with(service, false)
+		}
+	})
+}
+
+// Pin implements extension.Announcer.
+func (an *Announcer) Pin(service string) {
+	_ = an.publish(func(a *announcement) { // fails only after the node has left
+		a.pinned = a.pinned.with(service, true)
+		a.withheld = a.withheld.with(service, false)
 	})
 }
 

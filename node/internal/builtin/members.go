@@ -48,6 +48,7 @@ func (s *service) describeMembers(ctx context.Context, req *admin.MembersRequest
 		if m.Health == member.HealthAlive || m.Health == member.HealthSuspect {
 			one.Serving = m.State.String()
 			one.Share = shares[m.Name]
+			one.LossPercent = m.LossPercent
 			one.AppUnhealthy = m.AppUnhealthy
 			if m.State == membership.StateServing && doubted {
 				one.Serving = one.Identity
@@ -81,7 +82,7 @@ func (s *service) reachability(ctx context.Context, v *routing.View, members []m
 			continue
 		}
 		found[i] = s.Router.Links.State(p)
-		if !check || asked == maxChecked || s.Router.Config().ProbeTimeout <= 0 {
+		if !check || asked == maxChecked {
 			continue
 		}
 		asked++

@@ -94,6 +94,7 @@ func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	if err := cluster.Start(); err != nil {
 		return nil, err
 	}
+	j.router.Go(j.withholdWhileLossy)
 	if j.cfg.TLS != nil {
 		j.router.Go(j.router.Verifier.Watch)
 	}

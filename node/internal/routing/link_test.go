@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"syscall"
 	"testing"
 
+	"github.com/meshnode/meshnode/node/internal/reach"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/mux"
@@ -38,6 +40,19 @@ func TestReplyIsNeverConnectionLoss(t *testing.T) {
 		}
 		if got := rejectedByLivePeer(c.err); got != c.alive {
 			t.Errorf("%v is said by the living: %v", c.err, got)
+		}
+	}
+}
+
+func TestOnlyARefusalOrAnotherNodeProvesAnExit(t *testing.T) {
+	for cause, want := range map[error]reach.Outcome{
+		syscall.ECONNREFUSED: reach.Refused, syscall.Errno(10061): reach.Refused, transport.ErrWrongPeer: reach.Refused,
+		syscall.EMFILE: reach.Silent, syscall.EADDRNOTAVAIL: reach.Silent, syscall.EPERM: reach.Silent, syscall.EHOSTUNREACH: reach.Silent,
+		transport.ErrCertificateExpired: reach.Silent, errors.New("unknown"): reach.Silent,
+		io.EOF: reach.Dropped, syscall.ECONNRESET: reach.Dropped, transport.ErrTooManyConns: reach.Answered,
+	} {
+		if got := outcomeOfDial(&mux.CallError{Unsent: true, Err: fmt.Errorf("dial: %w", cause)}); got != want {
+			t.Errorf("%v has the outcome %d, want %d", cause, got, want)
 		}
 	}
 }

@@ -15,13 +15,9 @@ import (
 	"github.com/meshnode/meshnode/transport/mux"
 )
 
-const (
-	// minProbeTimeout applies even if Config.ProbeTimeout disables failover.
-	minProbeTimeout = 20 * time.Millisecond
-	// busyTimeout is how much longer a dial waits for a peer whose other frames arrive. It is limited, because a
-	// peer that can send but not receive must fail too.
-	busyTimeout = 2 * time.Second
-)
+// busyTimeout is how much longer a dial waits for a peer whose other frames arrive. It is limited, because a
+// peer that can send but not receive must fail too.
+const busyTimeout = 2 * time.Second
 
 // pinger makes one attempt to get an answer from a peer.
 type pinger struct {

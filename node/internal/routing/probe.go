@@ -119,7 +119,7 @@ func (ls *Links) joinProbe(p *Peer) *sharedProbe {
 	l.probe = &sharedProbe{done: make(chan struct{})}
 	go func() {
 		defer ls.probes.Leave()
-		found := ls.newPinger(p, max(ls.cfg.ProbeTimeout, minProbeTimeout)).probe(ls.ctx)
+		found := ls.newPinger(p, ls.cfg.ProbeTimeout).probe(ls.ctx)
 		if found.HasAnswer() && !found.ProvesExit(p.boot) && ls.cfg.OnAnswer != nil {
 			ls.cfg.OnAnswer(p.Name())
 		}

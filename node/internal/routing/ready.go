@@ -165,7 +165,8 @@ func (v *View) HasOtherServer(service string) bool {
 }
 
 // HasEnoughOtherServers reports whether at least two thirds of a service's live servers would serve it without this node. A joining
-// member counts as a server of every service, because it has not announced its own yet.
+// member counts as a server of every service, because it has not announced its own yet. A member that loses packets never counts
+// as serving, or two of them would take turns in withholding a service.
 func (v *View) HasEnoughOtherServers(service string) bool {
 	serving, live := 0, 1
 	for _, m := range v.Members.Members {
@@ -175,7 +176,7 @@ func (v *View) HasEnoughOtherServers(service string) bool {
 		}
 		switch {
 		case m.Name == v.Members.Self, m.State == membership.StateDraining, m.State == membership.StateObserver:
-		case can && m.State == membership.StateServing && v.IsVerified(m.Name):
+		case can && m.State == membership.StateServing && v.IsVerified(m.Name) && m.LossPercent == 0:
 			serving++
 			live++
 		case has || m.State == membership.StateJoining:

@@ -37,8 +37,8 @@ type Config struct {
 	MinMembers   int
 	Table        router.Params
 	Profile      membership.Profile
-	ProbeTimeout time.Duration
-	Connections  int // per peer; 0 means 1
+	ProbeTimeout time.Duration // positive, even if calls never fail over
+	Connections  int           // per peer; 0 means 1
 	Outliers     outlier.Config
 	TLS          *transport.TLS
 	// External marks the router of a client. A client is not a member: it does not gossip, and

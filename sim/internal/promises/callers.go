@@ -212,7 +212,11 @@ func (p *process) watchMembers(ctx context.Context) {
 				p.cfg.Check(invEviction, !p.conditions.reachedThroughout(p.index, j), "%s dropped %s", p.node.Name(), name)
 			}
 		}
-		if self, _ := now.Find(p.node.Name()); p.conditions.stayedWithMajority(p.index) {
+		self, _ := now.Find(p.node.Name())
+		if !p.conditions.hadOwnLoss(p.index) {
+			p.cfg.Check(invLoss, self.LossPercent == 0, "%s blames itself for a loss of %d%%", self.Name, self.LossPercent)
+		}
+		if p.conditions.stayedWithMajority(p.index) {
 			p.cfg.Check(invDamping, self.State != membership.StateStandby, "%s is held down", self.Name)
 		}
 		before = now

@@ -272,3 +272,18 @@ func (c *conditions) stayedWithMajority(i int) bool {
 func (c *conditions) allFaultsEnd() bool {
 	return !c.harmSince(c.start.Add(forever/2), losesPackets) && !slices.ContainsFunc(c.cfg.Plan.Events, func(ev scenario.Event) bool { return ev.IsPermanent() })
 }
+
+// hadOwnLoss reports whether the faults have made at least two links of node i lose packets, other than by a loss everywhere.
+func (c *conditions) hadOwnLoss(i int) bool {
+	links := 0
+	for _, ev := range slices.Concat(c.cfg.Plan.Links, c.cfg.Plan.Events) {
+		switch nodes := c.cfg.Scenario.Nodes; {
+		case ev.Fault.Link.Loss == 0, len(ev.Nodes) >= nodes && len(ev.To) >= nodes:
+		case slices.Contains(ev.Nodes, i):
+			links += cmp.Or(len(ev.To), c.cfg.Cluster.Len())
+		case slices.Contains(ev.To, i):
+			links += len(ev.Nodes)
+		}
+	}
+	return links >= 2
+}

@@ -34,6 +34,7 @@ const (
 	invCodes      = "outages-return-unavailable"
 	invEviction   = "no-false-eviction"
 	invDamping    = "majority-keeps-its-keys"
+	invLoss       = "only-lossy-members-yield"
 	invQuorum     = "quorums-answer"
 	invShardOnce  = "shard-keys-run-once"
 	invShardIdle  = "shard-keys-keep-running"
@@ -54,6 +55,7 @@ func Invariants() []scenario.CheckCount {
 		{Invariant: invCodes, Meaning: "a dead peer, or a known service without a live member, is Unavailable"},
 		{Invariant: invEviction, Meaning: "without packet loss, no member is dropped by one that could reach it throughout"},
 		{Invariant: invDamping, Meaning: "a process that has always reached most members is never held down"},
+		{Invariant: invLoss, Meaning: "a member withholds services for loss only if its own network loses packets: not for loss everywhere, one bad link, a partition or a busy processor"},
 		{Invariant: invQuorum, Meaning: "a quorum of two succeeds while two of its servers are up"},
 		{Invariant: invShardOnce, Meaning: "without crashes, freezes or partitions, a key of a shard group never runs twice at once"},
 		{Invariant: invShardIdle, Meaning: "while nodes only join and leave, such a key is idle for at most 2 s"},

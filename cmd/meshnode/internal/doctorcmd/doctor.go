@@ -19,7 +19,8 @@ const long = `Checks a running cluster, and says how to fix what it finds. It ch
 needs the role admin.
 
   members        all members answer, and they and their apps are ready
-  mesh           no link is cut, no handoff is stuck, and no calls keep failing
+  mesh           no link is cut, loses packets or has a wrong MTU; no handoff is stuck,
+                 and no calls keep failing
   listeners      the mesh and HTTP ports are encrypted, and require credentials
   store          it accepts writes, and has enough healthy copies
   backups        they are scheduled, and the last one is recent

@@ -65,6 +65,8 @@ func TestEachProblemIsFoundWithItsFix(t *testing.T) {
 		{"mesh", warning, "from a to b", warn(adminrpc.CutLink)},
 		{"mesh", failed, "open 127.0.0.1:7101", warn(adminrpc.Uncallable)},
 		{"mesh", failed, "state-handoff.md", warn(adminrpc.StuckHandoff)},
+		{"mesh", failed, "a loses 40%", func(_ *facts, m *member) { m.LossPercent = 40 }},
+		{"mesh", failed, "wrong MTU: only small packets pass between a and b", func(_ *facts, m *member) { m.wrongMTU = []string{"b"} }},
 		{"mesh", failed, "serves cart", warn(adminrpc.FailingCalls)},
 		{"listeners", warning, "no TLS", func(f *facts, _ *member) { f.hasTLS = false }},
 		{"listeners", failed, "reaches a", func(f *facts, m *member) { f.hasTLS, m.info.Bind = false, "0.0.0.0:7101" }},

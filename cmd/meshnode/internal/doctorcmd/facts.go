@@ -45,6 +45,7 @@ type member struct {
 	expiry   time.Time      // of its certificate; zero without TLS
 	info     *nodeinfo.Info // nil if it is no daemon
 	warnings []adminrpc.MeshWarning
+	wrongMTU []string // the members whose path from this one drops large packets; it may be set despite err
 }
 
 func gather(ctx context.Context, c rpc.Caller, clientCert string, timeout rpc.CallOption) (*facts, error) {
@@ -82,6 +83,12 @@ func (m *member) ask(ctx context.Context, c rpc.Caller, hasTLS bool, opts ...rpc
 		return errors.New("it is dead")
 	}
 	if m.ping, err = adminrpc.Ping.Call(ctx, c, nil, opts...); err != nil {
+		return err
+	}
+	// This comes before any large reply, which a wrong MTU would drop. Release 0.4 lacks the method.
+	if paths, err := adminrpc.CheckMTU.Call(ctx, c, nil, opts...); err == nil {
+		m.wrongMTU = paths.Dropping
+	} else if !errors.Is(err, rpc.Unimplemented) && !errors.Is(err, rpc.PermissionDenied) {
 		return err
 	}
 	// The check makes the member call all others, so that it finds its cut links even if it is idle.

@@ -45,6 +45,8 @@ func (f *facts) checkMembers(c *check) {
 }
 
 func (f *facts) checkMesh(c *check) {
+	f.checkLoss(c)
+	f.checkMTU(c)
 	f.reportSilentMembers(c)
 	for _, m := range f.members {
 		for _, w := range m.warnings {

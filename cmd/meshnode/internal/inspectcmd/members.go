@@ -2,6 +2,7 @@ package inspectcmd
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -26,6 +27,8 @@ SERVING   the member's own status: joining, serving, draining, standby (temporar
           that the member's app is unhealthy; the member still routes calls, and
           'meshnode health --addr' shows the reason. "over memory" means that a handoff has
           given it more in-memory entities than its --memory-limit allows, so none can grow.
+          "40% loss" (loss_percent) means that the member's own network loses that share of
+          its probes, so it leaves its keys to other servers where it can.
 SHARE     the member's fraction of the key space in the queried node's routing table.
 AGE       the member's uptime by its own clock, or - if it is dead or has left.
 VERSION   the member's version of meshnode, and APP its --app-version.
@@ -115,6 +118,9 @@ func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
 func servingText(m *admin.MemberInfo) string {
 	if m.AppUnhealthy && m.Serving == statusServing {
 		return render.AppDown
+	}
+	if m.LossPercent > 0 && m.Serving == statusServing {
+		return fmt.Sprintf("%d%% loss", m.LossPercent)
 	}
 	if m.OverMemory && m.Serving == statusServing {
 		return "over memory"

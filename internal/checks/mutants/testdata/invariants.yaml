@@ -106,9 +106,9 @@
   reports: blocked-tcp-reported at
   edits:
     - file: node/internal/builtin/members.go
-      old: found[i] = s.Router.Links.StateOf(p)
+      old: found[i] = s.Router.Links.State(p)
       new: |-
-        found[i] = routing.LinkUp
+        found[i] = reach.Direct
         continue
 
 - name: one-table

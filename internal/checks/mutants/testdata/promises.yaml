@@ -179,3 +179,63 @@
     - file: rpc/gather.go
       old: defer cancel(rpcstate.ErrDetached)
       new: defer cancel(nil)
+
+- name: any-dial-error-proves-exit
+  why: A dial that fails at once seems to have been refused.
+  package: sim
+  test: TestRetryWaitsForItsLeaseAfterALocalDialError
+  reports: want a success after the lease
+  edits:
+    - file: node/internal/routing/ping.go
+      old: 'case sockerr.IsRefused(err),'
+      new: 'case !rpcwire.IsTimeout(err),'
+
+- name: hedge-ignores-relay
+  why: An owner without a direct link seems dead.
+  package: sim
+  test: TestHedgeTakesARelayedOwnerForAlive
+  reports: with 1 hedges
+  edits:
+    - file: node/internal/caller/hedge.go
+      old: 'alive := state.IsReachable()'
+      new: 'alive := state.String() == "Direct"'
+
+- name: two-servers-need-a-third
+  why: Every takeover seems to need a confirmation.
+  package: sim
+  test: TestSecondOfTwoServersTakesOverAfterACrash
+  reports: calls took|DeadlineExceeded
+  edits:
+    - file: node/internal/caller/failover.go
+      old: 'case servers == 2 &&'
+      new: 'case servers == 1 &&'
+
+- name: refusal-needs-no-relay
+  why: Only a dead process seems to refuse connections.
+  package: sim
+  test: TestFirewallThatRefusesConnectionsCausesNoTakeover
+  reports: want 1
+  edits:
+    - file: node/internal/caller/failover.go
+      old: 'owner.Peer, mux.TryRelays)'
+      new: 'owner.Peer, mux.DialBriefly)'
+
+- name: lossy-member-stays
+  why: A member that gossips seems fit to serve.
+  package: sim
+  test: TestLossyMemberGivesUpItsKeysAndReturns
+  reports: calls took|DeadlineExceeded
+  edits:
+    - file: node/internal/join/loss.go
+      old: 'self.LossPercent > 0'
+      new: 'self.LossPercent > 100'
+
+- name: loss-needs-no-reports
+  why: Loss on all links seems to be the fault of this member.
+  package: sim
+  test: TestOtherFaultsAreNotTakenForLossOrAWrongMTU
+  reports: blames itself
+  edits:
+    - file: membership/internal/loss/detector.go
+      old: 'case d.percent == 0 && peersAreClean(lossy):'
+      new: 'case d.percent == 0:'

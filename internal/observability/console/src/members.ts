@@ -12,6 +12,7 @@ export interface Standing {
 export function standingOf(m: Member): Standing {
   if (m.state === "dead") return { text: "dead", tone: "bad" };
   if (m.state === "left") return { text: "left", tone: "calm" };
+  if (m.loss_percent) return { text: `${m.loss_percent}% loss`, tone: "bad" };
   if (m.state === "suspect") return { text: "suspect", tone: "warn" };
   if (!m.answered) return { text: "no answer", tone: "warn" };
   if (m.serving === "serving" && m.app_unhealthy) return { text: "app down", tone: "bad" };

@@ -15,6 +15,7 @@ export interface Member {
   answered: boolean;
   why?: string;
   app_unhealthy?: boolean;
+  loss_percent?: number;
   app?: { healthy: boolean; reason?: string; restarts: number; processes?: number };
   version?: string;
   app_version?: string;

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	maxLossPings = 4 // concurrent pings that check whether UDP works again
-	reportAfter  = 3 // consecutive failed checks before blocked UDP is logged
-	reportEvery  = time.Minute
+	maxRecheckPings = 4 // concurrent pings that check whether UDP works again
+	reportAfter     = 3 // consecutive failed checks before blocked UDP is logged
+	reportEvery     = time.Minute
 )
 
 // pingMember pings a member by UDP. If it does not answer, pingMember records it as TCP-only and
@@ -24,7 +24,7 @@ func (c *Cluster) pingMember(name string, boot uint64) bool {
 		return true
 	}
 	if c.ctx.Err() == nil {
-		c.addPacketLoss(name)
+		c.addTCPOnly(name)
 	}
 	return false
 }
@@ -36,7 +36,7 @@ func (c *Cluster) pingTwice(m member.Info) bool {
 	}
 	for range 2 {
 		if c.list.Ping(m.Name, m.Addr) == nil {
-			c.updates.packetLoss.clear(m.Name)
+			c.updates.tcpOnly.clear(m.Name)
 			return true
 		}
 	}
@@ -56,24 +56,24 @@ func (c *Cluster) Measure(name string) {
 	}
 }
 
-func (c *Cluster) udpBlocked() bool { return len(c.updates.packetLoss.members(c.roster)) > 0 }
+func (c *Cluster) udpBlocked() bool { return len(c.updates.tcpOnly.members(c.roster)) > 0 }
 
-// addPacketLoss records that a live member is reachable only by TCP.
-func (c *Cluster) addPacketLoss(name string) {
+// addTCPOnly records that a live member is reachable only by TCP.
+func (c *Cluster) addTCPOnly(name string) {
 	m, ok := c.roster.Get(name)
-	if ok && c.updates.packetLoss.add(name, m.Boot) {
+	if ok && c.updates.tcpOnly.add(name, m.Boot) {
 		c.updates.add(udpBlockedFound)
 	}
 }
 
-// recheckPacketLoss pings the TCP-only members in small batches. At the first one that still does
+// recheckTCPOnly pings the TCP-only members in small batches. At the first one that still does
 // not answer, it starts a push/pull with it and stops. It reports whether any TCP-only members
 // remain.
-func (c *Cluster) recheckPacketLoss(report *lossReport, rnd *rand.Rand) bool {
-	blocked := c.updates.packetLoss.members(c.roster)
+func (c *Cluster) recheckTCPOnly(report *tcpOnlyReport, rnd *rand.Rand) bool {
+	blocked := c.updates.tcpOnly.members(c.roster)
 	rnd.Shuffle(len(blocked), func(i, j int) { blocked[i], blocked[j] = blocked[j], blocked[i] })
 	for len(blocked) > 0 && !c.hasLeft() {
-		group := blocked[:min(len(blocked), maxLossPings)]
+		group := blocked[:min(len(blocked), maxRecheckPings)]
 		blocked = blocked[len(group):]
 		reached := make([]bool, len(group))
 		var wg sync.WaitGroup
@@ -86,26 +86,26 @@ func (c *Cluster) recheckPacketLoss(report *lossReport, rnd *rand.Rand) bool {
 			break
 		}
 	}
-	left := c.updates.packetLoss.members(c.roster)
-	c.logPacketLoss(report, left)
+	left := c.updates.tcpOnly.members(c.roster)
+	c.logTCPOnly(report, left)
 	return len(left) > 0
 }
 
-type lossReport struct {
+type tcpOnlyReport struct {
 	checks int       // consecutive checks that found TCP-only members
 	at     time.Time // when the last warning was logged; zero if UDP has recovered since
 }
 
-// logPacketLoss warns once per reportEvery while UDP is blocked, and logs once when it recovers.
+// logTCPOnly warns once per reportEvery while UDP is blocked, and logs once when it recovers.
 // Brief losses are not logged.
-func (c *Cluster) logPacketLoss(report *lossReport, blocked []member.Info) {
+func (c *Cluster) logTCPOnly(report *tcpOnlyReport, blocked []member.Info) {
 	now := time.Now()
 	switch {
 	case len(blocked) == 0:
 		if !report.at.IsZero() {
 			c.log.Info().Msg("all members are reachable by UDP again")
 		}
-		*report = lossReport{}
+		*report = tcpOnlyReport{}
 		return
 	case report.checks < reportAfter-1:
 		report.checks++
@@ -124,14 +124,14 @@ func (c *Cluster) logPacketLoss(report *lossReport, blocked []member.Info) {
 			"open the port for UDP too")
 }
 
-// packetLoss is the set of members that answer by TCP but not by UDP.
-type packetLoss struct {
+// tcpOnly is the set of members that answer by TCP but not by UDP.
+type tcpOnly struct {
 	mu   sync.Mutex
 	lost map[string]uint64 // boot ids by name
 }
 
 // add adds a member, and reports whether it is new.
-func (p *packetLoss) add(name string, boot uint64) bool {
+func (p *tcpOnly) add(name string, boot uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if old, ok := p.lost[name]; ok && old == boot {
@@ -144,14 +144,14 @@ func (p *packetLoss) add(name string, boot uint64) bool {
 	return true
 }
 
-func (p *packetLoss) clear(name string) {
+func (p *tcpOnly) clear(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.lost, name)
 }
 
 // members returns the entries that are live, sorted by name, and removes the others.
-func (p *packetLoss) members(r *roster.Roster) []member.Info {
+func (p *tcpOnly) members(r *roster.Roster) []member.Info {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var live []member.Info
@@ -167,7 +167,7 @@ func (p *packetLoss) members(r *roster.Roster) []member.Info {
 	return live
 }
 
-func (p *packetLoss) has(name string, boot uint64) bool {
+func (p *tcpOnly) has(name string, boot uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	lost, ok := p.lost[name]

@@ -1,0 +1,97 @@
+package shard
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// sharedHeartbeats are the heartbeats of all groups of one node.
+type sharedHeartbeats struct {
+	mu sync.Mutex
+	heartbeats
+	answered chan struct{} // closed and replaced after each answer
+}
+
+func newSharedHeartbeats(timeout time.Duration) *sharedHeartbeats {
+	return &sharedHeartbeats{heartbeats: heartbeats{timeout: timeout, peers: map[process]*peerBeats{}}, answered: make(chan struct{})}
+}
+
+// watchQuorum reports each gain and loss of the group's quorum, until ctx is done.
+func (g *Group) watchQuorum(ctx context.Context, shared *sharedHeartbeats, changes chan<- bool) {
+	var expiry time.Time
+	hasQuorum := false
+	for ctx.Err() == nil {
+		now := time.Now()
+		peers, viewChanged := g.quorumPeers()
+		shared.mu.Lock()
+		shared.retain(g.isLive)
+		plan := shared.plan(now, g.name, peers, g.quorum-1)
+		answered := shared.answered
+		shared.mu.Unlock()
+		for _, p := range plan.ask {
+			go g.sendHeartbeat(ctx, shared, p, now)
+		}
+
+		expiry = later(expiry, plan.expiry) // The answer of a member that has left still counts.
+		if now.Before(expiry) != hasQuorum {
+			if hasQuorum = !hasQuorum; !hasQuorum {
+				g.log.Warn().Int("quorum", g.quorum).Msg("too few members answer; stopping the work of a shard group")
+			}
+			select {
+			case changes <- hasQuorum:
+			case <-ctx.Done():
+			}
+		}
+		wait := time.Until(plan.wake)
+		if hasQuorum {
+			wait = min(wait, time.Until(expiry))
+			answered = nil
+		}
+		select {
+		case <-time.After(wait):
+		case <-answered:
+		case <-viewChanged: // A new member may complete the quorum.
+		case <-ctx.Done():
+		}
+	}
+}
+
+// quorumPeers returns the group's other members, starting after this node, so that the heartbeats of all nodes spread evenly.
+func (g *Group) quorumPeers() (_ []process, changed <-chan struct{}) {
+	service := extension.Of(g.node).ViewOf(wire.ServiceID(g.name))
+	if !service.Ready {
+		return nil, service.Changed
+	}
+	var before, after []process
+	for _, m := range service.Members {
+		switch {
+		case m.Name < g.node.Name():
+			before = append(before, process{m.Name, m.Boot})
+		case m.Name > g.node.Name():
+			after = append(after, process{m.Name, m.Boot})
+		}
+	}
+	return slices.Concat(after, before), service.Changed
+}
+
+func (g *Group) isLive(p process) bool {
+	m, _ := g.node.Members().Find(p.name)
+	return m.Boot == p.boot
+}
+
+func (g *Group) sendHeartbeat(ctx context.Context, shared *sharedHeartbeats, p process, sent time.Time) {
+	if _, err := heartbeat.Call(ctx, g.caller(), &g.name, rpc.Peer(p.name), rpc.Timeout(shared.timeout)); err != nil {
+		return
+	}
+	shared.mu.Lock()
+	defer shared.mu.Unlock()
+	shared.record(p, g.name, sent)
+	close(shared.answered)
+	shared.answered = make(chan struct{})
+}

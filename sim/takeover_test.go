@@ -1,0 +1,117 @@
+package sim_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/values"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/transport"
+)
+
+func TestSecondOfTwoServersTakesOverAfterACrash(t *testing.T) {
+	for _, nodes := range []int{2, 4} {
+		sim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Setup: serveOnTwo}, func(t *testing.T, c *sim.Cluster) {
+			values.SetAll(t, c.Node(0), 1)
+			c.Crash(1)
+			wantPromptCalls(t, c)
+		})
+	}
+}
+
+func serveOnTwo(i int, n *node.Node) {
+	if i < 2 {
+		values.Serve(i, n)
+	}
+}
+
+func TestSecondOfTwoServersWaitsWithoutProofOrWithAHandoff(t *testing.T) {
+	for name, tc := range map[string]struct {
+		setup func(int, *node.Node)
+		fault func(*sim.Cluster, int)
+	}{
+		"silence": {values.Serve, (*sim.Cluster).PowerOff},
+		"handoff": {values.ServeWithHandoff, (*sim.Cluster).Crash},
+	} {
+		sim.Test(t, sim.Config{Nodes: 2, Table: testTable, Setup: tc.setup}, func(t *testing.T, c *sim.Cluster) {
+			key := ownedBy(c, 1, 1)[0]
+			tc.fault(c, 1)
+			if _, err := values.Get.Call(t.Context(), c.Node(0), nil, rpc.Key(key), rpc.Timeout(2*time.Second)); !errors.Is(err, rpc.DeadlineExceeded) {
+				t.Errorf("%s: got %v, want a timeout", name, err)
+			}
+		})
+	}
+}
+
+// failingDials fails all dials to one address with an error, once it is set.
+type failingDials struct {
+	transport.Network
+	addr atomic.Value
+	err  error
+}
+
+func (f *failingDials) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if f.addr.Load() == addr {
+		return nil, f.err
+	}
+	return f.Network.Dial(ctx, addr)
+}
+
+// testFailingDials runs f with two servers and a third node. All new connections from node 0 to node 1 fail with err.
+func testFailingDials(t *testing.T, err error, f func(*testing.T, *sim.Cluster)) {
+	dials := &failingDials{err: err}
+	cfg := sim.Config{Table: testTable, Setup: serveOnTwo, Node: func(i int, cfg *node.Config) {
+		if i == 0 {
+			dials.Network = cfg.Network
+			cfg.Network = dials
+		}
+	}}
+	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		values.SetAll(t, c.Node(0), 1)
+		dials.addr.Store(c.Node(1).Addr().String())
+		f(t, c)
+	})
+}
+
+func TestFirewallThatRefusesConnectionsCausesNoTakeover(t *testing.T) {
+	testFailingDials(t, syscall.ECONNREFUSED, func(t *testing.T, c *sim.Cluster) {
+		c.Link(0, 1).Reset()
+		time.Sleep(10 * time.Millisecond)
+		values.WantAll(t, c.Node(0), 1)
+	})
+}
+
+func TestRetryWaitsForItsLeaseAfterALocalDialError(t *testing.T) {
+	testFailingDials(t, syscall.EMFILE, func(t *testing.T, c *sim.Cluster) {
+		began := time.Now()
+		time.AfterFunc(time.Microsecond, func() { c.Link(0, 1).Reset() })
+		if _, err := values.Set.Call(t.Context(), c.Node(0), new(2), rpc.Peer("n001")); err != nil || time.Since(began) < 50*time.Millisecond {
+			t.Errorf("got %v after %v; want a success after the lease", err, time.Since(began))
+		}
+	})
+}
+
+func TestHedgeTakesARelayedOwnerForAlive(t *testing.T) {
+	slow := rpc.NewMethod[struct{}, struct{}]("values.Slow", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: 10 * time.Millisecond}))
+	cfg := sim.Config{Table: testTable, Setup: func(i int, n *node.Node) {
+		values.Serve(i, n)
+		slow.Handle(n, func(context.Context, *struct{}) (*struct{}, error) {
+			time.Sleep(time.Second)
+			return nil, nil
+		})
+	}}
+	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		c.Link(0, 1).Cut()
+		values.SetAll(t, c.Node(0), 1, 2)
+		if _, err := slow.Call(t.Context(), c.Node(0), nil, rpc.Key(ownedBy(c, 1, 1, 2)[0])); err != nil || c.Node(0).Stats()["hedges"] > 0 {
+			t.Errorf("got %v, with %d hedges", err, c.Node(0).Stats()["hedges"])
+		}
+	})
+}
