@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"os"
 	"strconv"
 	"time"
@@ -115,7 +114,7 @@ func (l memberLoad) run(ctx context.Context, peer Peer) (callsPerSecond float64,
 	call := peer.Caller(bodyOf(clusterBodyBytes, 0))
 	calls := 0
 	began := time.Now()
-	for due := rand.N(l.Gap); due < l.Window && err == nil; due += l.Gap {
+	for due := time.Duration(randomIndex(int(l.Gap))); due < l.Window && err == nil; due += l.Gap {
 		time.Sleep(due - time.Since(began))
 		_, err = call()
 		calls++
@@ -123,7 +122,7 @@ func (l memberLoad) run(ctx context.Context, peer Peer) (callsPerSecond float64,
 	return float64(calls) / l.Window.Seconds(), err
 }
 
-func randomKey() string { return strconv.Itoa(rand.IntN(clusterKeys)) }
+func randomKey() string { return strconv.Itoa(randomIndex(clusterKeys)) }
 
 func startWithMesh(ctx context.Context, cfg memberConfig) (*clusterMember, error) {
 	n, err := startNode(ctx, setup{}, cfg.Name, cfg.Seeds...)
