@@ -53,7 +53,7 @@ step traces             -     yes  ''                                   'export 
 step types              -     yes  ''                                   'types of popular Go modules keep their bytes, or are refused with a remedy'
 step browser            -     yes  'node chromium'                      'the console in Chromium'
 step tracker            -     yes  'node chromium'                      'the tracker example in Chromium, through deploys and kills'
-step frameworks         -     yes  'node nginx'                         'the clients in Next.js, Express, Django and FastAPI, and on slow links'
+step frameworks         -     yes  'node nginx postgres'                'clients in web frameworks and on slow links; apps beside ORMs, tracers and debuggers'
 step examples           -     yes  'node python curl fortunes redis-server' 'the examples, with kills'
 step samples            -     yes  'node python postgres prometheus'    'the code, commands and configuration of the how-to pages'
 step tutorials          -     yes  packages                             'runs the tutorials and the README, on the default ports'
@@ -193,7 +193,7 @@ run_sdk() {
 run_frameworks() {
   local version
   for version in 3.10 3.14; do
-    require_conda "frameworks-$version" "python=$version" aiohttp django gevent gunicorn fastapi uvicorn
+    require_conda "frameworks-$version" "python=$version" aiohttp django gevent gunicorn fastapi uvicorn psycopg opentelemetry-sdk debugpy
   done
   FRAMEWORK_PYTHONS=$cache/frameworks-3.10/bin:$cache/frameworks-3.14/bin process_test ./tests/frameworks
 }

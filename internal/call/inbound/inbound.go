@@ -67,6 +67,13 @@ func (c Call) MarkOrdered() {
 	}
 }
 
+// MarkCrashed records that the process of the call's handler has crashed, so that fewer messages and timers run at once. It reports
+// whether the call is one of those, and must therefore give its slot back instead of running again.
+func (c Call) MarkCrashed() (isBackground bool) {
+	c.state.Crashed = c.state.Origin == wire.Background
+	return c.state.Crashed
+}
+
 // MarkShed records that the call fails for overload, and that none of the application's code has run for it. Its
 // caller then learns that it was not executed.
 func (c Call) MarkShed() { c.state.Shed = true }

@@ -136,7 +136,8 @@ type InfoState struct {
 	// HoldsSlot means that the call has a slot of an admission queue, or runs on behalf of one that has.
 	HoldsSlot bool
 	// Shed means that the call has failed for overload, before any of the application's code has run.
-	Shed bool
+	Shed    bool
+	Crashed bool // see inbound.Call.MarkCrashed
 
 	refused     bool
 	keyBorrowed bool // key points into a buffer that is reused after the call

@@ -15,6 +15,8 @@
 //	safetyNet     the default for handlers: no limit until most of them time out
 //	byThroughput  messages, timers and steps, which can wait, and so start with a limit
 //
+// A crash of the process also halves the background work that was running (crash.go).
+//
 // # Where work waits
 //
 //  1. A message waits in the store, until package delivery expects its kind's owners to have room.

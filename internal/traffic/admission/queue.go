@@ -60,6 +60,7 @@ type Queue struct {
 
 	mu        sync.Mutex
 	policy    policy
+	crashes   crashLimit
 	cohorts   map[time.Duration]*cohort // by leaksAt
 	lanes     lanes
 	parked    map[Lease]*parkedWaiters
@@ -148,7 +149,7 @@ func (q *Queue) refresh() {
 // Used reports whether any work has had a slot.
 func (q *Queue) Used() bool { return q.latestCohort.Load() != nil }
 
-// Slot is the permission to run. Call Release or Abandon exactly once.
+// Slot is the permission to run. Call Release, Abandon or Crashed exactly once.
 type Slot struct {
 	queue       *Queue
 	cohort      *cohort
@@ -287,7 +288,8 @@ func (q *Queue) dispatchLocked(now time.Duration) {
 	if q.waiting.Load() > 0 {
 		q.lastBusy = now
 	}
-	limit := int64(q.policy.limit(pressure{at: now, quiet: now - q.lastBusy, timeout: time.Duration(q.timeout.Load())}))
+	load := pressure{at: now, quiet: now - q.lastBusy, timeout: time.Duration(q.timeout.Load())}
+	limit := int64(min(q.policy.limit(load), q.crashes.limit(load)))
 	if limit != q.limit.Load() && q.limit.Swap(limit) == unlimited && q.isSafetyNetLocked() {
 		q.log.Warn().Int64("limit", limit).
 			Msg("most handlers time out, so the safety net limits how many run; set the method's concurrency to what its dependency can serve")
@@ -334,6 +336,7 @@ func (s Slot) Release(idle time.Duration, err error) {
 	now := time.Since(q.created)
 	result, isEvidence := s.sample(now, idle, err != nil)
 	q.pace.observe(now-s.began, s.concurrency, result.outcome != inTime)
+	q.crashes.observe()
 	if isEvidence {
 		q.policy.observe(result)
 	}

@@ -5,6 +5,11 @@ import "time"
 const (
 	// startDelay is how long a call should wait in an app's process at most before it starts.
 	startDelay = 20 * time.Millisecond
+	// Other code may keep the process's event loop busy, which delays each start however few calls there are. The window
+	// allows for twice that lag, up to maxStartDelay.
+	maxStartDelay = 500 * time.Millisecond
+	// After lagMemory, the lag is measured again with a small window, as in the ProbeRTT of BBR.
+	lagMemory = 10 * time.Second
 
 	// With minStartWindow, a process has its next call at hand when it finishes one.
 	minStartWindow     = 2
@@ -15,7 +20,7 @@ const (
 	windowMemory = time.Second / 2
 )
 
-// startWindow is the policy of NewWindow: as many calls as the process starts within startDelay.
+// startWindow is the policy of NewWindow: as many calls as the process starts within startDelay, or within twice its lag.
 //
 // Invariant: minStartWindow <= size <= maxStartWindow.
 type startWindow struct {
@@ -23,6 +28,13 @@ type startWindow struct {
 	usedAt time.Duration // when half of it was last in use
 	// cannotGrow means that the latest call gives the window no room to grow.
 	cannotGrow bool
+
+	// lag is the least delay of the rounds since the window was last at its minimum, so a larger window cannot have caused it.
+	// A round lasts for at least one lag and one call, and its delay is that of its slowest call.
+	lag        time.Duration
+	measuredAt time.Duration // when the window was last at its minimum
+	roundBegan time.Duration
+	roundDelay time.Duration
 }
 
 func newStartWindow() *startWindow { return &startWindow{size: initialStartWindow} }
@@ -38,13 +50,31 @@ func (w *startWindow) observe(s sample) {
 	if 2*s.concurrency >= w.size {
 		w.usedAt = s.ended
 	}
-	fitting := int(time.Duration(s.concurrency) * startDelay / max(s.took, 1))
-	if s.took > startDelay {
+	w.observeLag(s)
+	allowed := min(max(startDelay, 2*w.lag), maxStartDelay)
+	fitting := int(time.Duration(s.concurrency) * allowed / max(s.took, 1))
+	if s.took > allowed {
 		w.size = max(min(w.size, fitting), minStartWindow)
 	} else {
 		w.size = max(w.size, min(fitting, 2*s.concurrency, maxStartWindow))
 	}
 	w.cannotGrow = fitting < 2*s.concurrency || w.size == maxStartWindow
+}
+
+func (w *startWindow) observeLag(s sample) {
+	if s.ended-w.measuredAt > lagMemory { // The calls themselves may have become the cause.
+		w.lag = 0
+	}
+	if w.size == minStartWindow && s.concurrency <= minStartWindow {
+		w.lag = max(w.lag, s.took)
+		w.measuredAt = s.ended
+	}
+	w.roundDelay = max(w.roundDelay, s.took)
+	if s.began >= w.roundBegan && s.ended-w.roundBegan >= w.lag {
+		w.lag = min(w.lag, w.roundDelay)
+		w.roundBegan = s.ended
+		w.roundDelay = 0
+	}
 }
 
 func (w *startWindow) saturated() bool { return w.cannotGrow }

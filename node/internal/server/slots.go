@@ -69,7 +69,7 @@ func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req 
 		if rejected != nil {
 			return nil, rejected
 		}
-		defer releaseSlot(slot, state, state.Waited, &err)
+		defer s.releaseBackgroundSlot(slot, &ctx.Info, state.Waited, &err)
 		if bounded { // The unused wait is not available for running.
 			work.Deadline = work.Deadline.Add(min(slot.Waited()-admission.BackgroundWait, 0))
 		}
@@ -97,6 +97,15 @@ func releaseSlot(slot admission.Slot, state *rpcstate.InfoState, waitedBefore ti
 		slot.Abandon()
 	} else {
 		slot.Release(state.Waited-waitedBefore, *result)
+	}
+}
+
+func (s *Server) releaseBackgroundSlot(slot admission.Slot, info *rpc.Info, waitedBefore time.Duration, result *error) {
+	if state := rpcstate.OfInfo(info); !state.Crashed {
+		releaseSlot(slot, state, waitedBefore, result)
+	} else if limit := slot.Crashed(); limit > 0 {
+		s.log.Warn().Str("method", info.Method).Int("limit", limit).
+			Msg("the app has crashed during messages or timers, so fewer run at once; if they need much memory, set the method's concurrency")
 	}
 }
 

@@ -9,6 +9,7 @@ from ._client.watch import AsyncWatch, Update
 from ._common.caller import Caller
 from ._common.duration import Duration
 from ._common.errors import CallError, CallOutcome, Canceled, EffectError, EntityError, JsonError
+from ._common.interceptors import CallInfo, Interceptor
 from ._common.outcome import Failure, Outcome
 from ._entity.authorize import Access
 from ._entity.collections import List, Map
@@ -35,6 +36,7 @@ __all__ = [
     "BranchHandle",
     "BranchOutcome",
     "CallError",
+    "CallInfo",
     "CallOutcome",
     "Caller",
     "Canceled",
@@ -45,6 +47,7 @@ __all__ = [
     "Entity",
     "EntityError",
     "Failure",
+    "Interceptor",
     "JsonError",
     "Limit",
     "List",

@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta, timezone
 from typing import Any, TypeVar
 
@@ -11,6 +11,7 @@ from ._client.client import AsyncClient
 from ._client.sync import Client
 from ._client.transport import Endpoint
 from ._common.duration import Duration, milliseconds
+from ._common.interceptors import Interceptor, checked
 from ._common.json import dumps, loads
 from ._entity.entity import Entity
 from ._entity.run import current_run
@@ -48,6 +49,7 @@ class AsyncHarness(AsyncClient):
     operation, as crashes would. policy is the file with the access policy. Their defaults are in
     the nearest meshnode.yaml above pytest's test file, or else at or above the working directory.
     now is when the node's clock starts, with a time zone, from the year 2001 to 2200.
+    interceptors are as in serve.
     """
 
     def __init__(
@@ -56,6 +58,7 @@ class AsyncHarness(AsyncClient):
         faults: bool | None = None,
         policy: str | os.PathLike[str] | None = None,
         now: datetime | str | None = None,
+        interceptors: Sequence[Interceptor] = (),
     ) -> None:
         if not kinds or not all(isinstance(kind, (Entity, Workflow)) for kind in kinds):
             raise TypeError("want kinds and workflows as separate arguments, as in Harness(a, b)")
@@ -64,6 +67,7 @@ class AsyncHarness(AsyncClient):
         super().__init__("http://harness.invalid")  # the address is known only after the start
         self._nodes.redirect = self._endpoint
         self._kinds = kinds
+        self._interceptors = checked(interceptors)
         self._folder = project_of_test()
         self._arguments = ["dev", f"--harness={_start_time(now).isoformat()}"]
         if faults is not None:
@@ -75,7 +79,7 @@ class AsyncHarness(AsyncClient):
     async def __aenter__(self) -> "AsyncHarness":
         if self._app:
             raise RuntimeError("a harness starts only once; create another")
-        self._app = App(self._kinds, self._arguments, self._folder)
+        self._app = App(self._kinds, self._arguments, self._folder, self._interceptors)
         try:
             await asyncio.wrap_future(self._app.node.ready)
         except BaseException:
@@ -175,8 +179,11 @@ class Harness(Client):
         faults: bool | None = None,
         policy: str | os.PathLike[str] | None = None,
         now: datetime | str | None = None,
+        interceptors: Sequence[Interceptor] = (),
     ) -> None:
-        self._client = AsyncHarness(*kinds, faults=faults, policy=policy, now=now)
+        self._client = AsyncHarness(
+            *kinds, faults=faults, policy=policy, now=now, interceptors=interceptors
+        )
         self._loop = start_loop()
         self._closed = False
         try:

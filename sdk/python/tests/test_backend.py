@@ -106,8 +106,6 @@ class BackendTest(unittest.IsolatedAsyncioTestCase):
         proxy.address = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         return proxy
 
-    # On a busy machine, the burst blocks the event loop for so long that it looks like a freeze.
-    @mock.patch("meshnode._client.link._MIN_FREEZE", float("inf"))
     async def test_a_burst_beyond_the_limits_of_a_node_waits_in_the_client(self) -> None:
         burst = asyncio.gather(
             *(self.client.call("counter.Add", "k", timeout=120) for _ in range(2500))

@@ -11,7 +11,7 @@ from typing import Any
 from unittest import mock
 
 from meshnode import Client, Context, Entity, serve, serving
-from meshnode._app.connection import _Cache
+from meshnode._app.cache import Cache
 
 kind = Entity[Any]("x", state=[])
 kind.method("Exit")(lambda ctx: [sys.exit(1)])
@@ -244,7 +244,7 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
                 self.assertIn("retrying", logs.output[0])
 
     async def test_the_cache_evicts_old_and_idle_values(self) -> None:
-        cache = _Cache()
+        cache = Cache()
         for id in range(1001):
             cache.put(("x", str(id)), id, "value", 1)
         self.assertEqual([cache.take(("x", str(id)), id) for id in (0, 1)], [None, "value"])
@@ -253,7 +253,7 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
         self.assertIsNone(cache.take(("x", "2"), 2))
 
     async def test_the_cache_evicts_the_values_of_large_states(self) -> None:
-        cache = _Cache()
+        cache = Cache()
         for id in range(17):
             cache.put(("x", str(id)), id, "value", 4 << 20)
         self.assertEqual([cache.take(("x", str(id)), id) for id in (0, 1)], [None, "value"])

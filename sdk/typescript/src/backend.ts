@@ -47,6 +47,7 @@ const fetch: Fetch = (url, { method, headers, body }, watchdog) =>
 
 transports.backend ??= {
   fetch,
+  cpuTime: () => (process.cpuUsage?.().user ?? 0) / 1000,
   bind(f) {
     const context = new AsyncResource("meshnode");
     return () => context.runInAsyncScope(f);

@@ -57,6 +57,7 @@ export type {
   OperationOptions,
   RunStatus,
   SignalWithCaller,
+  StepFunction,
   StepOptions,
   TakenSignal,
   Winner,

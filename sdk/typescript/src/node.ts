@@ -9,15 +9,18 @@ import { connect, type NetConnectOpts } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { App } from "./app/app.js";
 import { Connection, helloOf } from "./app/connection.js";
+import type { Interceptor } from "./app/interceptors.js";
 import { register } from "./app/process.js";
 import { rejectOptions } from "./common/options.js";
 import type { Entity } from "./types/entity.js";
+
+export type { CallInfo, Interceptor } from "./app/interceptors.js";
 
 const fatalReasons = ["wrong-secret", "unsupported-protocol", "invalid-hello"];
 const minBackoff = 50; // milliseconds
 const maxBackoff = 1000;
 
-/** How to reach the node. A node sets the defaults for the command that it starts. */
+/** The options of `serve`. A node sets the socket and the secret for the command that it starts. */
 export interface ServeOptions {
   /**
    * The path of a Unix socket, or a loopback address such as "127.0.0.1:7190". The default is
@@ -26,6 +29,8 @@ export interface ServeOptions {
   socket?: string;
   /** The secret, or "@" and its file. The default is $MESHNODE_APP_SECRET. */
   secret?: string;
+  /** Run around each handler and step. The first is the outermost. */
+  interceptors?: readonly Interceptor[];
 }
 
 /** Entities that are being served. */
@@ -43,6 +48,8 @@ export interface Server {
  * Connects to the node, and resolves once that has accepted the entities. It waits for an absent
  * node, and reconnects. On SIGTERM, it completes the calls in flight, and then exits the process
  * unless other code listens for that signal.
+ *
+ * Each call, step and run starts in a fresh copy of the async context in which you call `serve`.
  */
 export async function serve(
   entities: Entity | Entity[],
@@ -51,6 +58,7 @@ export async function serve(
   const {
     socket = process.env.MESHNODE_APP_SOCKET,
     secret = process.env.MESHNODE_APP_SECRET,
+    interceptors,
     ...unknown
   } = options;
   if ("kind" in options) {
@@ -64,7 +72,7 @@ export async function serve(
         "`meshnode run --`, or set it for both the node and the app",
     );
   }
-  const app = new App(entities);
+  const app = new App(entities, interceptors);
   const worker = Number(process.env.MESHNODE_APP_WORKER) || undefined;
   const text = secret.startsWith("@") ? readFileSync(secret.slice(1), "utf8") : secret;
   const dialer = new Dialer(app, socket, helloOf(app, text, worker));

@@ -5,6 +5,7 @@
  */
 
 import { resolve } from "node:path";
+import type { Interceptor } from "./app/interceptors.js";
 import { prepareProcess, watchRejections } from "./app/process.js";
 import { Client } from "./client/client.js";
 import { adaptResponse, errorOf } from "./client/http.js";
@@ -35,6 +36,8 @@ export interface HarnessOptions {
   policy?: string;
   /** When the node's clock starts, from the year 2001 to 2200. The default is the current time. */
   now?: Date | string | number;
+  /** As in `serve`. */
+  interceptors?: readonly Interceptor[];
 }
 
 /** A message that a handler, a workflow or a client has sent. */
@@ -79,8 +82,9 @@ export class Harness<E extends Entity = Entity> extends Client<E> {
     if ("kind" in options || ![entities].flat().every((entity) => entity?.handlers)) {
       throw new TypeError("Harness.start: want an array of kinds and workflows, such as [a, b]");
     }
-    const app = new TestApp(entities);
-    const node = new TestNode(app, argumentsOf(options));
+    const { interceptors, ...nodeOptions } = options;
+    const app = new TestApp(entities, interceptors);
+    const node = new TestNode(app, argumentsOf(nodeOptions));
     prepareProcess();
     watchRejections();
     await node.ready;

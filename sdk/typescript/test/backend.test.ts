@@ -93,11 +93,6 @@ const patient = { timeout: 120_000 };
 
 test("a burst beyond a node's limits waits in the client, on one connection", async (t) => {
   const { proxy, client } = await connected(t);
-  // On a busy machine, the burst blocks the event loop for so long that it looks like a freeze.
-  const { now } = Date;
-  const stopped = now();
-  Date.now = () => stopped;
-  t.after(() => Object.assign(Date, { now }));
   const burst = times(2500, () => client.call("counter.Add", "k", "", patient));
   const late = client.call("counter.Add", "k", "", { timeout: 0 });
   await assert.rejects(late, { status: 504, outcome: "not-executed" });

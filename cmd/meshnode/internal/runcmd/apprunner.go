@@ -20,6 +20,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/freeport"
 	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/internal/entities/apps/app"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -57,7 +58,7 @@ func openApp(ctx context.Context, f *AppFlags, a *cli.App, n *node.Node, host *e
 		}
 		s.workers = append(s.workers, w)
 	}
-	entities := sidecar.EntityConfig{Host: app.NewHost(host), ExpectSDK: f.socket != ""}
+	entities := sidecar.EntityConfig{Host: app.NewHost(host), ExpectSDK: f.socket != "", AllowBreakpoints: cfg.Profile == membership.Local}
 	for _, text := range f.kinds {
 		entities.Kinds = append(entities.Kinds, kindOf(text))
 	}

@@ -28,6 +28,8 @@ type EntityConfig struct {
 	Secret   string
 	// ExpectSDK makes the app unhealthy until it connects. It is required if the app has no URL.
 	ExpectSDK bool
+	// AllowBreakpoints is that of appconn.Config.
+	AllowBreakpoints bool
 }
 
 const (
@@ -67,7 +69,7 @@ func (a *App) ServeEntities(n *node.Node, registry *metrics.Registry, cfg Entity
 	e := &entities{app: a, node: n, cfg: cfg, lock: make(chan struct{}, 1)}
 	e.suspects = suspects{awaitApp: e.awaitApp, all: map[callKey]suspect{}}
 	e.pool = appconn.NewPool(appconn.Config{
-		Node: n.Name(), Secret: cfg.Secret, Logger: a.cfg.Logger,
+		Node: n.Name(), Secret: cfg.Secret, Logger: a.cfg.Logger, AllowBreakpoints: cfg.AllowBreakpoints,
 		Declare: e.declare, Changed: func() { pause.Wake(a.changed) }, Replace: e.replaceWorker,
 	})
 	registry.Add(e.pool.Collect)
@@ -196,6 +198,7 @@ func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (resp *app
 			} else {
 				resp, err = e.post(ctx, req)
 			}
+			req.Crashed = err == appproto.ErrBroken
 			if req.Step != "" && err == nil && len(resp.Reply) == 0 { // it has not run, so it stays a suspect
 				return appproto.ErrRetry
 			}

@@ -140,6 +140,9 @@ func repeatLines(s *wf.Status) []string {
 	if more := s.Repeated - len(s.Repeats); more > 0 {
 		lines = append(lines, fmt.Sprintf("and %d more", more))
 	}
+	if slices.ContainsFunc(s.Repeats, func(r wf.Repeat) bool { return r.Outcome == wf.Unknown && r.Op.Type() == wf.OpStep }) {
+		lines = append(lines, "", "A step whose outcome is unknown runs again, and may take effect twice unless it uses its id as an idempotency key.")
+	}
 	if slices.ContainsFunc(s.Repeats, takesEffectTwice) {
 		lines = append(lines, "", "Completed steps get new ids, and completed calls are applied again, so both take effect a second time.")
 	}

@@ -187,6 +187,8 @@ func (i *instance) call(ctx context.Context, method string, req *appproto.Reques
 		return engine.ErrBusy
 	}
 	switch fault, _ := errors.AsType[*appproto.Fault](err); {
+	case err == appproto.ErrRetry && req.Crashed && req.Step != "":
+		return engine.ErrCrashed
 	case err == appproto.ErrRetry, err == nil && len(resp.Reply) == 0:
 		return engine.ErrLost
 	case fault != nil && fault.Cause == appproto.Crash:

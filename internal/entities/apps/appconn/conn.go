@@ -68,6 +68,8 @@ type conn struct {
 	// replacing means that Config.Replace was called.
 	replacing bool
 	liveness  liveness
+	// mayBreak means that the process may stop at a breakpoint; see Config.AllowBreakpoints.
+	mayBreak bool
 	// blocked is closed and replaced at each tick that finds the process blocked.
 	blocked chan struct{}
 }
@@ -163,7 +165,10 @@ func (c *conn) tick() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	verdict := c.liveness.tick(tickInterval)
-	c.setStalled(verdict >= stalled)
+	if c.mayBreak { // It stays available, or its keys would move, and the call would run again elsewhere.
+		verdict = min(verdict, blocked)
+	}
+	c.setStalled(verdict >= stalled && !c.mayBreak)
 	c.pingLocked(idlePing)
 	if verdict >= blocked {
 		c.failStuckCallsLocked(verdict)

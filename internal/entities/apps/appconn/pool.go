@@ -38,11 +38,13 @@ const (
 	awaitInterval = 10 * time.Millisecond
 )
 
-// Config configures a Pool. All fields are required.
+// Config configures a Pool. All fields but AllowBreakpoints are required.
 type Config struct {
 	Node   string // the node's name
 	Secret string
 	Logger zerolog.Logger
+	// AllowBreakpoints takes the silence of a process with a debugger for a breakpoint. It then keeps its calls, and is not replaced.
+	AllowBreakpoints bool
 	// Declare makes the node serve the kinds of a process that connects. Its calls do not overlap.
 	Declare func([]appproto.Kind) error
 	// Changed is called when the result of Check may have changed. It must not block.

@@ -90,10 +90,11 @@ func (c *conn) deliver(id uint64, line []byte, final bool, invalid error) {
 // control handles a line that belongs to no call.
 func (c *conn) control(text []byte) error {
 	var line struct {
-		Pong    bool
-		Started []uint64
-		Drain   bool
-		Late    *struct{ Method, Key, Detail string }
+		Pong     bool
+		Debugger bool // with Pong
+		Started  []uint64
+		Drain    bool
+		Late     *struct{ Method, Key, Detail string }
 	}
 	if err := json.Unmarshal(text, &line); err != nil {
 		return c.violation(invalidLine, "%.64q: %v", text, err)
@@ -103,6 +104,7 @@ func (c *conn) control(text []byte) error {
 	switch {
 	case line.Pong:
 		c.liveness.pong()
+		c.mayBreak = line.Debugger && c.pool.cfg.AllowBreakpoints
 		c.setStalled(false)
 	case line.Started != nil:
 		c.liveness.hear(false)

@@ -36,6 +36,8 @@ type Request struct {
 
 	// Returned is set by an App that has canceled the running handler. It is done once the handler has returned.
 	Returned context.Context
+	// Crashed is set by an App whose process has exited unexpectedly during the call.
+	Crashed bool
 }
 
 // Process runs a participant's handler in the process of its transaction, so both use the same code, even while that

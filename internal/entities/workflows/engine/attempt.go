@@ -171,11 +171,17 @@ func (x *execution) start(step machine.Step) {
 // runAttempt holds its slots until the step returns, but for at most three timeouts.
 func (x *execution) runAttempt(ctx context.Context, a *attempt, step machine.Step, place *ticket) {
 	defer a.interrupt(nil)
-	release := place.wait(ctx)
-	if release == nil {
+	free := place.wait(ctx)
+	if free == nil {
 		return
 	}
-	release = sync.OnceFunc(release)
+	release := sync.OnceFunc(func() {
+		r := a.result.Load()
+		if limit := free(r != nil && r.err == ErrCrashed); limit > 0 {
+			x.w.log.Warn().Str("step", step.Op.Name()).Int("limit", limit).
+				Msg("the app has crashed during steps, so fewer run at once; if they need much memory, set the workflow's concurrency")
+		}
+	})
 	defer release()
 	_ = x.w.steps.processors.Run(ctx, admission.Work{Flow: x.limitKey}, func() { x.runInSlot(ctx, a, step, release) }) // fails only with ctx
 }

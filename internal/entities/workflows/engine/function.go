@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
@@ -27,6 +28,9 @@ const TurnSlice = 100 * time.Millisecond
 
 // ErrLost means that an instance is gone, or that its app is not running. The engine replays the journal to a new one.
 var ErrLost = errors.New("the app is not running, or has restarted")
+
+// ErrCrashed is ErrLost for a step that was running when its process exited unexpectedly.
+var ErrCrashed = fmt.Errorf("%w", ErrLost)
 
 // ErrBusy means that an instance has not started a turn or a step, because its process has too much other work. The
 // engine tries again, and counts no attempt.

@@ -20,6 +20,11 @@ func (t *txn) retry(req *wf.Retry) (*wf.Status, error) {
 	}
 	var repeats []wf.Repeat
 	var err error
+	if t.Status.Status == wf.Paused {
+		if journal := t.readOutline(); len(journal) > 0 && t.err == nil {
+			repeats = machine.PendingRepeats(journal)
+		}
+	}
 	switch status := t.Status.Status; {
 	case status == wf.Canceled && t.Entries == startAndEnd: // It has not begun, so it has no step to resume from.
 		repeats, err = t.rewind(&wf.Retry{DryRun: req.DryRun})

@@ -108,8 +108,8 @@ func (t *ticket) reachCap() {
 	s.admitLocked()
 }
 
-// wait blocks until the step may run. release is nil if ctx ends first.
-func (t *ticket) wait(ctx context.Context) (release func()) {
+// wait blocks until the step may run. release is nil if ctx ends first. It returns what admission.Slot.Crashed does.
+func (t *ticket) wait(ctx context.Context) (release func(crashed bool) (lowered int)) {
 	defer t.slots.countQueued(t.key, -1)
 	if t.admitted == nil {
 		select {
@@ -131,9 +131,13 @@ func (t *ticket) wait(ctx context.Context) (release func()) {
 		return nil
 	}
 	began := time.Now()
-	return func() {
+	return func(crashed bool) int {
 		t.leaveCap(time.Since(began))
+		if crashed {
+			return slot.Crashed()
+		}
 		slot.Release(began.Sub(reached), nil)
+		return 0
 	}
 }
 

@@ -17,6 +17,8 @@ type Event struct {
 	Replay bool `json:"replay,omitempty"`
 	// Patches are those that became true in that reaction.
 	Patches []string `json:"patches,omitempty"`
+	// Seen is the Reaction.Seen of the first execution, if that differs from Value. It has the defaults that a type has generated.
+	Seen wf.Value `json:"seen,omitempty"`
 }
 
 // Reaction is all that the function does between an event and its next wait.

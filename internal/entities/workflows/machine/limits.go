@@ -45,7 +45,7 @@ func SizeOf(e *wf.Entry) int {
 
 // Size estimates the bytes of an event.
 func (e *Event) Size() int {
-	return entryOverhead + len(e.Op) + len(e.Value) + sizeOfFailure(e.Error) + e.Caller.Size()
+	return entryOverhead + len(e.Op) + len(e.Value) + len(e.Seen) + sizeOfFailure(e.Error) + e.Caller.Size()
 }
 
 func sizeOfFailure(f *wf.Failure) int {

@@ -104,6 +104,7 @@ func (h *history) addReaction(e *wf.Entry, cause *Event) {
 		cause.Patches = append(cause.Patches, e.ID)
 	case wf.EntrySeen:
 		h.seen[cause.cause()] = e
+		cause.Seen = e.Value
 	case wf.EntryCancelBranch:
 		for _, op := range e.Ops {
 			if o := h.ops[op]; o != nil {

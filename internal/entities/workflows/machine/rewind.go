@@ -43,7 +43,7 @@ type span struct{ first, result placed }
 func (s *span) outcome() string {
 	switch f := s.result.Entry; {
 	case f == nil || f.Error != nil && f.Error.Unknown:
-		return "unknown"
+		return wf.Unknown
 	case f.Error == nil || f.Error.Applied:
 		return wf.Completed
 	case f.Error.Canceled:
@@ -158,7 +158,7 @@ func (c *effectiveJournal) rewind(cut cutPoint) []*span {
 		}
 		undone[op] = s
 		delete(c.ops, op)
-		c.unknownBeforeRetry[op] = s.outcome() == "unknown"
+		c.unknownBeforeRetry[op] = s.outcome() == wf.Unknown
 		// A child that follows the repeated step may get another input, so it starts afresh if its key allows that.
 		hasDefaultKey := s.first.Target != nil && strings.HasSuffix(s.first.Target.Key, c.ids.childSuffix(op))
 		isNewChild := hasDefaultKey && cut.from != "" && s.first.causedAt >= cut.position
@@ -225,6 +225,25 @@ func PlanRetry(now Instant, journal []wf.Entry, from string) (*RetryPlan, error)
 	plan.InboxClosed = slices.ContainsFunc(c.entries, func(e placed) bool { return e.Op.Type() == wf.OpClose })
 	plan.Changes = append(plan.Changes, Change{Entry: wf.Entry{Type: wf.EntryRetry, Time: now.Wall, Op: op}})
 	return plan, nil
+}
+
+// PendingRepeats returns the steps that have had an attempt but have no result, so that resuming their run repeats them.
+func PendingRepeats(journal []wf.Entry) (repeats []wf.Repeat) {
+	c := effectiveJournalOf(journal)
+	index := map[wf.Op]int{}
+	for _, e := range c.entries {
+		if e.Type != wf.EntryAttempt || c.ops[e.Op].result.Entry != nil {
+			continue
+		}
+		if _, isListed := index[e.Op]; !isListed {
+			index[e.Op] = len(repeats)
+			repeats = append(repeats, wf.Repeat{Op: e.Op, Outcome: wf.Failed, ID: c.ids.of(e.Op)})
+		}
+		if e.Error != nil && e.Error.Unknown {
+			repeats[index[e.Op]].Outcome = wf.Unknown
+		}
+	}
+	return repeats
 }
 
 // lookUp returns the step or call that an operator means by from.

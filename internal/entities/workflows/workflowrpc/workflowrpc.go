@@ -98,6 +98,9 @@ type Retry struct {
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
+// Unknown is the Repeat.Outcome of an operation that may have taken effect.
+const Unknown = "unknown"
+
 // Repeat is an operation that a retry undoes. It runs again if the function reaches it again.
 type Repeat struct {
 	Op Op `json:"op"`

@@ -4,17 +4,18 @@ import asyncio
 import contextvars
 import json
 import re
-import time
-from collections import OrderedDict, deque
+import sys
+from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, NamedTuple, cast
+from typing import Any, cast
 
 from .._client.transport import problem_error
 from .._common import fork
 from .._common.errors import CallError, EffectError, EntityError, JsonError, log
 from .._common.hints import export
+from .._common.interceptors import Interceptor
 from .._common.json import LARGE, dumps, loads
 from .._entity.authorize import Denied
 from .._entity.entity import Entity
@@ -22,6 +23,7 @@ from .._entity.run import Run, Until
 from .._workflow.attempt import Attempt
 from .._workflow.instances import Instances
 from .._workflow.workflow import Workflow
+from .cache import Cache
 from .scheduler import Lane, Scheduler, Task
 
 _MAX_LINE = 64 << 20
@@ -32,9 +34,6 @@ _CANCELLED = b'"error":{"status":499}'
 _RETURN_POLL = 0.1  # seconds
 _MAX_QUEUED = 100_000
 _MAX_QUEUED_BYTES = 16 << 20
-_MAX_CACHED = 1000  # entities
-_MAX_CACHED_SIZE = 64 << 20  # bytes of JSON
-_CACHE_IDLE = 300.0  # seconds
 # How long a started call may be silent before the node is told, in seconds.
 _REPORT_DELAY = 0.001
 _CALL = re.compile(rb'\{"id":(\d+),"call":')
@@ -47,12 +46,17 @@ class Connection(asyncio.Protocol):
     """
 
     def __init__(
-        self, entities: Mapping[str, Entity[Any]], workflows: Mapping[str, Workflow[Any]]
+        self,
+        entities: Mapping[str, Entity[Any]],
+        workflows: Mapping[str, Workflow[Any]],
+        interceptors: tuple[Interceptor, ...],
     ) -> None:
+        self.interceptors = interceptors
+        self.context = contextvars.copy_context()  # Each call starts in a copy.
         self.entities = entities
         self.loop = asyncio.get_running_loop()
-        self.cache = _Cache()
-        self.instances = Instances(workflows, entities)
+        self.cache = Cache()
+        self.instances = Instances(workflows, entities, interceptors)
         self.calls: dict[int, _Call] = {}
         self.welcomed: asyncio.Future[None] = self.loop.create_future()
         # Its result has a reason and a detail.
@@ -150,6 +154,7 @@ class Connection(asyncio.Protocol):
         if ids := [id for id in self._unreported if self._is_silent(id)]:
             self.write(dumps({"started": ids}))
         self._unreported.clear()
+        self._flush()
 
     def _receive(self, line: bytes) -> None:
         if len(line) > LARGE and (match := _CALL.match(line)):
@@ -170,7 +175,8 @@ class Connection(asyncio.Protocol):
             self._queued.remove(id)
             self.write(b'{"id":%d,"error":{"status":499}}' % id)
         elif "ping" in message:
-            self.write(b'{"pong":true}')
+            has_debugger = "pydevd" in sys.modules  # the engine of debugpy and PyCharm
+            self.write(b'{"pong":true,"debugger":true}' if has_debugger else b'{"pong":true}')
             self._flush()
         elif "welcome" in message and not self.welcomed.done():
             self.welcomed.set_result(None)
@@ -196,7 +202,7 @@ class _Call:
         self._seq = self._queued_bytes = 0
         self._result: bytes | None = None
         self._cancelled = False
-        self._task = connection.loop.create_task(self._serve(call, line))
+        self._task = connection.context.run(connection.loop.create_task, self._serve(call, line))
 
     async def _serve(self, call: dict[str, Any], line: bytes) -> None:
         kind, _, method = str(self.method).rpartition(".")
@@ -232,7 +238,7 @@ class _Call:
         key = (run.entity.kind, call["key"])
         if not run.method.is_query:
             run.cache = connection.cache.take(key, call.get("cache"))
-        done = await run.execute()
+        done = await run.execute(connection.interceptors)
         if call.get("watched"):
             done = b'{"shareable":true' + (b"}" if done == b"{}" else b"," + done[1:])
         result = b'"done":' + done
@@ -359,53 +365,3 @@ def problem(error: BaseException, call: dict[str, Any], method: str) -> bytes:
         detail = f"{type(error).__name__}: {error}"
     permanent = b',"permanent":true' if isinstance(error, JsonError) and error._permanent else b""
     return b'{"status":500,"detail":%b%b}' % (json.dumps(detail).encode(), permanent)
-
-
-class _Cached(NamedTuple):
-    id: int  # of the call that has left it
-    value: Any
-    size: int
-    expiry: float
-
-
-class _Cache:
-    """The values of ctx.cache by kind and key.
-
-    Invariant: the entries are in the order of their expiry, and _size is the sum of their sizes.
-    """
-
-    def __init__(self) -> None:
-        self._entries: OrderedDict[tuple[str, str], _Cached] = OrderedDict()
-        self._size = 0
-        self._timer: asyncio.TimerHandle | None = None
-
-    def take(self, key: tuple[str, str], predecessor: int | None) -> Any:
-        entry = self._remove(key)
-        return entry.value if entry and entry.id == predecessor else None
-
-    def put(self, key: tuple[str, str], id: int, value: Any, size: int) -> None:
-        """A value cannot be measured, so size is that of the state from which it is derived."""
-        self._remove(key)
-        self._entries[key] = _Cached(id, value, size, time.monotonic() + _CACHE_IDLE)
-        self._size += size
-        while len(self._entries) > _MAX_CACHED or self._size > _MAX_CACHED_SIZE:
-            self._remove(next(iter(self._entries)))
-        if self._timer is None:
-            self._evict_idle()
-
-    def clear(self) -> None:
-        self._entries.clear()
-        self._size = 0
-
-    def _remove(self, key: tuple[str, str]) -> _Cached | None:
-        entry = self._entries.pop(key, None)
-        if entry:
-            self._size -= entry.size
-        return entry
-
-    def _evict_idle(self) -> None:
-        while self._entries and next(iter(self._entries.values())).expiry <= time.monotonic():
-            self._remove(next(iter(self._entries)))
-        self._timer = None
-        if self._entries:
-            self._timer = asyncio.get_running_loop().call_later(_CACHE_IDLE / 4, self._evict_idle)

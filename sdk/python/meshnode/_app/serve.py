@@ -9,6 +9,7 @@ from typing import Any
 
 from .._common import fork
 from .._common.errors import log
+from .._common.interceptors import Interceptor, checked
 from .._common.json import dumps
 from .._entity.entity import Entity, present
 from .._workflow.workflow import Workflow
@@ -22,7 +23,10 @@ _MAX_STARTUP_DELAY = 5.0
 
 
 def serve(
-    *entities: Entity[Any] | Workflow[Any], socket: str | None = None, secret: str | None = None
+    *entities: Entity[Any] | Workflow[Any],
+    socket: str | None = None,
+    secret: str | None = None,
+    interceptors: Sequence[Interceptor] = (),
 ) -> None:
     """Serve entities and workflows to a node until SIGTERM or SIGINT, and then complete the calls
     in flight.
@@ -32,11 +36,14 @@ def serve(
     It connects again whenever the node is absent, and raises ConnectionError if the node rejects it
     for good. socket and secret default to $MESHNODE_APP_SOCKET and $MESHNODE_APP_SECRET, which a
     node sets for its command.
+
+    Each call, step and run starts with a copy of the caller's context variables. interceptors run
+    around each handler and step; the first is the outermost.
     """
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
-        worker = _Dialer(entities, socket, secret)
+        worker = _Dialer(entities, socket, secret, interceptors)
         for number in handlers:
             try:
                 loop.add_signal_handler(number, worker.stop)
@@ -60,7 +67,10 @@ def serve(
 
 @asynccontextmanager
 async def serving(
-    *entities: Entity[Any] | Workflow[Any], socket: str | None = None, secret: str | None = None
+    *entities: Entity[Any] | Workflow[Any],
+    socket: str | None = None,
+    secret: str | None = None,
+    interceptors: Sequence[Interceptor] = (),
 ) -> AsyncIterator[None]:
     """Like serve, but on the running event loop and for the duration of a block, such as a web
     framework's lifespan.
@@ -68,7 +78,7 @@ async def serving(
     It handles no signals. Entering waits only for the first attempt to connect. Leaving completes
     the calls in flight.
     """
-    worker = _Dialer(entities, socket, secret)
+    worker = _Dialer(entities, socket, secret, interceptors)
     try:
         await _first(worker.attempted, worker.task, timeout=_MAX_STARTUP_DELAY)
         if worker.task.done():
@@ -87,7 +97,9 @@ class _Dialer:
         entities: Sequence[Entity[Any] | Workflow[Any]],
         socket: str | None,
         secret: str | None,
+        interceptors: Sequence[Interceptor],
     ) -> None:
+        self._interceptors = checked(interceptors)
         for entity in entities:
             if not isinstance(entity, (Entity, Workflow)):
                 raise TypeError(
@@ -156,7 +168,7 @@ class _Dialer:
             self.attempted.set_result(None)
 
     async def _connect(self) -> Connection:
-        connection = Connection(self._entities, self._workflows)
+        connection = Connection(self._entities, self._workflows, self._interceptors)
         if "/" in self._socket:
             await self._loop.create_unix_connection(lambda: connection, self._socket)
         else:

@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from .._entity.context import running_loop
-from .._entity.run import scope
+from .._entity.handling import scope
 from .._workflow.attempt import current_attempt
 from .._workflow.loop import Loop
 from .._workflow.outcome import Dropped

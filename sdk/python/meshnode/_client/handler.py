@@ -8,7 +8,8 @@ from typing import Any
 from .._common.errors import CallError
 from .._common.json import dumps
 from .._entity.context import authority
-from .._entity.run import Run, current_run, scope
+from .._entity.handling import scope
+from .._entity.run import Run, current_run
 
 Messages = AsyncGenerator[dict[str, Any], None]  # any number of {"chunk": …}, then one {"reply": …}
 

@@ -25,6 +25,7 @@ _BRIEF_TICKS = 4  # replace them for a link that has had fewer than _MIN_REUSE c
 _MIN_REUSE = 8
 # A loop that has missed its ticks for this long was frozen, and its connection may be gone.
 _MIN_FREEZE = 3.0
+_MIN_BUSY_SHARE = 0.05  # A process that has computed for this share of the time was only busy.
 _EXPIRY_MARGIN = 60.0  # the node closes a socket, with its calls, when its token expires
 # One kind may take only a share of an allowance, and canceled calls linger in the node.
 _USABLE_SHARE = 0.7
@@ -63,6 +64,7 @@ class Link:
         self._quiet_ticks = 0
         self._idle_ticks = 0
         self._last_tick = time.time()  # the monotonic clock may stop with the process
+        self._cpu_at_tick = time.process_time()
         self._usable_until = math.inf
         self._ticker = self._loop.call_later(_TICK, self._tick, context=contextvars.Context())
 
@@ -71,7 +73,8 @@ class Link:
 
     def retire_if_thawed(self) -> None:
         """After a freeze the connection may be dead, which would leave outcomes unknown."""
-        if time.time() - self._last_tick > _MIN_FREEZE:
+        gap = time.time() - self._last_tick
+        if gap > _MIN_FREEZE and time.process_time() - self._cpu_at_tick < gap * _MIN_BUSY_SHARE:
             self.retire()
 
     def retire(self) -> None:
@@ -201,6 +204,7 @@ class Link:
         self._ticker = self._loop.call_later(_TICK, self._tick)
         self.retire_if_thawed()
         self._last_tick = time.time()
+        self._cpu_at_tick = time.process_time()
         connecting = not self.greeted.done()
         if not self._calls and not connecting:
             self._idle_ticks += 1

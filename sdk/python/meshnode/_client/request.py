@@ -49,7 +49,7 @@ class Call:
         # A node limits the waits for runs separately.
         self.allowance = "waits" if "wait" in params or awaits_run else "calls"
         self._key = check_text(key, "key")
-        self._body = b"" if request is ABSENT else export(request, "request")
+        self._body = b"" if request is ABSENT else export(request, "request", "sent")
         if idempotency_key is not None:
             params["idempotency-key"] = check_text(idempotency_key, "idempotency_key")
             if _UNSAFE_IN_HEADER.search(idempotency_key):

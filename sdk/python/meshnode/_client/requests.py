@@ -2,6 +2,7 @@ import asyncio
 import base64
 import itertools
 import math
+import sys
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, aclosing
@@ -59,8 +60,8 @@ class Requests:
             await await_committed()
             if FROM_HANDLER in request.params and run.transaction:
                 request.params["transaction"] = run.transaction
-        if (step := current_attempt.get()) and "traceparent" in step.metadata:
-            request.params["traceparent"] = quote(step.metadata["traceparent"])
+        if parent := _traceparent():
+            request.params["traceparent"] = quote(parent)
 
     def _attempts(
         self,
@@ -213,3 +214,15 @@ async def _over_http(attempts: Attempts, endpoint: Endpoint, bearer: Bearer) -> 
     if "reply" not in last:
         raise CallError(f"{endpoint.address}: the response is incomplete")
     yield last
+
+
+def _traceparent() -> str | None:
+    """Return that of the caller's active span, or else that of its handler or step."""
+    current_span = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
+    if current_span and (span := current_span().get_span_context()).is_valid:
+        return f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags & 1:02x}"
+    if step := current_attempt.get():
+        return step.metadata.get("traceparent")
+    run = current_run()
+    parent: str | None = run.call.get("metadata", {}).get("traceparent") if run else None
+    return parent

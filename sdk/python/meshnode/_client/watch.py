@@ -62,7 +62,7 @@ class AsyncWatch:
         self._path = f"/v1/watch/{percent_encode(query, 'query')}?key={percent_encode(key, 'key')}"
         self._line = json.dumps({"method": query, "key": key}).encode()
         if request is not ABSENT:
-            body = export(request, "request")
+            body = export(request, "request", "sent")
             if len(body) > _MAX_REQUEST:
                 raise ValueError("request: that of a watch has at most 4 KiB")
             self._path += "&request=" + quote(body, safe="")

@@ -67,7 +67,7 @@ def declares_type(value: Any) -> bool:
     )
 
 
-def export(value: Any, root: str) -> bytes:
+def export(value: Any, root: str, use: _pydantic.Use = "request") -> bytes:
     """Encode an outgoing value without a hint.
 
     It may hold dataclasses, enums and pydantic models.
@@ -76,18 +76,18 @@ def export(value: Any, root: str) -> bytes:
         return dumps(value, root)
     except JsonError:
         pass
-    return dumps(convert(_to_plain, value, root), root)
+    return dumps(convert(functools.partial(_to_plain, use=use), value, root), root)
 
 
-def _to_plain(value: Any) -> Any:
+def _to_plain(value: Any, use: _pydantic.Use) -> Any:
     if type(value) not in (list, dict):
         if declares_type(value):
-            return cached_codec_of(type(value), "request").dump(value)
+            return cached_codec_of(type(value), use).dump(value)
         return value
     result = value.copy()
     for key in value if type(value) is dict else range(len(value)):
         try:
-            result[key] = _to_plain(value[key])
+            result[key] = _to_plain(value[key], use)
         except Invalid as error:
             error.prepend(key)
             raise

@@ -5,7 +5,8 @@ from typing import Any, Literal
 
 from .codec import MAX_ISSUES, Codec, Invalid, expect
 
-Use = Literal["request", "reply", "state"]
+Use = Literal["request", "sent", "reply", "state"]
+"""A "sent" request and a "state" must come back as they are. A "reply" may omit or mask fields."""
 
 
 def is_model(kind: Any) -> bool:
@@ -51,7 +52,7 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
         _check_kept(data, dump(value))  # by default, a model drops unknown fields
         return value
 
-    def dump_state(value: Any) -> Any:
+    def dump_exactly(value: Any) -> Any:
         data = dump(value)
         if load(data) != value:  # by default, a model does not validate assignments
             raise Invalid(
@@ -61,7 +62,9 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
         return data
 
     if use == "state":
-        return Codec(load_state, dump_state, {})
+        return Codec(load_state, dump_exactly, {})
+    if use == "sent":
+        return Codec(load, dump_exactly, {})
     # Two models may have parts of the same name.
     suffix = f"_{len(definitions)}" if definitions else ""
     try:

@@ -10,6 +10,7 @@ from .._common.duration import Duration, duration
 from .._common.errors import EntityError, JsonError
 from .._common.hints import cached_codec_of, export
 from .._common.json import ABSENT, dumps
+from .._common.pydantic import Use
 from .collections import List, Map
 from .entity import present
 from .method import Method
@@ -379,10 +380,10 @@ def _key(key: object) -> str:
     return key
 
 
-def encode_request(target: Method | None, request: Any) -> bytes | None:
+def encode_request(target: Method | None, request: Any, use: Use = "sent") -> bytes | None:
     if request is ABSENT:
         return None
-    return target.encode_request(request) if target else export(request, "request")
+    return target.encode_request(request, use) if target else export(request, "request", use)
 
 
 def reply_codec(target: Method | None, returns: Any) -> Codec:

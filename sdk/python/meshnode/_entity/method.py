@@ -9,6 +9,7 @@ from .._common.codec import ANY, Invalid, convert, dump_or_plain
 from .._common.errors import EntityError
 from .._common.hints import codec_of, export
 from .._common.json import ABSENT, python_name
+from .._common.pydantic import Use
 
 _STREAMS = (
     abc.Generator,
@@ -65,9 +66,9 @@ class Method:
             and request.kind != request.VAR_POSITIONAL
         )
         self.state_hint = (get_args(_resolve(parameters[0].annotation, handler)) or (Any,))[0]
-        self._request = codec_of(
-            _resolve(request.annotation, handler) if request else Any, "request"
-        )
+        hint = _resolve(request.annotation, handler) if request else Any
+        self._request = codec_of(hint, "request")
+        self._sent = codec_of(hint, "sent")
         chunk, reply = _results(_resolve(signature.return_annotation, handler))
         self._chunk = codec_of(chunk, "reply")
         self.reply = codec_of(reply_hint(reply), "reply")
@@ -95,8 +96,9 @@ class Method:
             return None
         return value if isinstance(value, list) else [value]
 
-    def encode_request(self, request: Any) -> bytes:
-        return export(dump_or_plain(self._request, request, "request"), "request")
+    def encode_request(self, request: Any, use: Use = "sent") -> bytes:
+        codec = self._sent if use == "sent" else self._request
+        return export(dump_or_plain(codec, request, "request"), "request", use)
 
     def encode_chunk(self, chunk: Any) -> bytes:
         return export(convert(self._chunk.dump, chunk, "chunk"), "chunk")

@@ -3,19 +3,18 @@
 import asyncio
 import concurrent.futures
 import contextvars
-import inspect
 import weakref
-from collections.abc import Callable, Coroutine, Generator, Mapping
-from contextlib import aclosing, suppress
-from dataclasses import dataclass
+from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
 from typing import Any, Literal, Protocol
 
 from .._common.errors import EffectError, EntityError, log
+from .._common.interceptors import Interceptor
 from .._common.json import ABSENT, LARGE, dumps, loads
-from . import threads
-from .authorize import VERDICTS, Guard
+from .authorize import VERDICTS
 from .context import Context, running_loop
 from .entity import Entity
+from .handling import Handling, Scope, scope
 from .method import Method
 from .operations import Operations, run_ready_tasks
 from .participants import ParticipantCalls
@@ -37,18 +36,6 @@ class Node(Protocol):
     def report_late(self, report: dict[str, str]) -> None: ...
 
 
-@dataclass
-class Scope:
-    """Invariant: only context variables refer to it, so it outlives its handler only if a task or a
-    callback does.
-    """
-
-    run: "Run"
-
-
-scope: contextvars.ContextVar[Scope | None] = contextvars.ContextVar("meshnode", default=None)
-
-
 class Run:
     """Invariant: it accepts no effect once it has returned or is cancelled."""
 
@@ -61,10 +48,10 @@ class Run:
         self.entities = entities
         self.entity = entities[kind]
         self.method = entities[kind]._methods.get(name, _INDEX_STATE)
-        self._is_guarded = "authorize" in call and "Authorize" in self.entity._methods
-        if self._is_guarded and "callers" in call["authorize"]:
+        self.is_guarded = "authorize" in call and "Authorize" in self.entity._methods
+        if self.is_guarded and "callers" in call["authorize"]:
             self.method = VERDICTS[self.method.is_async]
-            self._is_guarded = False
+            self.is_guarded = False
         self.is_authorizing = False
         self.call = call
         self.loop = asyncio.get_running_loop()
@@ -92,7 +79,7 @@ class Run:
         # The errors of these tasks fail the call, unless they are retrieved.
         self.children: list[asyncio.Future[Any]] = []
 
-    async def execute(self) -> bytes:
+    async def execute(self, interceptors: tuple[Interceptor, ...] = ()) -> bytes:
         """Run the handler, and return the JSON of its result. Raise the handler's errors."""
         ctx: Context[Any] = Context(self, self.call.get("caller"))
         request = self.call.pop("request", ABSENT)
@@ -105,10 +92,12 @@ class Run:
         self.state = self.entity._load(self.call.pop("state", None), schema)
         if 0 < schema < self.entity.schema:
             self._baseline = self.entity._encode(self.state)
+        if self.method.is_async:
+            observe_tasks(self.loop, _adopt)
         token = scope.set(Scope(self))
         self._scope = weakref.ref(scope.get())
         try:
-            reply = await self._invoke(ctx, arguments, handles)
+            reply = await Handling(self, ctx, arguments, handles).call(interceptors)
         finally:
             self.returned = True
             scope.reset(token)
@@ -155,46 +144,6 @@ class Run:
             )
         if self.first_late:
             raise self.first_late
-
-    async def _invoke(
-        self, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]
-    ) -> Any:
-        guard = Guard(self, arguments) if self._is_guarded else None
-        if guard and (guard.is_async or self.method.is_async):  # otherwise they share a thread
-            await guard.admit()
-            guard = None
-        if self.method.is_async:
-            observe_tasks(self.loop, _adopt)
-            result = self.method.handler(ctx, *arguments, **handles)
-        else:
-            pool = threads.pools[bool(handles), self.method.is_query]
-            result = await pool.call(self, lambda: self._in_thread(guard, ctx, arguments, handles))
-        if inspect.isasyncgen(result):
-            async with aclosing(result):
-                async for chunk in result:
-                    await ctx.chunk(chunk)
-            return None
-        return await result if inspect.isawaitable(result) else result
-
-    def _in_thread(
-        self,
-        guard: Guard | None,
-        ctx: Context[Any],
-        arguments: tuple[Any, ...],
-        handles: dict[str, Any],
-    ) -> Any:
-        try:
-            if guard:
-                guard.admit_in_thread()
-            result = self.method.handler(ctx, *arguments, **handles)
-            if isinstance(result, Generator):
-                result = threads.drain(ctx, result)
-            if not inspect.isawaitable(result) and not inspect.isasyncgen(result):
-                self.returned = True  # other threads go on before the event loop learns of it
-                self.abandoned = self.abandoned or self.operations.awaited()
-            return result
-        finally:
-            scope.set(None)
 
     def end_authorizing(self) -> None:
         """Raise if Authorize has changed a small state. Checking a large one costs too much."""

@@ -10,6 +10,7 @@ from collections.abc import Callable, Generator
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
+from .._common import django
 from .._common.errors import EntityError, log
 from .context import Context
 
@@ -48,7 +49,7 @@ class Pool:
     def _work(self, run: "Run", function: Callable[[], Any]) -> Any:
         self.runs.add(run)
         try:
-            return function()
+            return django.with_cleanup(function)
         except (StopIteration, GeneratorExit, concurrent.futures.CancelledError) as error:
             # A future cannot carry these.
             raise RuntimeError(f"the handler raised {type(error).__name__}") from error

@@ -9,6 +9,7 @@ from typing import Any
 
 from .._app.connection import Connection
 from .._common.errors import EntityError
+from .._common.interceptors import Interceptor
 from .._common.json import dumps
 from .._entity.entity import Entity
 from .._entity.method import Method
@@ -26,15 +27,23 @@ RUN_METHOD = "HarnessRun"
 class App(Connection):
     """Starts a node, and is its app on the running event loop."""
 
-    def __init__(self, kinds: Sequence[Kind], arguments: list[str], folder: Path | None) -> None:
+    def __init__(
+        self,
+        kinds: Sequence[Kind],
+        arguments: list[str],
+        folder: Path | None,
+        interceptors: tuple[Interceptor, ...],
+    ) -> None:
         hello = {"protocol": 2, "secret": "harness", "kinds": [kind._manifest() for kind in kinds]}
         line = dumps({"hello": hello})
         super().__init__(
             {kind.kind: self._extend(kind) for kind in kinds if isinstance(kind, Entity)},
             {kind.kind: kind for kind in kinds if isinstance(kind, Workflow)},
+            interceptors,
         )
         self.functions: dict[str, Callable[[Any], Any]] = {}  # by the request of RUN_METHOD
         self.node = Node(arguments, folder, self._deliver)
+        self.context.run(endpoints.current.set, self.node.endpoint)
         self.connection_made(_Pipe(self.node))
         self.write(line)
 
@@ -52,10 +61,6 @@ class App(Connection):
 
     def _deliver(self, line: bytes) -> None:
         self.loop.call_soon_threadsafe(self.data_received, line)
-
-    def _start(self, id: int, call: dict[str, Any] | None, line: bytes) -> None:
-        endpoints.current.set(self.node.endpoint)  # the call's task inherits it
-        super()._start(id, call, line)
 
     def _extend(self, entity: Entity[Any]) -> Entity[Any]:
         """Return a copy with RUN_METHOD, because other tests share the original."""

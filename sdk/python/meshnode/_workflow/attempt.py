@@ -7,10 +7,13 @@ import inspect
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Literal
 
+from .._common import django
 from .._common.errors import EffectError
 from .._common.hints import export
+from .._common.interceptors import Invocation
 from .._entity.context import running_loop
 
 StopReason = Literal["canceled", "shutdown", "timeout"]
@@ -93,7 +96,7 @@ current_attempt: contextvars.ContextVar[Attempt | None] = contextvars.ContextVar
 )
 
 
-async def invoke(function: Callable[..., Any], attempt: Attempt) -> Any:
+async def invoke(function: Callable[..., Any], attempt: Attempt, invocation: Invocation) -> Any:
     def call() -> Any:
         try:
             return function(attempt) if takes_attempt else function()
@@ -107,10 +110,16 @@ async def invoke(function: Callable[..., Any], attempt: Attempt) -> Any:
             for p in inspect.signature(function).parameters.values()
         )
     if inspect.iscoroutinefunction(function):
-        result = call()
-    else:
-        loop = asyncio.get_running_loop()
-        result = await loop.run_in_executor(_threads, contextvars.copy_context().run, call)
+        return await invocation.call_async(lambda: _complete(attempt, call()))
+    return await invocation.call_plain(_in_thread, call, partial(_complete, attempt))
+
+
+def _in_thread(function: Callable[[], Any]) -> Awaitable[Any]:
+    job = partial(contextvars.copy_context().run, django.with_cleanup, function)
+    return asyncio.get_running_loop().run_in_executor(_threads, job)
+
+
+async def _complete(attempt: Attempt, result: Any) -> Any:
     if not inspect.isawaitable(result):
         return result
     if attempt.reason and inspect.iscoroutine(result):  # it was interrupted in the thread

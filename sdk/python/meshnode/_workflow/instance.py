@@ -7,17 +7,20 @@ import time
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from .._common.caller import Caller, caller_of
 from .._common.codec import ANY, Codec, convert
 from .._common.errors import Canceled, EffectError, EntityError, JsonError, log
 from .._common.hints import export
+from .._common.interceptors import CallInfo, Interceptor, Invocation
 from .._common.json import ABSENT, dumps, loads
 from .._entity.context import encode_request, running_loop
 from .._entity.entity import Entity, present
 from .attempt import Attempt, StopReason, current_attempt, invoke
 from .branch import Branch
+from .defaults import keep_defaults
 from .futures import Future
 from .guards import check_comprehension, check_loops
 from .loop import Loop
@@ -74,7 +77,7 @@ class Instance:
                     break
 
         reactions: list[bytes] = []
-        asyncio.get_running_loop().call_soon(consume, context=contextvars.Context())
+        asyncio.get_running_loop().call_soon(consume)
         await asyncio.sleep(0)  # callbacks run in order
         return b'{"reactions":[%b]}' % b",".join(reactions)
 
@@ -107,7 +110,7 @@ class Instance:
             ABSENT if input is None and not method.needs_request else input
         )
         if arguments:
-            self.note_seen(method._request, arguments[0])
+            arguments = (self.see(method._request, arguments[0]),)
         return method.handler(Run(self.root), *arguments)
 
     def _outcome(self) -> Json:
@@ -136,7 +139,9 @@ class Instance:
         """Such a step may wait in the node's queue for any time."""
         return any(operation.function for operation in self._pending.values())
 
-    async def attempt(self, op: str, attempt: Attempt) -> bytes | None:
+    async def attempt(
+        self, op: str, attempt: Attempt, interceptors: tuple[Interceptor, ...]
+    ) -> bytes | None:
         """Return the reply to Step, or None unless that step is pending. It needs its own task."""
         step = self._pending.get(op)
         if step is None or not step.function:
@@ -144,11 +149,13 @@ class Instance:
         step.attempt = attempt
         dump = step.codec.dump
         current_attempt.set(attempt)
+        name = f"{self._workflow.kind}/{step.name}"
+        describe = partial(CallInfo, "step", name, self.id, attempt.metadata)
         try:
             if step.interruption:
                 raise asyncio.CancelledError
             outcome = success(
-                await invoke(step.function, attempt),
+                await invoke(step.function, attempt, Invocation(interceptors, describe)),
                 lambda result: dumps(convert(dump, result, "result"), "result"),
             )
         except BaseException as error:
@@ -229,11 +236,23 @@ class Instance:
         if self.loop.end is None:
             self._reaction.setdefault("commands", []).append(command)
 
-    def note_seen(self, codec: Codec, value: Any) -> None:
-        """Report what a type has made of the event's value, if that can be encoded again."""
+    def see(self, codec: Codec, value: Any) -> Any:
+        """Report what a type has made of the event's value, if that can be encoded again.
+
+        Return the value, in a replay with the defaults that the first execution has generated.
+        """
+
+        def plain(value: Any) -> Any:
+            return loads(export(codec.dump(value), "value"))
+
         if codec is not ANY and not codec.plain:
             with suppress(Exception):
-                self._reaction["seen"] = loads(export(codec.dump(value), "value"))
+                seen = self._reaction["seen"] = plain(value)
+                if "seen" in self.event:
+                    kept = keep_defaults(value, seen, self.event.get("value"), self.event["seen"])
+                    self._reaction["seen"] = plain(kept)
+                    return kept
+        return value
 
     def patched(self, name: str) -> bool:
         if name not in self._patches:

@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
+from .._common.interceptors import Interceptor
 from .._common.json import dumps
 from .._entity.entity import Entity
 from .attempt import Attempt
@@ -23,10 +24,14 @@ class Instances:
     """
 
     def __init__(
-        self, workflows: Mapping[str, Workflow[Any]], entities: Mapping[str, Entity[Any]]
+        self,
+        workflows: Mapping[str, Workflow[Any]],
+        entities: Mapping[str, Entity[Any]],
+        interceptors: tuple[Interceptor, ...] = (),
     ) -> None:
         self.workflows = workflows
         self._entities = entities
+        self._interceptors = interceptors
         self._open: dict[str, Instance] = {}
         self._calls: Counter[str] = Counter()
         self._timers: dict[str, asyncio.TimerHandle] = {}
@@ -51,7 +56,7 @@ class Instances:
         self._calls[id] += 1
         try:
             if attempt:
-                reply = await instance.attempt(request["op"], attempt)
+                reply = await instance.attempt(request["op"], attempt, self._interceptors)
             elif method == "Interrupt":
                 instance.interrupt(request["op"], request["reason"])
                 reply = b"true"

@@ -145,8 +145,7 @@ class Operation(Work[T]):
         if self.is_wait and "value" not in event:
             return None
         value = convert(self.codec.load, event.get("value"), "value")
-        self.branch.instance.note_seen(self.codec, value)
-        return value
+        return self.branch.instance.see(self.codec, value)
 
 
 if TYPE_CHECKING:

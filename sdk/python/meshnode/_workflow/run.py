@@ -173,8 +173,9 @@ class Run:
         elif not is_child and (join or not isinstance(id, str)):
             invalid(f"the call {name}: want the entity's key as the third argument, and no join")
         members = present(target=present(**target, key=id), join=join or None)
+        is_journaled = self._instance.event.get("replay")  # An older release may have accepted it.
         try:
-            if text := encode_request(declared, request):
+            if text := encode_request(declared, request, "request" if is_journaled else "sent"):
                 members["request"] = loads(text)
         except JsonError as error:
             invalid(f"the request of the call {name} cannot be encoded: {error}")

@@ -5,14 +5,17 @@ import { jsonSchemaOf, validate } from "../entity/schema.js";
 import type { Entity } from "../types/entity.js";
 import type { Workflow } from "../types/workflow.js";
 import { isWorkflow } from "../workflow/workflow.js";
+import { checkInterceptors, type Interceptor } from "./interceptors.js";
 
 /** The entities of one process, whose kinds are distinct. It never changes. */
 export class App {
+  readonly interceptors: readonly Interceptor[];
   #entities = new Map<string, Entity>();
   #routes = new Map<string, Route>();
   #workflows = new Map<string, Workflow>(); // by the names of their instances' calls
 
-  constructor(entities: Entity | Entity[]) {
+  constructor(entities: Entity | Entity[], interceptors: readonly Interceptor[] = []) {
+    this.interceptors = checkInterceptors(interceptors);
     for (const entity of [entities].flat()) {
       if (this.#entities.has(entity.kind)) {
         throw new TypeError(`the kind ${entity.kind} is defined twice`);

@@ -1,23 +1,24 @@
+import { AsyncResource } from "node:async_hooks";
 import type { Duplex } from "node:stream";
 import { EntityError } from "../common/errors.js";
 import { parse } from "../common/json.js";
 import { shared } from "../common/shared.js";
-import { clearTimeout, setTimeout } from "../common/timers.js";
+import { setImmediate } from "../common/timers.js";
 import type { Result } from "../entity/host.js";
+import { indexState } from "../entity/route.js";
 import { Run } from "../entity/run.js";
 import type { App } from "./app.js";
 import { Cache } from "./cache.js";
 import { Call, canceled, type Output } from "./call.js";
 import { Instances } from "./instances.js";
-import { watchRejections } from "./process.js";
+import { intercept } from "./interceptors.js";
+import { hasDebugger, watchRejections } from "./process.js";
 import { type Lane, Scheduler } from "./scheduler.js";
 
 const protocol = 2;
 const maxLine = 64 << 20;
 const largeLine = 64 << 10;
 const newline = 10;
-/** How long a started call may be silent before the node is told, in milliseconds. */
-const reportDelay = 1;
 
 /** Why a connection has closed. Only the node gives a reason. */
 export interface Closure {
@@ -33,7 +34,8 @@ export function helloOf(app: App, secret: string, worker?: number): string {
 /**
  * One connection to the node, as docs/reference/app-connection.md specifies it.
  *
- * Invariant: each unfinished call is in either #calls or #queued.
+ * Invariant: each unfinished call is in either #calls or #queued. Each starts in a copy of the
+ * async context in which the connection was created.
  */
 export class Connection implements Output {
   readonly closed: Promise<Closure>;
@@ -41,8 +43,8 @@ export class Connection implements Output {
   #calls = new Map<number, Call>();
   #queued = new Set<number>(); // the calls that have not started
   #unreported: Call[] = []; // the node may not know that they have started
-  #reportTimer?: ReturnType<typeof setTimeout>;
-  #scheduler = new Scheduler((slow) => this.#endTurn(slow));
+  #context = new AsyncResource("meshnode.serve");
+  #scheduler = new Scheduler(() => this.#endTurn());
   #cache = new Cache();
   #instances = new Instances();
   #partial: Buffer[] = []; // of the line that is being received
@@ -65,11 +67,11 @@ export class Connection implements Output {
     return this.#calls.size + this.#queued.size > 0;
   }
 
-  /** Sends a line at the end of this turn of the event loop. */
+  /** Sends a line at the end of the scheduler's turn, or else of the event loop's. */
   write(line: string) {
     if (this.#closure) return;
+    if (!this.#output && !this.#scheduler.isInTurn) setImmediate(() => this.#flush());
     this.#output += line;
-    this.#scheduler.schedule();
   }
 
   forget(id: number) {
@@ -82,7 +84,6 @@ export class Connection implements Output {
     this.socket.destroy();
     this.#scheduler.clear();
     this.#queued.clear();
-    clearTimeout(this.#reportTimer);
     this.#cache.close();
     this.#instances.close();
     for (const id of this.#calls.keys()) this.#cancel(id);
@@ -122,23 +123,24 @@ export class Connection implements Output {
     this.#partialBytes = 0;
     if (!largeCall) return this.#receive(Buffer.concat(parts).toString());
     const id = Number(largeCall[1]);
-    this.#enqueue(id, "large", undefined, () => {
+    this.#enqueue(id, "large", () => {
       const line = Buffer.concat(parts).toString();
       return new Call(this, id, parse(line).call, line);
     });
   }
 
   /** Starts the call that `create` returns when it is its turn, unless it is canceled before. */
-  #enqueue(id: number, lane: Lane, name: string | undefined, create: () => Call) {
+  #enqueue(id: number, lane: Lane, create: () => Call) {
     this.#queued.add(id);
-    this.#scheduler.add(lane, {
-      name,
-      isCanceled: () => !this.#queued.has(id),
-      run: () => {
-        this.#queued.delete(id);
-        this.#guard(() => this.#start(create()));
-      },
+    this.#scheduler.add(lane, () => {
+      if (!this.#queued.delete(id)) return;
+      this.#guard(() => this.#inFreshContext(() => this.#start(create())));
     });
+  }
+
+  /** `enterWith` changes the current resource, so no two calls may share one. */
+  #inFreshContext(work: () => void) {
+    this.#context.runInAsyncScope(() => new AsyncResource("meshnode.call").runInAsyncScope(work));
   }
 
   #receive(line: string) {
@@ -146,14 +148,12 @@ export class Connection implements Output {
     if (message.call) {
       const { id, call } = message;
       const create = () => new Call(this, id, call, line);
-      this.#enqueue(id, call.nested ? "nested" : "call", call.method, create);
+      this.#enqueue(id, call.nested ? "nested" : "call", create);
     } else if (message.seq) {
       const call = this.#calls.get(message.id);
       if (!call) return;
-      this.#scheduler.add("nested", {
-        name: `${call.envelope.method} resumes`,
-        isCanceled: () => call.finished,
-        run: () => this.#guard(() => call.answer(message)),
+      this.#scheduler.add("nested", () => {
+        if (!call.finished) this.#guard(() => call.answer(message));
       });
     } else if (message.cancel) {
       this.#cancel(message.id);
@@ -162,7 +162,7 @@ export class Connection implements Output {
     } else if (message.close) {
       this.close(message.close);
     } else if (message.ping) {
-      this.write(`{"pong":true}\n`);
+      this.#output += hasDebugger() ? `{"pong":true,"debugger":true}\n` : `{"pong":true}\n`;
       this.#flush(); // without the pong, the node assumes that no later call has started
     }
   }
@@ -177,7 +177,7 @@ export class Connection implements Output {
         throw new EntityError(400, "the line is not a call to an entity");
       }
       const workflow = this.app.workflowOf(method);
-      if (workflow) return this.#instances.serve(workflow, call);
+      if (workflow) return this.#instances.serve(workflow, call, this.app.interceptors);
       const route = this.app.route(method);
       watchRejections();
       call.route = route;
@@ -192,42 +192,37 @@ export class Connection implements Output {
         call.finish(`"cache":true,"done":${text}`);
       };
       call.returned = shared
-        .current!.run(run, () => run.execute())
+        .current!.run(run, () => this.#execute(run, call))
         .then(succeed, (error) => call.fail(error));
     } catch (error) {
       call.fail(error);
     }
   }
 
+  #execute(run: Run, { route, envelope }: Call): Promise<Result> {
+    const { interceptors } = this.app;
+    if (interceptors.length === 0 || route!.handler === indexState) return run.execute();
+    const type = route!.handler.query ? "query" : "method";
+    const { method, key, metadata = {} } = envelope;
+    return intercept(interceptors, { type, method, key, metadata }, () => run.execute());
+  }
+
   #cancel(id: number) {
     const call = this.#calls.get(id);
     if (call) {
       // The signal's listeners belong to the handler.
-      shared.current!.run(call.run!, () => call.cancel());
+      this.#inFreshContext(() => shared.current!.run(call.run!, () => call.cancel()));
     } else if (this.#queued.delete(id)) {
       this.write(`{"id":${id},${canceled}}\n`);
     }
   }
 
-  #endTurn(slow: boolean) {
-    this.#unreported = this.#unreported.filter((call) => call.isSilent);
-    if (slow) {
-      this.#reportStarted();
-    } else if (this.#unreported.length > 0 && !this.#closure) {
-      // Most calls finish first, which saves the line.
-      this.#reportTimer ??= setTimeout(() => {
-        this.#reportTimer = undefined;
-        this.#reportStarted();
-      }, reportDelay);
-    }
-    this.#flush();
-  }
-
-  /** Lets the node send further calls. */
-  #reportStarted() {
+  /** Reports the calls that have started, which lets the node send further ones. */
+  #endTurn() {
     const ids = this.#unreported.filter((call) => call.isSilent).map((call) => call.id);
     this.#unreported = [];
     if (ids.length > 0) this.write(`{"started":[${ids}]}\n`);
+    this.#flush();
   }
 
   #flush() {

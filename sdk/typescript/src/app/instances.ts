@@ -5,6 +5,7 @@ import { StepAttempt } from "../workflow/attempt.js";
 import { Instance } from "../workflow/instance.js";
 import { encode, failure, success } from "../workflow/outcome.js";
 import type { Call } from "./call.js";
+import { type Interceptor, intercept } from "./interceptors.js";
 import { watchRejections } from "./process.js";
 
 const maxIdle = 60_000; // milliseconds
@@ -17,7 +18,7 @@ export class Instances {
   #all = new Map<string, { instance: Instance; calls: number; timer: NodeJS.Timeout }>();
 
   /** Serves Advance, Step, Interrupt, Close or LimitKey. */
-  serve(workflow: Workflow, call: Call) {
+  serve(workflow: Workflow, call: Call, interceptors: readonly Interceptor[]) {
     const { method, key, call_id: id } = call.envelope;
     const request: any = call.envelope.request;
     const name = method.slice(workflow.kind.length + 1);
@@ -52,7 +53,11 @@ export class Instances {
       const emit = (event: string) => call.push("emit", event);
       const attempt = new StepAttempt(request.id, request.attempt, emit, call.envelope.metadata);
       call.run = attempt;
-      instance.attempt(request.op, attempt).then(finish, fail);
+      const around = (step: string, work: () => unknown) => {
+        const info = { method: `${workflow.kind}/${step}`, key, metadata: attempt.metadata };
+        return intercept(interceptors, { type: "step", ...info }, work);
+      };
+      instance.attempt(request.op, attempt, around).then(finish, fail);
     } else if (name === "Interrupt") {
       instance.interrupt(request.op, request.reason);
       finish("true");

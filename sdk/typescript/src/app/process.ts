@@ -67,3 +67,17 @@ function drainOnSignal() {
     };
   };
 }
+
+let inspectorUrl: (() => string | undefined) | undefined;
+// Some builds and runtimes lack this module.
+import("node:inspector")
+  .then(({ url }) => {
+    url();
+    inspectorUrl = url;
+  })
+  .catch(() => {});
+
+/** Reports whether a debugger can stop this process at a breakpoint. */
+export function hasDebugger(): boolean {
+  return Boolean(inspectorUrl?.());
+}

@@ -1,21 +1,15 @@
 import { setImmediate } from "../common/timers.js";
 
-// A turn is slow if it takes longer than this, in milliseconds.
-const slowTurn = 2;
-const slowTurnPerTask = 0.5;
-/** A turn starts no further task after this many milliseconds. */
-const maxTurn = 5;
-/** Callers choose the names of methods, so they must not pile up. */
-const maxQuickNames = 1000;
+// A turn starts tasks until they have taken its slice, in milliseconds. That is as long as other
+// code has kept them waiting, within these bounds, so that they get a share of a busy event loop.
+const minSlice = 2;
+const maxSlice = 50;
+
+const { nextTick } = process; // before a test fakes it
+const resolved = Promise.resolve();
 
 /** Something that runs a handler's code: the start of a call, or the answer to its request. */
-export interface Task {
-  /** Tasks with the same name are expected to take about the same time. */
-  name?: string;
-  /** A canceled task does nothing, and so says nothing about its name. */
-  isCanceled(): boolean;
-  run(): void;
-}
+export type Task = () => void;
 
 /**
  * "nested" tasks hold up a running handler, so they go first. "large" calls take long to parse, so
@@ -24,38 +18,34 @@ export interface Task {
 export type Lane = "nested" | "call" | "large";
 
 /**
- * Runs tasks in short turns of the event loop. Between two turns, the process writes its results,
- * and reads pings and cancellations. Tasks that have been quick share a turn, and any other task
- * has one to itself.
+ * Runs tasks in short turns. A turn has the tasks and the microtasks that they trigger, and never
+ * returns to the event loop, so other callbacks do not count against it. Between two turns, the
+ * process writes its results, and reads pings and cancellations.
  *
- * Invariant: #endTurn is scheduled while a turn is open or a task is queued.
+ * Invariant: after `run`, a turn is open or scheduled for as long as a task is queued.
  */
 export class Scheduler {
   #lanes: Record<Lane, Task[]> = { nested: [], call: [], large: [] };
-  #quickNames = new Set<string | undefined>();
-  /** The tasks of the open turn. */
-  #turn: Task[] = [];
-  #turnBegan = 0;
+  #state: "idle" | "in turn" | "yielding" = "idle";
+  #sliceEnd = 0;
+  #beganInRead = false;
+  #turns = 0;
   #largeIsDue = false;
-  #scheduled = false;
 
-  /** flush is called at the end of each turn. */
-  constructor(private readonly flush: (slow: boolean) => void) {}
+  /** onTurnEnd is called when the tasks of a turn have done all that they can without I/O. */
+  constructor(private readonly onTurnEnd: () => void) {}
+
+  get isInTurn(): boolean {
+    return this.#state === "in turn";
+  }
 
   add(lane: Lane, task: Task) {
     this.#lanes[lane].push(task);
   }
 
-  /** Starts a turn now, unless one is about to start anyway. */
+  /** Call it after each read. It starts a turn now, unless one is about to start anyway. */
   run() {
-    if (!this.#scheduled) this.#startTurn();
-  }
-
-  /** Makes sure that flush is called soon. */
-  schedule() {
-    if (this.#scheduled) return;
-    this.#scheduled = true;
-    setImmediate(() => this.#endTurn());
+    if (this.#state === "idle") this.#startTurn(0, true);
   }
 
   clear() {
@@ -65,49 +55,44 @@ export class Scheduler {
   #nextLane(): Task[] {
     const { nested, call, large } = this.#lanes;
     if (nested.length > 0) return nested;
-    const isLargesTurn = this.#largeIsDue && this.#turn.length === 0 && large.length > 0;
-    return isLargesTurn || call.length === 0 ? large : call;
+    return call.length === 0 || (this.#largeIsDue && large.length > 0) ? large : call;
   }
 
-  #startTurn() {
-    this.#turnBegan = performance.now();
-    for (let lane = this.#nextLane(); lane.length > 0; lane = this.#nextLane()) {
-      if (lane[0]!.isCanceled()) {
-        lane.shift();
-        continue;
-      }
-      const quick = this.#quickNames.has(lane[0]!.name);
-      if (!quick && this.#turn.length > 0) break;
-      const task = lane.shift()!;
-      this.#turn.push(task);
-      this.#largeIsDue = lane !== this.#lanes.large && this.#lanes.large.length > 0;
-      this.schedule();
-      task.run();
-      if (!quick || performance.now() - this.#turnBegan > maxTurn) break;
-    }
+  #startTurn(waited: number, inRead: boolean) {
+    this.#state = this.#nextLane().length > 0 ? "in turn" : "idle";
+    if (!this.isInTurn) return;
+    this.#beganInRead = inRead;
+    this.#sliceEnd = performance.now() + Math.min(Math.max(waited, minSlice), maxSlice);
+    this.#largeIsDue = ++this.#turns % 2 === 0;
+    this.#runTask();
+    this.#largeIsDue = false;
   }
 
-  /** The promises of the turn's tasks have settled as far as they can, so their time is known. */
-  #endTurn() {
-    const took = performance.now() - this.#turnBegan;
-    const slow = this.#turn.length > 0 && took > slowTurn + slowTurnPerTask * this.#turn.length;
-    if (this.#quickNames.size >= maxQuickNames) this.#quickNames.clear();
-    for (const { name } of this.#turn) {
-      if (slow) {
-        this.#quickNames.delete(name);
-      } else if (name !== undefined) {
-        this.#quickNames.add(name);
-      }
-    }
-    this.#turn = [];
+  #runTask() {
+    this.#nextLane().shift()!();
+    afterMicrotasks(this.#continueTurn);
+  }
 
-    this.flush(slow);
-    this.#scheduled = false;
-    if (slow) {
-      // If the turn began in a read, the event loop has not read again since.
-      this.schedule();
+  #continueTurn = () => {
+    if (this.#nextLane().length > 0 && performance.now() < this.#sliceEnd) {
+      this.#runTask();
     } else {
-      this.#startTurn();
+      // A run waits for its own microtasks before it writes its result.
+      afterMicrotasks(this.#endTurn);
     }
-  }
+  };
+
+  #endTurn = () => {
+    this.onTurnEnd();
+    this.#state = this.#nextLane().length > 0 ? "yielding" : "idle";
+    if (this.#state === "idle") return;
+    const ended = performance.now();
+    const start = () => this.#startTurn(performance.now() - ended, false);
+    // After a read, the first immediate comes before the event loop reads again.
+    setImmediate(this.#beganInRead ? () => setImmediate(start) : start);
+  };
+}
+
+function afterMicrotasks(callback: () => void) {
+  void resolved.then(() => nextTick(callback));
 }

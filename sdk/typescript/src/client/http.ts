@@ -17,6 +17,7 @@ export const transports = shared as {
     fetch: Fetch;
     connect(url: string, headers: Record<string, string>): Promise<object>;
     bind<T>(f: () => T): () => T;
+    cpuTime?(): number;
   };
 };
 

@@ -1,9 +1,10 @@
 // The client's side of /v1/connect. It makes single attempts; its callers decide what to repeat.
+
 import { CallError } from "../common/errors.js";
 import { parse } from "../common/json.js";
 import { unref } from "../common/timers.js";
 import { failure, problemError, unsent } from "./failures.js";
-import { maxLine } from "./http.js";
+import { maxLine, transports } from "./http.js";
 import type { Monitor } from "./monitor.js";
 import { Operation, type Start } from "./operation.js";
 import { type Bearer, renewalDelay, type Session, visitorHeaders } from "./token.js";
@@ -46,6 +47,8 @@ const silentTicks = 10;
 const maxIdleTicks = 60;
 // A process that has missed its ticks for this long was frozen, and its connection may be gone.
 const minFreeze = 3000; // milliseconds
+/** A process that has computed for this share of the time was only busy. */
+const minBusyShare = 0.05;
 
 /** Of all backends in the process, oldest first. A server may create a client for each request. */
 const idleLinks = new Set<Link>();
@@ -81,6 +84,7 @@ export class Link {
   #quietTicks = pingTicks; // the handshake stands for the first ping
   #idleTicks = 0;
   #lastTick = Date.now(); // the monotonic clock may stop with the process
+  #cpuAtTick = cpuTime();
   #unavailableSince: number | undefined;
   #unwatch: (() => void) | undefined;
   #ticker: ReturnType<typeof setInterval> | undefined;
@@ -142,7 +146,9 @@ export class Link {
 
   /** The connection may be dead after a freeze, and a call on it would have an unknown outcome. */
   retireIfThawed() {
-    if (Date.now() - this.#lastTick > minFreeze) this.#retire();
+    const gap = Date.now() - this.#lastTick;
+    const wasFrozen = gap > minFreeze && cpuTime() - this.#cpuAtTick < gap * minBusyShare;
+    if (wasFrozen) this.#retire();
   }
 
   close(cause: unknown = new Error("the socket has closed")) {
@@ -226,6 +232,7 @@ export class Link {
     };
     if (this.#closed) return this.#closeWebSocket();
     this.#lastTick = Date.now();
+    this.#cpuAtTick = cpuTime();
     this.#ticker = setInterval(() => this.#onTick(), tick);
     unref(this.#ticker);
   }
@@ -238,6 +245,7 @@ export class Link {
       if (this.#operations.size === 0 && this.#idleTicks++ >= limit) this.close();
     }
     this.#lastTick = Date.now();
+    this.#cpuAtTick = cpuTime();
     if (this.greeted) this.hasWorked = true;
     if (++this.#quietTicks === pingTicks) this.#send(`{"ping":1}`);
     if (this.#quietTicks === silentTicks) this.close(new Error("the node does not respond"));
@@ -352,4 +360,9 @@ export class Link {
     }
     this.#batch = "";
   }
+}
+
+/** Returns milliseconds, or 0 where the runtime does not say. */
+function cpuTime(): number {
+  return transports.backend?.cpuTime?.() ?? 0;
 }

@@ -1,7 +1,7 @@
 import { duration } from "../common/duration.js";
 import type { CallError } from "../common/errors.js";
 import { rejectOptions } from "../common/options.js";
-import { runningHandler, shared } from "../common/shared.js";
+import { runningHandler } from "../common/shared.js";
 import { Attempts } from "./attempts.js";
 import { closedError, failure, problemError, unsent } from "./failures.js";
 import { quote } from "./http.js";
@@ -11,6 +11,7 @@ import type { CallOptions, ClientOptions } from "./options.js";
 import { type Answer, type Answers, answersOf, Call, type Get, replyIn } from "./request.js";
 import { Budgets, sleep } from "./retry.js";
 import { type Bearer, type Caller, sharingKey, TokenFailure } from "./token.js";
+import { traceparent } from "./trace.js";
 import { Watchdog } from "./watchdog.js";
 import { type Turn, Windows } from "./window.js";
 
@@ -248,8 +249,8 @@ function within<T>(
 /** Checks the options, and adds the parameters that all attempts share. */
 function addParams(request: Call | Get, options: CallOptions, inHandler: boolean) {
   const { params } = request;
-  const parent = shared.current?.getStore()?.metadata?.traceparent;
-  if (parent && /^[\da-f-]{1,128}$/.test(parent)) params.traceparent = parent;
+  const parent = traceparent();
+  if (parent) params.traceparent = parent;
   if (!(request instanceof Call)) return;
 
   const { timeout, idempotencyKey, signal, independent, ...unknown } = options;

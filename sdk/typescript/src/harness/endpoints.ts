@@ -26,8 +26,8 @@ export function endpointOf(failure: () => Error | undefined): Endpoint {
 }
 
 /** Runs `task` as a part of that harness, so that the clients of its handlers find it. */
-export function within(endpoint: Endpoint, task: () => void) {
-  current.run(endpoint, task);
+export function within<T>(endpoint: Endpoint, task: () => T): T {
+  return current.run(endpoint, task);
 }
 
 /** A client without addresses must not reach `meshnode dev`, or the node of another test. */

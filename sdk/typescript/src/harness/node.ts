@@ -51,7 +51,7 @@ export class TestNode {
         done();
       },
     });
-    this.#connection = new Connection(app, this.#socket, () => {});
+    this.#connection = within(this.endpoint, () => new Connection(app, this.#socket, () => {}));
     void this.#connection.closed.then(({ detail }) =>
       this.#fail(new Error(`the node has disconnected the test's handlers: ${detail}`)),
     );
@@ -124,7 +124,7 @@ export class TestNode {
       } else {
         if (!this.#handlerHasRun) this.#reportTime(); // that time is not the next handler's
         this.#handlerHasRun = true;
-        within(this.endpoint, () => this.#socket.emit("data", Buffer.from(`${line}\n`)));
+        this.#socket.emit("data", Buffer.from(`${line}\n`));
       }
     } catch (error) {
       this.#fail(error as Error);

@@ -6,6 +6,7 @@ import type { Caller } from "./context.js";
 import type { Entity } from "./entity.js";
 import type { Schema } from "./schema.js";
 import type { Arguments, Empty, ReplyOf, Target, TargetName } from "./signatures.js";
+import type { CheckResult } from "./storable.js";
 
 /** Applies to each key, across the cluster. It needs a `concurrency`, a `rate`, or both. */
 export interface Limit<Input = any> {
@@ -134,6 +135,12 @@ export interface Attempt {
 }
 
 /**
+ * The function of a step. Its result must be JSON or a Uint8Array, so not a Date, a Map or the
+ * instance of a class. Use this type for the argument of a generic helper around `run.step`.
+ */
+export type StepFunction<T> = ((attempt: Attempt) => T) & CheckResult<T>;
+
+/**
  * The operations of a run. A failed one throws an EntityError, and a canceled one Canceled. Each
  * belongs to a branch, and no branch ends before its operations.
  */
@@ -149,7 +156,7 @@ export interface WorkflowRun<Input = any> {
    * Runs `fn` at least once, and records its result, which is JSON or a Uint8Array. An
    * EntityError with a 4xx status other than 408 and 429 is not retried.
    */
-  step<T>(name: string, fn: (attempt: Attempt) => T, options?: StepOptions): Promise<Awaited<T>>;
+  step<T>(name: string, fn: StepFunction<T>, options?: StepOptions): Promise<Awaited<T>>;
   /**
    * Starts a child workflow, and returns its result. With null, it gets a unique id. If another run
    * has the id, the call fails with status 409, unless you pass `join`.

@@ -11,6 +11,7 @@ import type { Caller } from "../types/context.js";
 import type { Workflow } from "../types/workflow.js";
 import type { StepAttempt } from "./attempt.js";
 import { Branch } from "./branch.js";
+import { comparable, keepDefaults } from "./defaults.js";
 import type { Operation } from "./operation.js";
 import { Continuation, type Event, encode, failure, success, valueIn } from "./outcome.js";
 import { Run } from "./run.js";
@@ -113,7 +114,7 @@ export class Instance {
     }
     if (!event.op) {
       this.caller = callerOf(event.caller);
-      void this.root.start(() => this.#main(valueIn(event)));
+      void this.root.start(() => this.#main(valueIn(event), event.seen));
     } else if (!this.#end) {
       this.#pending.get(event.op)!.end(event);
       this.#pending.delete(event.op);
@@ -156,10 +157,11 @@ export class Instance {
     }
   }
 
-  async #main(input: unknown) {
+  async #main(input: unknown, seen: unknown) {
     const { run, input: schema } = this.#workflow.workflow;
     if (!schema) return run(new Run(this.root), input);
-    const converted = await validate(schema, input);
+    const original = seen === undefined ? undefined : structuredClone(input); // A schema may change it.
+    const converted = keepDefaults(await validate(schema, input), original, seen);
     if (this.#reaction) this.#reaction.seen = comparable(converted);
     return run(new Run(this.root), converted);
   }
@@ -190,8 +192,12 @@ export class Instance {
     return { ...failure(outcome.error), unread };
   }
 
-  /** Returns the reply to Step, or undefined unless that step is pending. */
-  async attempt(op: string, attempt: StepAttempt): Promise<string | undefined> {
+  /** Returns the reply to Step, or undefined unless that step is pending. `around` runs it. */
+  async attempt(
+    op: string,
+    attempt: StepAttempt,
+    around: (name: string, work: () => unknown) => unknown,
+  ): Promise<string | undefined> {
     const operation = this.#pending.get(op);
     const fn = operation?.fn;
     if (!fn) return undefined;
@@ -199,7 +205,8 @@ export class Instance {
     let outcome: object;
     try {
       if (operation.interruption) throw operation.interruption;
-      outcome = success(await shared.current!.run(attempt, () => fn(attempt)));
+      const work = () => around(operation.name, () => fn(attempt));
+      outcome = success(await shared.current!.run(attempt, work));
     } catch (error) {
       if (!attempt.ended && !operation.interruption) this.log(op, error);
       outcome = { ...failure(error), retry_after_ms: retryAfterOf(error) };
@@ -289,14 +296,5 @@ export class Instance {
   #finish(outcome: string) {
     this.#end ??= outcome;
     this.#wake?.();
-  }
-}
-
-/** Returns JSON for as much of a schema's output as has such a form, which includes dates. */
-function comparable(value: unknown): string | undefined {
-  try {
-    return JSON.stringify(value, (_, part) => (typeof part === "bigint" ? `${part}` : part));
-  } catch {
-    return undefined;
   }
 }

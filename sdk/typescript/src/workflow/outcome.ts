@@ -8,6 +8,8 @@ import type { Caller } from "../types/context.js";
 export interface Event {
   op?: string;
   value?: unknown;
+  /** What a schema has made of the value in the first execution, if that differs. */
+  seen?: unknown;
   bytes?: boolean;
   error?: Failure;
   time: number;

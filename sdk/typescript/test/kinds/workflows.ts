@@ -1,5 +1,5 @@
 // The compiler checks this file; it never runs.
-import { type Client, type Context, workflow } from "meshnode";
+import { type Client, type Context, type StepFunction, workflow } from "meshnode";
 import { serve } from "meshnode/node";
 import { Harness } from "meshnode/testing";
 import { z } from "zod";
@@ -71,3 +71,29 @@ export async function use(client: Client<typeof cart>, ctx: Context<unknown>) {
   // @ts-expect-error: the wrong input
   ctx.send("checkout.Start", "k", 1);
 }
+
+interface Tree {
+  id: string & { brand: "id" };
+  children?: readonly Tree[];
+  extra: Record<string, unknown>;
+}
+declare function resultOf<T>(): Promise<T>;
+
+workflow("results", async (run) => {
+  typeOf(await run.step("s", resultOf<Tree | null>)).is<Tree | null>();
+  await run.step("s", resultOf<void>);
+  await run.step("s", resultOf<any>);
+  await run.step("s", resultOf<unknown>);
+  await run.step("s", () => Buffer.alloc(1));
+  await run.step("s", () => Promise.reject(new Error()));
+  const retried = <T>(fn: StepFunction<T>) => run.step<T>("s", fn, { attempts: 3 });
+  typeOf(await retried(({ attempt }) => attempt)).is<number>();
+  // @ts-expect-error: a row with a date
+  await run.step("s", resultOf<{ created?: Date }[]>);
+  // @ts-expect-error: an instance
+  await run.step("s", () => fetch("/"));
+  // @ts-expect-error: the result of pg
+  await run.step("s", resultOf<{ command: string; rowCount: number | null; oid: number }>);
+  // @ts-expect-error: nested bytes
+  await retried(({ id }) => ({ file: Buffer.from(id) }));
+});

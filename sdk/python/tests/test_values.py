@@ -1,0 +1,191 @@
+"""One table of awkward values, on every path that carries a value. Needs pydantic 2."""
+
+import dataclasses
+import math
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from itertools import count
+from typing import Annotated, Any
+from unittest import mock
+from uuid import UUID, uuid4
+
+from meshnode import CallError, Entity, JsonError, workflow
+from meshnode._entity.context import encode_request
+from pydantic import AfterValidator, BaseModel, Field, PrivateAttr, SecretBytes, SecretStr
+from support import NodeTest
+
+Marked = Annotated[str, AfterValidator(lambda text: text + "!")]
+
+
+class Part(BaseModel):
+    qty: int = 1
+
+
+class Gift(Part):
+    note: str = "lost"
+
+
+class Value(BaseModel):
+    secret: SecretStr | None = None
+    secrets: list[SecretBytes] = []
+    hidden: int = Field(0, exclude=True)
+    part: Part | None = None
+    marked: Marked | None = None
+    number: float | None = None
+    anything: Any = None
+    due: date | None = Field(None, alias="dueOn")
+    price: Decimal | None = None
+    tags: set[int] = set()
+    _private: int = PrivateAttr(0)
+
+
+def with_private():
+    value = Value()
+    value._private = 1
+    return value
+
+
+REFUSED = {
+    "secret": Value(secret="hunter2"),
+    "nested secret": Value(secrets=[b"hunter2"]),
+    "excluded": Value(hidden=1),
+    "private": with_private(),
+    "subclass": Value(part=Gift()),
+    "validator": Value(marked="a"),
+    "nan": Value(number=math.nan),
+    "tuple": Value(anything=(1,)),
+}
+KEPT = {"converted": Value(dueOn=date(2027, 1, 2), price="1.10", tags={1, 2}, part=Part())}
+VALUES = REFUSED | KEPT
+arrived = []
+
+box = Entity("box", state=Value())
+
+
+@box.method("Take")
+def take(_, value: Value) -> None:
+    arrived.append(value)
+
+
+box.query("Look")(take)
+box.method("message")(lambda ctx, name: ctx.send("box.Take", "to", VALUES[name]))
+box.method("timer")(lambda ctx, name: ctx.set_timer("t", "Take", after=0, request=VALUES[name]))
+box.method("query")(lambda ctx, name: ctx.query("box.Look", "to", VALUES[name]))
+box.method("participant", participants={"to": "box"})(
+    lambda _, request, *, to: to.Take(VALUES[request["name"]])
+)
+
+
+@box.method("row")
+def row(ctx, name):
+    ctx.list("rows", Value).push(VALUES[name])
+    arrived.extend(ctx.list("rows", Value).last(1))
+
+
+@box.method("state")
+def state(ctx, name):
+    ctx.state = VALUES[name]
+
+
+@workflow("taker")
+async def taker(_, value: Value) -> None:
+    arrived.append(value)
+
+
+@workflow("sender")
+async def sender(run, path: str | Value) -> None:
+    value = VALUES[run.id.partition("/")[2]]
+    if path == "child":
+        await run.call("c", taker, None, value)
+    elif path == "run.call":
+        await run.call("c", "box.Take", "to", value)
+    elif path == "step":
+        arrived.append(await run.step("s", lambda: value, returns=Value))
+    elif path == "signal":
+        arrived.append(await run.signal("s", returns=Value))
+    elif path == "continue":
+        await run.step("s", lambda: None)
+        return run.continue_as_new(value)
+    else:
+        arrived.append(path)
+
+
+def paths(mesh, name):
+    value = VALUES[name]
+    yield "call", lambda: mesh.call("box.Take", "k", value)
+    yield "send", lambda: mesh.send("box.Take", "k", value)
+    yield "watch", lambda: next(iter(mesh.watch("box.Look", "k", value)))
+    yield "start", lambda: mesh.workflow(taker, name).start(value)
+    yield "untyped start", lambda: mesh.workflow("taker", f"u{name}").run(value)
+    yield "signal", lambda: mesh.workflow(sender, f"s/{name}").signal("s", value, start="signal")
+    yield "participant", lambda: mesh.call("box.participant", "k", {"to": "to", "name": name})
+    yield (
+        "state",
+        lambda: (mesh.call("box.state", "s", name), take(0, mesh.entity(box, "s").state())),
+    )
+    for path in ("message", "timer", "query", "row"):
+        yield path, lambda: mesh.call(f"box.{path}", "k", name)
+    for path in ("child", "run.call", "step", "continue"):
+        yield path, lambda: mesh.workflow(sender, f"{path}/{name}").run(path)
+
+
+class ValuesTest(NodeTest):
+    def test_a_value_arrives_unchanged_or_is_refused(self):
+        mesh = self.start(box, taker, sender, faults=False)
+        for name, value in KEPT.items():
+            for path, send in paths(mesh, name):
+                arrived.clear()
+                send()
+                mesh.advance(1)
+                self.assertEqual(arrived[:1], [value], path)
+        for name in REFUSED:
+            for path, send in paths(mesh, name):
+                with self.subTest(f"{name} by {path}"):
+                    with self.assertRaisesRegex((JsonError, CallError), "come back|nan") as caught:
+                        send()
+                    self.assertNotIn("hunter2", str(caught.exception))
+
+    def test_a_journaled_call_is_replayed_although_it_would_now_be_refused(self):
+        @workflow("old")
+        async def old(run):
+            await run.call("c", "box.Take", "to", REFUSED["secret"])
+            return await run.signal("go")
+
+        def as_in_0_4(target, request, _):
+            return encode_request(target, request, "request")
+
+        mesh = self.start(box, old, faults=True)
+        handle = mesh.workflow(old, "r")
+        with mock.patch("meshnode._workflow.run.encode_request", as_in_0_4):
+            handle.start()
+            mesh.advance("1h")
+        handle.signal("go", 7)
+        self.assertEqual(handle.result(), 7)
+
+    def test_generated_defaults_keep_their_values_in_a_replay(self):
+        serial = count()
+
+        class Line(BaseModel, frozen=True):
+            id: UUID = Field(default_factory=uuid4, alias="lineId")
+            name: Marked
+            code: Marked = Field(default_factory=lambda: uuid4().hex, validate_default=True)
+            wait: timedelta = Field(default_factory=lambda: timedelta(next(serial)))
+
+        @dataclasses.dataclass(frozen=True)
+        class Order:
+            lines: list[Line]
+            from_: datetime = dataclasses.field(default_factory=datetime.now)
+
+        seen = []
+
+        @workflow("order")
+        async def order(run, input: Order):
+            seen.append((input, await run.signal("line", returns=Line)))
+            await run.sleep("a", "1h")
+            await run.sleep("b", "1h")
+
+        handle = self.start(order, faults=True).workflow(order, "r")
+        handle.signal("line", {"name": "b"}, start={"lines": [{"name": "a"}]})
+        handle.result()
+        self.assertEqual(seen, [seen[0]] * max(len(seen), 2))
+        self.assertEqual((seen[-1][0].lines[0].name, seen[-1][1].code.count("!")), ("a!", 1))
