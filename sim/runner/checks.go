@@ -127,6 +127,18 @@ func (c *dampingDeadline) extend(until time.Time) {
 	}
 }
 
+// maxLossHoldDown is how long a member stays on standby after its packet loss has ended: the rest of one period of
+// measurement, and four clean periods.
+const maxLossHoldDown = 20 * time.Second
+
+// noteLossHoldDown treats a member's standby for packet loss like flap damping, for as long as that standby may last.
+func (r *run) noteLossHoldDown(n *node.Node, now time.Time) {
+	self, _ := n.Members().Find(n.Name())
+	if since, quiet := r.truth.quietSince(); self.LossPercent > 0 && quiet && now.Sub(since) <= maxLossHoldDown {
+		r.damping.extend(now)
+	}
+}
+
 // quietSince returns the time since which no fault has been active and no node has been damped. ok
 // is false while a fault is active.
 func (r *run) quietSince() (since time.Time, ok bool) {

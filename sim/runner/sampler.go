@@ -95,6 +95,7 @@ func (s *sampler) takeSnapshot(now time.Time) snapshot {
 		l.live++
 		s.run.book.sample(i, n)
 		s.run.damping.extend(s.run.control.DampedUntil(n))
+		s.run.noteLossHoldDown(n, now)
 		members := n.Members().Members
 		l.seen = append(l.seen, len(members))
 		if m.Paused() || s.run.truth.stopped(i, 0, now) {

@@ -32,7 +32,11 @@ func (v *Invoker) AwaitRun(ctx context.Context, who *auth.Principal, a Admitted,
 	result, err := v.Call(ctx, who, *a.result)
 	result.StoreTime = started.StoreTime
 	if failed, ok := err.(*problem.CallError); ok && rpc.NotExecuted(failed.Err) {
-		err = problem.FromCall(rpc.Errorf(rpc.Unavailable, "the run has started, but the wait for it has failed: %s", failed.Err.Message))
+		code := rpc.Unavailable
+		if failed.Err.Code == rpc.FailedPrecondition { // Asking again would not help.
+			code = rpc.FailedPrecondition
+		}
+		err = problem.FromCall(rpc.Errorf(code, "the run has started, but the wait for it has failed: %s", failed.Err.Message))
 	}
 	return result, err
 }

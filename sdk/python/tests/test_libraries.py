@@ -3,24 +3,27 @@
 import asyncio
 import threading
 import time
+from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar, copy_context
+from functools import partial
+from typing import Any
 
-from meshnode import Canceled, Entity, EntityError, workflow
+from meshnode import CallInfo, Canceled, Entity, EntityError, Run, workflow
 from support import NodeTest
 
 tenant = ContextVar("tenant", default="none")
 
 
-def take(name):
+def take(name: str) -> str:
     """Return the tenant, and leave another one behind."""
     before = tenant.get()
     tenant.set(name)
     return before
 
 
-async def take_async(name):
+async def take_async(name: str) -> str:
     return take(name)
 
 
@@ -31,19 +34,19 @@ shop.method("Thread")(lambda _: threading.get_ident())
 
 
 @shop.query("Async")
-async def read(ctx):
+async def read(ctx: Any) -> str:
     return take(ctx.key)
 
 
 @shop.method("Fail")
-def fail(ctx):
+def fail(ctx: Any) -> None:
     ctx.state["n"] += 1
     raise EntityError(402, "declined")
 
 
 @workflow("job")
-async def job(run):
-    async def step():
+async def job(run: Run) -> list[str]:
+    async def step() -> str:
         return take("step")
 
     return [
@@ -55,7 +58,7 @@ async def job(run):
 
 
 @contextmanager
-def label(info):
+def label(info: CallInfo) -> Iterator[None]:
     token = tenant.set(f"{info.type} {info.method} {info.key}")
     with suppress(EntityError):
         yield
@@ -63,7 +66,7 @@ def label(info):
 
 
 class LibrariesTest(NodeTest):
-    def test_each_call_starts_in_the_context_of_serve(self):
+    def test_each_call_starts_in_the_context_of_serve(self) -> None:
         context = copy_context()
         context.run(tenant.set, "root")
         mesh = context.run(self.start, shop, job)
@@ -72,11 +75,11 @@ class LibrariesTest(NodeTest):
             self.assertEqual(set(pool.map(mesh.call, methods, map(str, range(150)))), {"root"})
         self.assertEqual(mesh.workflow(job, "r").run(), ["root"] * 4)
 
-    def test_interceptors_share_the_thread_and_the_context(self):
+    def test_interceptors_share_the_thread_and_the_context(self) -> None:
         threads = []
 
         @contextmanager
-        def record(_):
+        def record(_: CallInfo) -> Iterator[None]:
             threads.append(threading.get_ident())
             yield
             threads.append(threading.get_ident())
@@ -89,14 +92,14 @@ class LibrariesTest(NodeTest):
         self.assertEqual(mesh.workflow(job, "r").run(), ["none", *steps])
         self.assertEqual((len(threads), threads[::2]), (14, threads[1::2]))
 
-    def test_an_interceptor_cannot_turn_a_failure_into_a_commit(self):
+    def test_an_interceptor_cannot_turn_a_failure_into_a_commit(self) -> None:
         mesh = self.start(shop, interceptors=[label])
         self.fails(402, "declined", mesh.call, "shop.Fail", "k")
         self.assertFalse(mesh.entity(shop, "k").exists())
 
-    def test_an_async_interceptor_needs_an_async_handler(self):
+    def test_an_async_interceptor_needs_an_async_handler(self) -> None:
         @asynccontextmanager
-        async def session(_):
+        async def session(_: CallInfo) -> AsyncIterator[None]:
             tenant.set("session")
             yield
 
@@ -106,15 +109,15 @@ class LibrariesTest(NodeTest):
             self.fails(500, "handler failed", mesh.call, "shop.Plain", "k")
         self.assertIn("info.is_async", logs.output[0])
 
-    def test_a_cancellation_reaches_a_lambda_inside_interceptors(self):
+    def test_a_cancellation_reaches_a_lambda_inside_interceptors(self) -> None:
         started = threading.Event()
 
-        async def wait():
+        async def wait() -> None:
             started.set()
             await asyncio.Event().wait()
 
         @workflow("waiter")
-        async def waiter(run):
+        async def waiter(run: Run) -> None:
             await run.step("wait", lambda: wait(), timeout="1h")
 
         handle = self.start(waiter, interceptors=[label]).workflow(waiter, "r")
@@ -123,13 +126,14 @@ class LibrariesTest(NodeTest):
         handle.cancel()
         self.assertRaises(Canceled, handle.result, timeout=60)
 
-    def test_calls_share_the_iterations_of_a_busy_loop(self):
+    def test_calls_share_the_iterations_of_a_busy_loop(self) -> None:
         iterations = []
         done = threading.Event()
 
-        async def compute():
+        async def compute() -> None:
             while not done.is_set():
-                iterations.append(time.sleep(0.05))
+                time.sleep(0.05)
+                iterations.append(time.time())
                 await asyncio.sleep(0)
 
         mesh = self.start(shop, faults=False)
@@ -137,5 +141,5 @@ class LibrariesTest(NodeTest):
         self.addCleanup(busy.result)
         self.addCleanup(done.set)
         with ThreadPoolExecutor(100) as pool:
-            list(pool.map(lambda i: mesh.call("shop.Async", str(i), timeout=120), range(300)))
+            list(pool.map(partial(mesh.call, "shop.Async", timeout=120), map(str, range(300))))
         self.assertLess(len(iterations), 200)  # With a turn for each call, it takes over 600.

@@ -277,7 +277,7 @@ class AttemptTest(unittest.IsolatedAsyncioTestCase):
         self.addCleanup(self.instance.close)
         await self.instance.advance([{"time": 0}])
         attempt = Attempt("id", 1, lambda _: asyncio.sleep(0))
-        reply = await asyncio.create_task(self.instance.attempt("step:s:1", attempt))
+        reply = await asyncio.create_task(self.instance.attempt("step:s:1", attempt, ()))
         return json.loads(reply or "")
 
     async def test_a_shutdown_fails_an_attempt_without_canceling_the_step(self) -> None:

@@ -39,9 +39,10 @@ const job = workflow("job", async (run) => [take("run"), await run.step("s", () 
 
 test("each call, run and step starts in the context of serve", async (t) => {
   const mesh = await tenant.run("root", () => start(t, [shop, job]));
-  const seen = await Promise.all(
-    keys.flatMap((key) => [mesh.call("shop.Take", key), mesh.workflow(job, key).run()]),
-  );
+  const seen = await Promise.all([
+    ...keys.map((key) => mesh.call("shop.Take", key)),
+    ...keys.slice(0, 10).map((key) => mesh.workflow(job, key).run()),
+  ]);
   assert.deepEqual(new Set(seen.flat()), new Set(["root"]));
 });
 

@@ -31,7 +31,7 @@ test("a deploy cannot replace a step that has begun", async (t) => {
 for (const change of ["currency", "draws"]) {
   test(`a deploy that changes the ${change} of a run pauses it`, async (t) => {
     let changed = "";
-    const currency = z.string().default(() => (changed === "currency" ? "USD" : "EUR"));
+    const currency = z.string().transform((given) => (changed === "currency" ? "USD" : given));
     const quote = (run: WorkflowRun) => {
       run.uuid();
       if (changed === "draws") run.uuid();
@@ -40,7 +40,7 @@ for (const change of ["currency", "draws"]) {
     const x = workflow("x", quote, { input: z.object({ currency }) });
     const mesh = await start(t, [x], { faults: true });
     const handle = mesh.workflow(x, "k");
-    await handle.start({});
+    await handle.start({ currency: "EUR" });
     await mesh.settle();
     changed = change;
     await assertPauses(handle, new RegExp(change));

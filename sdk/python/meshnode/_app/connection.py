@@ -202,7 +202,8 @@ class _Call:
         self._seq = self._queued_bytes = 0
         self._result: bytes | None = None
         self._cancelled = False
-        self._task = connection.context.run(connection.loop.create_task, self._serve(call, line))
+        serving = self._serve(call, line)
+        self._task = connection.context.run(lambda: connection.loop.create_task(serving))
 
     async def _serve(self, call: dict[str, Any], line: bytes) -> None:
         kind, _, method = str(self.method).rpartition(".")

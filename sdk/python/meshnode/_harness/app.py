@@ -43,7 +43,6 @@ class App(Connection):
         )
         self.functions: dict[str, Callable[[Any], Any]] = {}  # by the request of RUN_METHOD
         self.node = Node(arguments, folder, self._deliver)
-        self.context.run(endpoints.current.set, self.node.endpoint)
         self.connection_made(_Pipe(self.node))
         self.write(line)
 
@@ -58,6 +57,11 @@ class App(Connection):
         self.node.stop("the harness is closed")
         if not self.loop.is_closed():
             self.loop.call_soon_threadsafe(self.connection_lost, None)
+
+    def data_received(self, data: bytes) -> None:
+        # The node has no endpoint yet when it sends its first lines.
+        self.context.run(endpoints.current.set, self.node.endpoint)
+        super().data_received(data)
 
     def _deliver(self, line: bytes) -> None:
         self.loop.call_soon_threadsafe(self.data_received, line)
