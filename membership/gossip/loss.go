@@ -23,8 +23,8 @@ type lossMonitor struct {
 	lastAck  time.Time
 }
 
-// noteAck finds the probes that only an indirect answer has saved. memberlist reports those as no failure, but they leave
-// a longer time between two direct answers.
+// noteAck wakes lossLoop if two direct acks are too far apart. memberlist does not report a probe that has succeeded only
+// through another member, so that gap is the only sign of the lost packet.
 func (c *Cluster) noteAck() {
 	m := &c.loss
 	m.mu.Lock()

@@ -51,7 +51,7 @@ type heartbeatPlan struct {
 	wake   time.Time // when to plan again
 }
 
-// plan records the heartbeats that it returns as sent. The group needs answers from at least one of its peers, and prefers the first.
+// plan records the heartbeats that it returns as sent. At least one peer must be needed. plan prefers the peers with the latest answers, and then their order.
 func (h *heartbeats) plan(now time.Time, group string, peers []process, needed int) heartbeatPlan {
 	answered := func(p process) (sent time.Time) {
 		if beats := h.of(p); beats.confirmed[group] {

@@ -23,7 +23,7 @@ var (
 	ErrUnresponsive   = errors.New("transport: peer is unresponsive")
 	ErrKeepalive      = errors.New("transport: no answer to a keepalive ping")
 	errNoStatus       = errors.New("transport: a stream has a status only on the caller's side, after Recv has returned io.EOF")
-	// ErrHandshake starts the error of a dial that has failed after it had connected.
+	// ErrHandshake means that a dial has connected, but the handshake has failed.
 	ErrHandshake = errors.New("handshake")
 	// errDuplicateID means that a call's ID is not greater than that of the previous call.
 	errDuplicateID = fmt.Errorf("%w: duplicate call id", connerr.ErrProtocol)

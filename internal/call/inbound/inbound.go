@@ -67,8 +67,8 @@ func (c Call) MarkOrdered() {
 	}
 }
 
-// MarkCrashed records that the process of the call's handler has crashed, so that fewer messages and timers run at once. It reports
-// whether the call is one of those, and must therefore give its slot back instead of running again.
+// MarkCrashed records that the app has crashed during a message or a timer, so that fewer of those run at once. The call must
+// then release its slot instead of retrying. For any other call, MarkCrashed does nothing and returns false.
 func (c Call) MarkCrashed() (isBackground bool) {
 	c.state.Crashed = c.state.Origin == wire.Background
 	return c.state.Crashed

@@ -12,7 +12,8 @@ const (
 // crashLimit caps background work after its process has crashed, because too much work at once may have exhausted its memory.
 // The zero value is no limit.
 //
-// Invariant: one crash halves the limit once. All work that returns raises it, so no crash has a lasting effect.
+// Invariant: one crash lowers the limit once, however many calls it fails.
+// All work that returns raises the limit, so no crash has a lasting effect.
 type crashLimit struct {
 	slots     float64
 	crashedAt time.Duration

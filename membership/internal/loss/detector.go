@@ -37,7 +37,7 @@ const (
 
 	// reportPeriods must all be clean, so that a report covers a whole period of the member that asks.
 	reportPeriods = 2
-	// lossyPeriods outlasts the reports from before a loss that affects all members.
+	// lossyPeriods exceeds reportPeriods. If all members start to lose packets, the old clean reports thus expire before any verdict.
 	lossyPeriods = 4
 	cleanPeriods = 4
 	// minPercentChange keeps the noise of the measurement out of gossip.
@@ -123,7 +123,7 @@ func (d *Detector) Answer(probe Message) Message {
 	return Message{Type: Answer, Period: probe.Period, Index: probe.Index, Report: d.reportWithout(probe.From)}
 }
 
-// reportWithout describes the links to all peers but one. A quarter of them may lead to other members with a bad network.
+// reportWithout describes the links to all peers but one. Three quarters of the links must be clean, because other members may have a bad network too.
 func (d *Detector) reportWithout(asker string) Report {
 	if len(d.history) < reportPeriods {
 		return NoReport
@@ -162,6 +162,7 @@ func (d *Detector) End() (goesOn bool) {
 
 	lossy := filter(links, link.isLossy)
 	d.lossyStreak = extend(d.lossyStreak, len(lossy) >= MinPeers && 2*len(lossy) > len(links) && !d.isStalled)
+	// A period without any answer counts as clean, so that a member without peers stops measuring.
 	d.cleanStreak = extend(d.cleanStreak, 2*len(filter(links, link.isClean)) >= len(links))
 	switch {
 	case d.cleanStreak >= cleanPeriods:

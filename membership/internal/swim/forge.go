@@ -54,7 +54,7 @@ func (l *List) InjectDead(n Node, from string) { l.inject(faultMessage(deadMessa
 // SendAlive sends the message that n is alive directly to the given members.
 func (l *List) SendAlive(n Node, to ...netip.AddrPort) { l.send(aliveMessageOf(n), to...) }
 
-// SendBeacon sends an empty user message. It only makes the receiver call Delegate.OnPacket.
+// SendBeacon sends an empty user message. The receiver notices it in Delegate.OnPacket, and ignores it in Delegate.OnMessage.
 func (l *List) SendBeacon(to netip.AddrPort) { l.SendMessage(nil, to) }
 
 // SendMessage sends a user message by UDP, for the Delegate.OnMessage of the receiver.

@@ -199,7 +199,7 @@ func (an *Announcer) SetUncallable(uncallable bool, withdrawn []string) {
 	})
 }
 
-// Withhold announces these services as down, and ends that for all others. It skips the pinned ones. The names must be sorted.
+// Withhold replaces the set of services that the node announces as down because it loses packets. It skips pinned services. The names must be sorted.
 func (an *Announcer) Withhold(services []string) {
 	_ = an.publish(func(a *announcement) { // fails only after the node has left
 		a.withheld = serviceNames(strings.Join(services, " "))

@@ -55,7 +55,6 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 		start = cc.caller.router.Now()
 	}
 	cc.sent++
-	t.connected = start
 	reply, err := cc.exchange(ctx, &t)
 	f, owner, err = cc.conclude(ctx, &t, start, reply, err)
 	if rpcstate.OfCall(cc.call).Attempts != nil && !dedup.IsRefusal(err) {
@@ -130,6 +129,7 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mux.Conn, error
 		to = t.peer.Spare()
 	}
 	if c := to.Current(); c != nil {
+		t.connected = cc.caller.router.Now()
 		return c, nil
 	}
 	cc.remaining = 0 // stale after the dial

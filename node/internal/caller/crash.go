@@ -61,7 +61,7 @@ func (c *Caller) exited(ctx context.Context, processes []process) (names []strin
 	return names
 }
 
-// seemsToHaveExited accepts less than a proof, because a mistake only costs a retry. It also counts a process that is no
+// seemsToHaveExited accepts less than a proof, because a mistake only fails a call that could have been retried. It also counts a process that is no
 // longer a member, and one whose address drops connections. A process that is merely silent may still be running.
 func (c *Caller) seemsToHaveExited(ctx context.Context, p process) bool {
 	member := c.router.View().Peers[p.name]

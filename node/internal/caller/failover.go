@@ -94,7 +94,8 @@ func (cc *clientCall) needsConfirmation(ctx context.Context, v *routing.View, ra
 		return true
 	case rpcstate.OfCall(cc.call).ID.Sent(): // The store rejects a second writer.
 		return false
-	case servers == 2 && links.State(owner) == reach.Exited: // A firewall refuses connections too, but a relay gets around it.
+	case servers == 2 && links.State(owner) == reach.Exited:
+		// A firewall refuses connections too, but a relay gets around it. Without a relay, that is a partition with two owners.
 		_, err := links.Connect(ctx, owner, owner.Peer, mux.TryRelays)
 		return err == nil || ctx.Err() != nil
 	}

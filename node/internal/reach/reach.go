@@ -22,7 +22,7 @@ const (
 	Direct
 	Relayed // calls cross a relay, because the direct link has failed
 	Suspect // this node does not reach the peer, which may be its own fault
-	Down    // neither does another node, so calls go straight to fallback owners
+	Down    // neither this node nor another one reaches the peer, so calls go straight to fallback owners
 	Exited  // like Suspect, but the peer's host says that the process is gone
 )
 

@@ -68,7 +68,8 @@ func (pg *pinger) pingRelayed(ctx context.Context) reach.Probe {
 	return reach.Probe{Outcome: reach.AnsweredByRelay, Boot: conn.Peer().Boot}
 }
 
-// pingDirect asks on the open connection. If that is broken, or the only one that is silent, a new connection decides.
+// pingDirect asks on the open connection. It dials if there is none, if the connection breaks,
+// or if the ping times out while frames from the peer arrive on other connections.
 func (pg *pinger) pingDirect(ctx context.Context) reach.Probe {
 	if conn := pg.peer.Current(); conn != nil {
 		switch outcome := pg.ping(ctx, conn, pg.peer.Latency().Reply); {

@@ -73,7 +73,7 @@ func (ls *Links) ProbeOwners(ctx context.Context, v *View, owners []string) (t T
 	return t, nil
 }
 
-// ProbeSince returns a probe of p that has begun at the Router.Now since, or later. If ctx is done first, it returns the zero
+// ProbeSince returns a probe of p that began no earlier than since, which is a Router.Now value. If ctx is done first, it returns the zero
 // Probe, which proves nothing.
 func (ls *Links) ProbeSince(ctx context.Context, p *Peer, since time.Duration) reach.Probe {
 	m, _ := ls.probeSince(ctx, p, since)

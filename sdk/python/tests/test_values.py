@@ -8,6 +8,7 @@ from itertools import count
 from typing import Annotated, Any
 from unittest import mock
 from uuid import UUID, uuid4
+from zoneinfo import ZoneInfo
 
 from meshnode import CallError, Entity, JsonError, workflow
 from meshnode._entity.context import encode_request
@@ -53,7 +54,7 @@ REFUSED = {
     "subclass": Value(part=Gift()),
     "validator": Value(marked="a"),
     "nan": Value(number=math.nan),
-    "tuple": Value(anything=(1,)),
+    "untyped secret": Value(anything={"k": {SecretStr("hunter2")}}),
 }
 KEPT = {"converted": Value(dueOn=date(2027, 1, 2), price="1.10", tags={1, 2}, part=Part())}
 VALUES = REFUSED | KEPT
@@ -144,6 +145,21 @@ class ValuesTest(NodeTest):
                     with self.assertRaisesRegex((JsonError, CallError), "come back|nan") as caught:
                         send()
                     self.assertNotIn("hunter2", str(caught.exception))
+
+    def test_a_request_that_loses_nothing_is_not_refused(self):
+        class Meeting(BaseModel):
+            at: datetime
+
+        class Renamed(BaseModel):
+            user_id: int = Field(serialization_alias="userId")
+
+        for value in (
+            Meeting(at=datetime(2026, 10, 25, 2, 30, tzinfo=ZoneInfo("Europe/Paris"))),
+            Renamed(user_id=1),
+            Value(anything={1: (uuid4(), Part())}),
+        ):
+            self.assertTrue(encode_request(None, value))
+        self.assertRaisesRegex(JsonError, "part.note", encode_request, None, REFUSED["subclass"])
 
     def test_a_journaled_call_is_replayed_although_it_would_now_be_refused(self):
         @workflow("old")

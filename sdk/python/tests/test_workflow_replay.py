@@ -36,14 +36,17 @@ class ReplayTest(RunTest):
             else:
                 self.pauses(handle, "step:charge:1")
 
-    def test_a_changed_default_or_draw_pauses_the_run(self) -> None:
+    def test_a_changed_conversion_or_draw_pauses_the_run(self) -> None:
         @dataclass
         class Price:
             currency: str = "EUR"
 
         @dataclass
         class NewPrice:
-            currency: str = "USD"
+            currency: str
+
+            def __post_init__(self) -> None:
+                self.currency = "USD"
 
         async def function(run: Run) -> None:
             await run.signal("price", returns=NewPrice if change == "currency" else Price)
@@ -54,7 +57,7 @@ class ReplayTest(RunTest):
         for detail in ("currency", "random"):
             change = ""
             handle = self.begin(function)
-            handle.signal("price", {})
+            handle.signal("price", {"currency": "EUR"})
             self.mesh.settle()
             change = detail
             self.pauses(handle, detail)

@@ -68,8 +68,8 @@ type conn struct {
 	// replacing means that Config.Replace was called.
 	replacing bool
 	liveness  liveness
-	// mayBreak means that the process may stop at a breakpoint; see Config.AllowBreakpoints.
-	mayBreak bool
+	// mayHitBreakpoint means that the process may stop at a breakpoint; see Config.AllowBreakpoints.
+	mayHitBreakpoint bool
 	// blocked is closed and replaced at each tick that finds the process blocked.
 	blocked chan struct{}
 }
@@ -165,10 +165,10 @@ func (c *conn) tick() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	verdict := c.liveness.tick(tickInterval)
-	if c.mayBreak { // It stays available, or its keys would move, and the call would run again elsewhere.
+	if c.mayHitBreakpoint { // It stays available, or its keys would move, and the call would run again elsewhere.
 		verdict = min(verdict, blocked)
 	}
-	c.setStalled(verdict >= stalled && !c.mayBreak)
+	c.setStalled(verdict >= stalled && !c.mayHitBreakpoint)
 	c.pingLocked(idlePing)
 	if verdict >= blocked {
 		c.failStuckCallsLocked(verdict)

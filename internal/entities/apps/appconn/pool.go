@@ -43,7 +43,7 @@ type Config struct {
 	Node   string // the node's name
 	Secret string
 	Logger zerolog.Logger
-	// AllowBreakpoints takes the silence of a process with a debugger for a breakpoint. It then keeps its calls, and is not replaced.
+	// AllowBreakpoints assumes that a silent process with a debugger is at a breakpoint. The process is then not replaced.
 	AllowBreakpoints bool
 	// Declare makes the node serve the kinds of a process that connects. Its calls do not overlap.
 	Declare func([]appproto.Kind) error

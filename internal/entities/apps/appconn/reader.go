@@ -104,7 +104,7 @@ func (c *conn) control(text []byte) error {
 	switch {
 	case line.Pong:
 		c.liveness.pong()
-		c.mayBreak = line.Debugger && c.pool.cfg.AllowBreakpoints
+		c.mayHitBreakpoint = line.Debugger && c.pool.cfg.AllowBreakpoints
 		c.setStalled(false)
 	case line.Started != nil:
 		c.liveness.hear(false)

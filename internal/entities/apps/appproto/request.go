@@ -36,7 +36,7 @@ type Request struct {
 
 	// Returned is set by an App that has canceled the running handler. It is done once the handler has returned.
 	Returned context.Context
-	// Crashed is set by an App whose process has exited unexpectedly during the call.
+	// Crashed is set by an App whose connection has failed during the call, which counts as a crash.
 	Crashed bool
 }
 

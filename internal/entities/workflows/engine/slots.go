@@ -108,7 +108,7 @@ func (t *ticket) reachCap() {
 	s.admitLocked()
 }
 
-// wait blocks until the step may run. release is nil if ctx ends first. It returns what admission.Slot.Crashed does.
+// wait blocks until the step may run. release is nil if ctx ends first. It returns the new concurrency limit if a crash has lowered the limit, and otherwise 0.
 func (t *ticket) wait(ctx context.Context) (release func(crashed bool) (lowered int)) {
 	defer t.slots.countQueued(t.key, -1)
 	if t.admitted == nil {

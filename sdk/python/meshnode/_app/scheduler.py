@@ -44,8 +44,8 @@ class Scheduler:
 
     Between two turns, the process writes its results, and reads pings and cancellations.
 
-    The handlers of a turn run one after another, between callbacks that read the clock.
-    So other callbacks do not count against them.
+    A lap is a turn's consecutive tasks with one name. The handlers of each lap run between two
+    callbacks that read the clock. So other callbacks do not count against them.
 
     Invariant: while a task is queued, a turn is open or scheduled, or the pause before a large call
     is running.

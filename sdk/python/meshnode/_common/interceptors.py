@@ -29,7 +29,8 @@ class CallInfo:
 Interceptor = Callable[[CallInfo], AbstractContextManager[Any] | AbstractAsyncContextManager[Any]]
 """Returns the context manager in which a handler, with its Authorize, or a step's attempt runs.
 
-Both have the same thread and context variables. An async context manager needs info.is_async.
+The context manager shares its thread and context variables with the code inside it.
+An async context manager needs info.is_async.
 An interceptor can fail the call by raising, but cannot suppress the handler's exception.
 """
 

@@ -4,9 +4,13 @@ from importlib import import_module
 from typing import Any, Literal
 
 from .codec import MAX_ISSUES, Codec, Invalid, expect
+from .roundtrip import check_no_secret, check_same
 
 Use = Literal["request", "sent", "reply", "state"]
-"""A "sent" request and a "state" must come back as they are. A "reply" may omit or mask fields."""
+"""Encoding an outgoing request ("sent") or a "state" fails if the JSON would lose a part of it.
+
+"request" skips that check. A "reply" may also omit or mask fields.
+"""
 
 
 def is_model(kind: Any) -> bool:
@@ -54,17 +58,23 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
 
     def dump_exactly(value: Any) -> Any:
         data = dump(value)
-        if load(data) != value:  # by default, a model does not validate assignments
-            raise Invalid(
-                "it would not come back as it is; "
-                "look for a subclass, or an excluded, private or secret field"
-            )
+        check_same(value, load(data), converts=False)  # a model does not validate assignments
+        return data
+
+    def dump_sent(value: Any) -> Any:
+        data = dump(value)
+        try:
+            received = load(data)
+        except Invalid:  # It may be meant for another type, as with a serialization_alias.
+            check_no_secret(value)
+        else:
+            check_same(value, received, converts=True)
         return data
 
     if use == "state":
         return Codec(load_state, dump_exactly, {})
     if use == "sent":
-        return Codec(load, dump_exactly, {})
+        return Codec(load, dump_sent, {})
     # Two models may have parts of the same name.
     suffix = f"_{len(definitions)}" if definitions else ""
     try:

@@ -33,7 +33,11 @@ def keep_defaults(value: Any, data: Any, given: Any, recorded: Any) -> Any:
         return result
     if type(value) is dict:
         return {name: member(value[name], key) for name, key in zip(value, data, strict=True)}
-    if type(value) in (list, tuple, deque):
+    if type(value) is list and given is None and value and len(value) != len(recorded):
+        return [keep_defaults(value[0], data[0], None, item) for item in recorded]
+    if type(value) is deque:
+        return deque((member(part, i) for i, part in enumerate(value)), value.maxlen)
+    if type(value) in (list, tuple):
         return type(value)(member(part, i) for i, part in enumerate(value))
     return _load_like(value, recorded) if given is None else value
 

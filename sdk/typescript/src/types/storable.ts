@@ -9,6 +9,10 @@ type DriverResult =
   | { numUpdatedRows: unknown }
   | { numDeletedRows: unknown };
 
+/** An array cannot hold undefined, which Promise.all makes of functions that return nothing. */
+// biome-ignore lint/suspicious/noConfusingVoidType: that is the type to find
+type IsVoid<T> = unknown extends T ? never : void extends T ? true : never;
+
 /** Is true if JSON cannot hold a part of T, and otherwise never. It looks six levels deep. */
 type Flaws<T, Depth extends unknown[] = []> = unknown extends T
   ? never
@@ -19,7 +23,7 @@ type Flaws<T, Depth extends unknown[] = []> = unknown extends T
       : T extends symbol | ((...args: never) => unknown) | DriverResult
         ? true
         : T extends readonly (infer Element)[]
-          ? Flaws<Element, [...Depth, 0]>
+          ? Flaws<Element, [...Depth, 0]> | IsVoid<Element>
           : { [K in keyof T]-?: Flaws<T[K], [...Depth, 0]> }[keyof T];
 
 /** Is unknown if a step may return T, and otherwise the hint that the compiler shows. */

@@ -16,6 +16,10 @@ export function comparable(value: unknown): string | undefined {
  */
 export function keepDefaults(output: any, input: any, recorded: any): unknown {
   if (recorded === undefined || comparable(output) === comparable(recorded)) return output;
+  const isGeneratedList = input === undefined && Array.isArray(output) && Array.isArray(recorded);
+  if (isGeneratedList && output.length !== recorded.length) {
+    return recorded.map((item) => keepDefaults(output[0] ?? item, undefined, item));
+  }
   if (isContainer(output)) {
     return isContainer(recorded) ? keepMembers(output, input, recorded) : output;
   }
@@ -32,8 +36,7 @@ export function keepDefaults(output: any, input: any, recorded: any): unknown {
 }
 
 function keepMembers(output: any, input: any, recorded: any): unknown {
-  // The output may be frozen, or be a default that all runs share.
-  const copy = Array.isArray(output) ? [] : Object.create(Object.getPrototypeOf(output));
+  const copy = emptyCopy(output);
   let hasChanged = false;
   for (const [name, member] of Object.entries(output)) {
     const value = keepDefaults(member, own(input, name), own(recorded, name));
@@ -46,6 +49,17 @@ function keepMembers(output: any, input: any, recorded: any): unknown {
     });
   }
   return hasChanged ? copy : output;
+}
+
+/**
+ * Plain data may be frozen, or be a default that all runs share. An instance of a class is changed
+ * in place, because a copy would lack its private fields.
+ */
+function emptyCopy(output: object): object {
+  if (Array.isArray(output)) return [];
+  const prototype = Object.getPrototypeOf(output);
+  const isInstance = prototype !== null && prototype !== Object.prototype;
+  return isInstance && Object.isExtensible(output) ? output : Object.create(prototype);
 }
 
 function isContainer(value: any): boolean {

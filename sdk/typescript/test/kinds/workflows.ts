@@ -90,6 +90,8 @@ workflow("results", async (run) => {
   typeOf(await retried(({ attempt }) => attempt)).is<number>();
   // @ts-expect-error: a row with a date
   await run.step("s", resultOf<{ created?: Date }[]>);
+  // @ts-expect-error: an array of undefined
+  await run.step("s", () => Promise.all([1, 2].map(resultOf<void>)));
   // @ts-expect-error: an instance
   await run.step("s", () => fetch("/"));
   // @ts-expect-error: the result of pg

@@ -1,0 +1,75 @@
+"""Finds the part of a pydantic value that its JSON has changed."""
+
+import dataclasses
+from collections import deque
+from datetime import datetime
+from importlib import import_module
+from typing import Any
+
+from .codec import Invalid
+
+_CHANGED = (
+    "it would not come back as it is; look for a subclass, or an excluded, private or secret field"
+)
+_SECRET = "a secret would not come back as it is; pass get_secret_value() if you mean to store it"
+
+
+def check_same(value: Any, received: Any, *, converts: bool) -> None:
+    """Raise Invalid, with a path, unless received equals value.
+
+    With converts, a part may arrive as another type with the same JSON, as a tuple does as a list.
+    """
+    if value == received:
+        return
+    if not converts and type(value) is not type(received):
+        raise Invalid(_CHANGED)
+    parts, received_parts = _parts_of(value), _parts_of(received)
+    if parts is None or received_parts is None:
+        check_no_secret(value)
+        # Python finds a time in the repeated hour of daylight saving unequal to any other.
+        may_convert = converts or isinstance(value, datetime)
+        if not may_convert or not _have_same_json(value, received):
+            raise Invalid(_CHANGED)
+        return
+    if converts and isinstance(value, dict) and _has_converted_keys(parts, received_parts):
+        check_no_secret(list(parts))
+        received_parts = dict(zip(parts, received_parts.values(), strict=True))
+    for key in parts | received_parts:
+        try:
+            if key not in parts or key not in received_parts:
+                raise Invalid(_CHANGED)
+            check_same(parts[key], received_parts[key], converts=converts)
+        except Invalid as error:
+            error.prepend(key if type(key) is int else str(key))
+            raise
+
+
+def check_no_secret(value: Any) -> None:
+    if hasattr(value, "get_secret_value"):
+        raise Invalid(_SECRET)
+    for part in value if isinstance(value, set | frozenset) else (_parts_of(value) or {}).values():
+        check_no_secret(part)
+
+
+def _parts_of(value: Any) -> dict[Any, Any] | None:
+    if isinstance(value, import_module("pydantic").BaseModel):
+        names = type(value).model_fields
+        others = (value.__pydantic_extra__ or {}) | (value.__pydantic_private__ or {})
+        return {**{name: vars(value).get(name) for name in names}, **others}
+    if dataclasses.is_dataclass(value):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if isinstance(value, list | tuple | deque):
+        return dict(enumerate(value))
+    return value if isinstance(value, dict) else None
+
+
+def _has_converted_keys(parts: dict[Any, Any], received: dict[Any, Any]) -> bool:
+    return len(parts) == len(received) and any(type(key) is not str for key in parts)
+
+
+def _have_same_json(value: Any, received: Any) -> bool:
+    to_json = import_module("pydantic_core").to_json
+    try:
+        return bool(to_json(value) == to_json(received))
+    except ValueError:  # A private field may hold any type.
+        return False
