@@ -50,6 +50,7 @@ order = Entity("order", state={})
 @order.method("Place")
 async def place(ctx):
     await note(f"{ctx.key}/handler").asave()
+    await asyncio.to_thread(Note.objects.exists)
 
 
 @order.method("Decline", concurrency=20)

@@ -85,6 +85,7 @@ test("nothing is committed if a handler or its interceptor fails", async (t) => 
     swallows: [402, (_, next) => next().catch(() => {})],
     forgets: [402, (_, next) => void next()],
     skips: [500, () => {}],
+    delays: [500, (_, next) => void setTimeout(next)],
     repeats: [500, (_, next) => next().then(next)],
     rejects: [409, (_, next) => next().then(() => Promise.reject(new EntityError(409, "no")))],
   };
@@ -162,6 +163,20 @@ test("generated defaults keep their values in a replay", async (t) => {
   assert.deepEqual(seen.at(-1), { ...seen[0], added: 7 });
   assert.match(JSON.stringify(seen[0].lines), /"a!".*[\da-f]!"/);
 });
+
+for (const object of [z.object, z.strictObject]) {
+  test(`a derived field is not taken for a default: ${object.name}`, async (t) => {
+    let factor = 1;
+    const input = object({ price: z.number() }).transform((o) => ({ amount: o.price * factor }));
+    const order = workflow("order", (run) => run.sleep("later", "1d"), { input });
+    const mesh = await start(t, [order], { faults: true });
+    const handle = mesh.workflow(order, "r");
+    await handle.start({ price: 50 });
+    await mesh.settle();
+    factor = 100;
+    await assert.rejects(handle.result(), /paused.*amount/);
+  });
+}
 
 test("a retry names the step whose result could not be stored", async (t) => {
   captureErrors(t);

@@ -8,6 +8,7 @@ import contextvars
 import math
 import sys
 import time
+import weakref
 from collections.abc import Callable
 from importlib import import_module
 from typing import Any, TypeVar
@@ -50,6 +51,25 @@ class _SharedConnections:
     def __init__(self) -> None:
         self._checked = -math.inf
         self._task: asyncio.Future[Any] | None = None
+        self._all: list[weakref.ref[Any]] | None = None  # None until Django is in use
+
+    def watch(self) -> None:
+        """Call it before an async handler or step."""
+        if self._all is None and _is_in_use():
+            self._all = []
+            import_module("django.db.backends.signals").connection_created.connect(self._add)
+
+    def _add(self, connection: Any, **_: Any) -> None:
+        if self._all is not None and weakref.ref(connection) not in self._all:
+            self._all.append(weakref.ref(connection, self._all.remove))
+
+    def _request_health_checks(self) -> None:
+        """Reach the threads of executors, as with asyncio.to_thread, before their next query."""
+        for reference in list(self._all or ()):
+            connection = reference()
+            if connection and connection.errors_occurred and not connection.in_atomic_block:
+                connection.health_check_enabled = True
+                connection.health_check_done = False
 
     def check_soon(self, has_failed: bool) -> None:
         """Call it after an async handler or step, which may also have caught an error itself."""
@@ -59,6 +79,7 @@ class _SharedConnections:
             return
         if has_failed or time.monotonic() - self._checked > _CHECK_INTERVAL:
             self._checked = time.monotonic()
+            self._request_health_checks()
             close = import_module("asgiref.sync").sync_to_async(_close_old_connections)
             self._task = contextvars.Context().run(asyncio.ensure_future, close(only_failed=True))
 

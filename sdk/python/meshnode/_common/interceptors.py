@@ -101,6 +101,7 @@ def is_async(result: Any) -> bool:
 
 
 async def _with_cleanup(work: Awaitable[Any]) -> Any:
+    django.shared_connections.watch()
     has_failed = True
     try:
         result = await work

@@ -20,7 +20,7 @@ from .._entity.context import encode_request, running_loop
 from .._entity.entity import Entity, present
 from .attempt import Attempt, StopReason, current_attempt, invoke
 from .branch import Branch
-from .defaults import keep_defaults
+from .defaults import load_again, plain
 from .futures import Future
 from .guards import check_comprehension, check_loops
 from .loop import Loop
@@ -241,16 +241,12 @@ class Instance:
 
         Return the value, in a replay with the defaults that the first execution has generated.
         """
-
-        def plain(value: Any) -> Any:
-            return loads(export(codec.dump(value), "value"))
-
         if codec is not ANY and not codec.plain:
             with suppress(Exception):
-                seen = self._reaction["seen"] = plain(value)
+                self._reaction["seen"] = plain(codec, value)
                 if "seen" in self.event:
-                    kept = keep_defaults(value, seen, self.event.get("value"), self.event["seen"])
-                    self._reaction["seen"] = plain(kept)
+                    kept = load_again(codec, value, self.event.get("value"), self.event["seen"])
+                    self._reaction["seen"] = plain(codec, kept)
                     return kept
         return value
 

@@ -35,9 +35,8 @@ export async function intercept<T>(
   let result: Promise<T> | undefined;
   let hasReturned = false;
   const next = () => {
-    if (result || hasReturned) {
-      throw new TypeError(`an interceptor of ${info.method} has called next again, or too late`);
-    }
+    if (hasReturned) return Promise.resolve(); // The call has ended. Throwing could end the process.
+    if (result) throw new TypeError(`an interceptor of ${info.method} has called next twice`);
     result = intercept(inner, info, work);
     const done = result.then(() => {});
     done.catch(() => {}); // The interceptor need not await it.
@@ -49,6 +48,7 @@ export async function intercept<T>(
     hasReturned = true;
     await result?.catch(() => {}); // The handler keeps its entity's turn until it has returned.
   }
-  if (!result) throw new TypeError(`an interceptor of ${info.method} has not called next`);
+  if (!result)
+    throw new TypeError(`an interceptor of ${info.method} has returned without calling next`);
   return result;
 }

@@ -9,12 +9,75 @@ export function comparable(value: unknown): string | undefined {
   }
 }
 
+type Path = string[];
+
+/**
+ * Converts a run's input again, with the defaults that the first execution has `recorded`. A part
+ * that a changed transform derives from the input keeps its new value, so the node pauses the run.
+ */
+export async function convertAgain(
+  convert: (input: unknown) => Promise<unknown>,
+  input: unknown,
+  recorded: unknown,
+): Promise<unknown> {
+  const output = await convert(structuredClone(input)); // A schema may change its input.
+  const fresh = jsonOf(output);
+  const changed = changedPaths(fresh, recorded);
+  if (changed.length === 0) return output;
+
+  const patched = keepDefaults(output, input, recorded);
+  const convertWith = (values: unknown) =>
+    convert(changed.reduce((filled, path) => fill(filled, path, values), structuredClone(input)));
+  let rebuilt: unknown;
+  try {
+    rebuilt = await convertWith(patched);
+  } catch {
+    // Either a default's transform changes its type, or a strict schema has no such field.
+    return convertWith(undefined).then(
+      () => patched,
+      () => convert(input),
+    );
+  }
+  // The schema's own result is best, because its closures and private fields match too.
+  const json = jsonOf(rebuilt);
+  const wrong = changedPaths(json, recorded);
+  const isDerived = (path: Path) => comparable(at(json, path)) === comparable(at(fresh, path));
+  return wrong.length === 0 || wrong.some(isDerived) ? rebuilt : patched;
+}
+
+function jsonOf(value: unknown): unknown {
+  return JSON.parse(comparable(value) ?? "null");
+}
+
+/** Returns the paths of the recorded parts that differ in `json`. */
+function changedPaths(json: any, recorded: any): Path[] {
+  if (comparable(json) === comparable(recorded)) return [];
+  const hasSameShape =
+    isContainer(json) && isContainer(recorded) && json.length === recorded.length;
+  if (!hasSameShape) return [[]];
+  return Object.keys(recorded)
+    .filter((name) => Object.hasOwn(json, name))
+    .flatMap((name) => changedPaths(json[name], recorded[name]).map((path) => [name, ...path]));
+}
+
+function at(value: unknown, path: Path): unknown {
+  return path.reduce(own, value);
+}
+
+/** Returns `input` with the part of `values` at a path, unless the sender has given that part. */
+function fill(input: any, [name, ...rest]: Path, values: unknown): unknown {
+  if (input === undefined || input === null || input === values) return values;
+  if (name === undefined || !isContainer(input)) return input;
+  const member = { [name]: fill(own(input, name), rest, own(values, name)) };
+  return Array.isArray(input) ? Object.assign(input, member) : { ...input, ...member };
+}
+
 /**
  * Returns a schema's `output` with the `recorded` values of those parts that `input` has left open.
  * They replace parts of the output, and not of the input, so no transform applies to them twice.
  * A part that was not recorded, or whose type has changed, stays as it is.
  */
-export function keepDefaults(output: any, input: any, recorded: any): unknown {
+function keepDefaults(output: any, input: any, recorded: any): unknown {
   if (recorded === undefined || comparable(output) === comparable(recorded)) return output;
   const isGeneratedList = input === undefined && Array.isArray(output) && Array.isArray(recorded);
   if (isGeneratedList && output.length !== recorded.length) {

@@ -11,7 +11,7 @@ import type { Caller } from "../types/context.js";
 import type { Workflow } from "../types/workflow.js";
 import type { StepAttempt } from "./attempt.js";
 import { Branch } from "./branch.js";
-import { comparable, keepDefaults } from "./defaults.js";
+import { comparable, convertAgain } from "./defaults.js";
 import type { Operation } from "./operation.js";
 import { Continuation, type Event, encode, failure, success, valueIn } from "./outcome.js";
 import { Run } from "./run.js";
@@ -160,8 +160,10 @@ export class Instance {
   async #main(input: unknown, seen: unknown) {
     const { run, input: schema } = this.#workflow.workflow;
     if (!schema) return run(new Run(this.root), input);
-    const original = seen === undefined ? undefined : structuredClone(input); // A schema may change it.
-    const converted = keepDefaults(await validate(schema, input), original, seen);
+    const convert = async (value: unknown) => validate(schema, value);
+    const converted = await (seen === undefined
+      ? convert(input)
+      : convertAgain(convert, input, seen));
     if (this.#reaction) this.#reaction.seen = comparable(converted);
     return run(new Run(this.root), converted);
   }
