@@ -43,7 +43,7 @@ step mongodb-store      -     yes  'postgres mongodb'                   'the sto
 step mongodb            -     yes  'network mongodb'                    'entities on MongoDB under every fault, and with a new shard'
 step mistakes           -     yes  'network postgres mongodb'           'wrong stores, wrong clocks, replaced machines and full disks'
 step backups            -     yes  seaweedfs                            'a restore from S3 after the loss of all nodes'
-step recovery           -     yes  network                              'the runbooks for a lost cluster or majority, full disks and damage'
+step recovery           -     yes  'network postgres'                   'the runbooks for a lost cluster or majority, full disks, damage, moves and rotations'
 step rolling            -     yes  'node python network databases'      'upgrades from the baseline, rollbacks and finalization, under load'
 step api                -     yes  ''                                   'apidiff: the stable Go API is compatible with the baseline'
 step vulnerabilities    -     yes  ''                                   'govulncheck, which needs access to its database'

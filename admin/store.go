@@ -73,6 +73,9 @@ type (
 		Age    float64 `json:"age_seconds"`
 		MaxAge float64 `json:"max_age_seconds"`
 		Error  string  `json:"error,omitempty"` // of the latest attempt
+		Full   bool    `json:"full,omitempty"`  // Error is a lack of space at the destination
+		// KeysChanged means that Last is encrypted to other keys than the node is configured with.
+		KeysChanged bool `json:"keys_changed,omitempty"`
 	}
 	// StoreNode is a replica of the built-in store, or a node that could hold one.
 	StoreNode struct {

@@ -46,6 +46,8 @@ const (
 	DiskFull WarningType = "disk_full"
 	// ReadOnly means that the database rejects writes, as a standby does.
 	ReadOnly WarningType = "read_only"
+	// CredentialsRejected means that the database answers, but rejects a node's password or certificate.
+	CredentialsRejected WarningType = "credentials_rejected"
 	// NotInitialized means that no member knows a store.
 	NotInitialized WarningType = "not_initialized"
 	// Restoring means that a restore is in progress, or was interrupted.

@@ -138,6 +138,8 @@ var (
 	ErrNoQuorum = errors.New("store has no quorum")
 	// ErrNotInitialized accompanies ErrUnavailable if the database answers, but holds no store.
 	ErrNotInitialized = errors.New("the store does not exist")
+	// ErrUnauthenticated accompanies ErrUnavailable if the database answers, but rejects the password or the certificate.
+	ErrUnauthenticated = errors.New("the database rejects the credentials")
 	// ErrIncompatible means that this process cannot use the store until an operator acts, for example because a later
 	// release has upgraded it. A node is then not ready.
 	ErrIncompatible = errors.New("store is incompatible")

@@ -61,9 +61,12 @@ type Env struct {
 	Policy    *policy.Enforcer
 	Sinks     *chunks.Sinks
 	Agreement monitor.Storage
-	Registers singleton.Registers
-	Disk      disk.FS          // holds HostConfig.IDFile
-	Wall      func() time.Time // reads the node's wall clock
+	Registers interface {
+		singleton.Registers
+		backup.Registers
+	}
+	Disk disk.FS          // holds HostConfig.IDFile
+	Wall func() time.Time // reads the node's wall clock
 	// InterceptStep is node.Interceptors.Step, and may be nil.
 	InterceptStep rpc.ServerInterceptor
 	// ReportBacklog adds the store's backlog to the node's activity.
@@ -135,7 +138,7 @@ func (h *Host) serveStore(client *storeclient.Client, cfg HostConfig) {
 	pauses.Serve(n, pauses.Gate{Store: client}, env.Metrics)
 	h.usage.Serve(n, env.Metrics)
 	sharedVersion := func(ctx context.Context) (int, error) { return monitor.SharedVersion(ctx, n) }
-	backup.Serve(n, cfg.Store, sharedVersion, cfg.MaxDowntime, n.Logger())
+	backup.Serve(n, cfg.Store, env.Registers, sharedVersion, cfg.MaxDowntime)
 	stored.Serve(n, cfg.Store, client)
 }
 

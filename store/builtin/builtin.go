@@ -75,15 +75,16 @@ func (c Config) withDefaults() (Config, error) {
 // Store is one node's access to the built-in store, and its replica if it has one. It implements
 // store.Store, and is safe for concurrent use.
 type Store struct {
-	cfg     Config
-	node    *node.Node
-	zone    string // of the node
-	storage monitor.Storage
-	wall    func() time.Time // reads the node's wall clock
-	mesh    mesh
-	log     zerolog.Logger
-	locator *locator
-	dir     *directory // nil without Config.Dir
+	cfg       Config
+	node      *node.Node
+	zone      string // of the node
+	storage   monitor.Storage
+	wall      func() time.Time // reads the node's wall clock
+	mesh      mesh
+	log       zerolog.Logger
+	locator   *locator
+	dir       *directory // nil without Config.Dir
+	registers backup.Registers
 
 	ctx     context.Context // done when the store or the node is closed
 	cancel  context.CancelFunc
@@ -120,15 +121,16 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("%w: a MaxBody of %d bytes; the built-in store needs at least %d", node.ErrConfig, inside.MaxBody, minBody)
 	}
 	s := &Store{
-		cfg:     cfg,
-		node:    n,
-		zone:    inside.Zone,
-		storage: agreement.Attach(n, n.Logger()),
-		wall:    inside.Hooks.Wall,
-		mesh:    mesh{caller: dispatch.IsolatedCaller{Caller: n}, maxBody: inside.MaxBody, timeout: cfg.ElectionTimeout},
-		log:     n.Logger(),
-		wake:    make(chan struct{}, 1),
-		format:  state.FormatOffset + inside.Hooks.NewestVersion(),
+		cfg:       cfg,
+		node:      n,
+		zone:      inside.Zone,
+		registers: inside.Registers,
+		storage:   agreement.Attach(n, n.Logger()),
+		wall:      inside.Hooks.Wall,
+		mesh:      mesh{caller: dispatch.IsolatedCaller{Caller: n}, maxBody: inside.MaxBody, timeout: cfg.ElectionTimeout},
+		log:       n.Logger(),
+		wake:      make(chan struct{}, 1),
+		format:    state.FormatOffset + inside.Hooks.NewestVersion(),
 
 		salvageLock:   make(chan struct{}, 1),
 		scrubInterval: replica.ScrubInterval,

@@ -254,5 +254,5 @@ func (s *Store) salvage(ctx context.Context, w io.Writer, missing func(string)) 
 	if err := merged.Merge(); err != nil {
 		return err
 	}
-	return backup.Write(ctx, salvaged{merged, newest.Store, newest.Format - state.FormatOffset}, w)
+	return backup.Write(ctx, backup.WithBlocks(salvaged{merged, newest.Store, newest.Format - state.FormatOffset}, s.registers), w)
 }

@@ -83,6 +83,8 @@ func (s *Store) run(ctx context.Context, f func(context.Context) error) error {
 		return err
 	case errors.Is(err, ErrUnsupported):
 		return fmt.Errorf("%w: %w", store.ErrIncompatible, err)
+	case isUnauthenticated(err):
+		err = fmt.Errorf("%w: %w", store.ErrUnauthenticated, err)
 	case hasCode(err, codeUnauthorized):
 		return fmt.Errorf("mongodb: %w", err)
 	case hasCode(err, codeWritesBlocked):

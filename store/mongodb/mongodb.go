@@ -42,6 +42,9 @@ type Config struct {
 	URL string
 	// Password overrides that of the URL. No password appears in logs or errors.
 	Password string
+	// PasswordFile holds a password that overrides all others. Each new connection reads the file again, and tries the
+	// previous password too, so a rotation that changes the file first fails no call.
+	PasswordFile string
 	// Database holds the collections. Clusters that share servers need different ones. It has 1 to 63 letters,
 	// digits, hyphens and underscores. The default is that of the URL, or else "meshnode".
 	Database string
@@ -135,12 +138,8 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, errors.New(
 			"mongodb: invalid database name; want 1 to 63 of A-Z, a-z, 0-9, - and _, and not admin, config or local")
 	}
-	if cfg.Password != "" {
-		if opts.Auth == nil {
-			return nil, errors.New("mongodb: a password needs a user; use a URL such as mongodb://user@host")
-		}
-		opts.Auth.Password = cfg.Password
-		opts.Auth.PasswordSet = true
+	if err := applyCredentials(opts, cfg); err != nil {
+		return nil, err
 	}
 
 	s := &Store{log: cfg.Logger, syncing: make(chan struct{}, 1), slowReads: make(chan []docID, maxSlowReads)}

@@ -44,6 +44,7 @@ func (d deployment) run(t *testing.T) {
 	})
 	t.Run("MissingAndReplacedStore", d.testMissingAndReplacedStore)
 	t.Run("WrongPassword", d.testWrongPassword)
+	t.Run("PasswordRotation", d.testPasswordRotation)
 	t.Run("ReadsThroughAnotherRouter", d.testReadsThroughAnotherRouter)
 	t.Run("AbandonedTransaction", d.testAbandonedTransaction)
 	t.Run("UnknownCommitResult", d.testUnknownCommitResult)

@@ -137,7 +137,7 @@ func (s *Store) retry(ctx context.Context, f func(context.Context, *pgx.Conn) er
 }
 
 func (s *Store) attempt(ctx context.Context, f func(context.Context, *pgx.Conn) error) error {
-	conn, err := s.pool.Acquire(ctx)
+	conn, err := s.acquire(ctx)
 	if err != nil {
 		return err
 	}
@@ -200,6 +200,8 @@ func classify(err error) error {
 			"in a new cluster, run 'meshnode store init', and otherwise check the database and --store-schema, "+
 			"and that the schema was not renamed",
 			store.ErrUnavailable, store.ErrNotInitialized, pgErr.Message)
+	case isUnauthenticated(err):
+		return fmt.Errorf("%w: %w: %w", store.ErrUnavailable, store.ErrUnauthenticated, err)
 	case hasCode(err, codeReadOnly):
 		return fmt.Errorf("%w: %w", store.ErrReadOnly, err)
 	case hasCode(err, codeDiskFull):

@@ -38,6 +38,7 @@ func address(host string, port uint16) string { return net.JoinHostPort(host, st
 // beforeConnect makes a connection try the current server first, or last if that is silent. In the URL's order, each
 // would wait for a frozen server, or choose a former primary that waits forever for its standby.
 func (s *Store) beforeConnect(_ context.Context, cc *pgx.ConnConfig) error {
+	s.reloadCredentials(cc)
 	s.failover.orderServers(cc)
 	s.failover.trackServer(cc)
 	return nil

@@ -21,6 +21,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/store/internal/password"
 )
 
 // ErrNewerSchema means that a later release has migrated the tables so far that this one cannot use them.
@@ -35,9 +36,12 @@ type Config struct {
 	// parameters and pgx's pool_max_conns (16). It may list several hosts; the store uses the primary.
 	// The PG* environment variables supply what it omits, so it may be empty.
 	URL string
-	// Password overrides that of the URL, PGPASSWORD and the password file. No password appears in
+	// Password overrides that of the URL, PGPASSWORD and .pgpass. No password appears in
 	// logs or errors.
 	Password string
+	// PasswordFile holds a password that overrides all others. Each new connection reads the file again, and tries the
+	// previous password too, so a rotation that changes the file first fails no call.
+	PasswordFile string
 	// Schema holds the tables. Clusters that share a database need different ones. It has 1 to 63
 	// lower-case letters, digits, hyphens and underscores. The default is "meshnode".
 	Schema string
@@ -50,9 +54,11 @@ type Config struct {
 // Invariant: it holds no data. Every call checks the schema version, that the server is a primary, and
 // that its clock has not jumped, so the database may fail over at any time.
 type Store struct {
-	pool   *pgxpool.Pool
-	schema string // quoted
-	log    zerolog.Logger
+	pool      *pgxpool.Pool
+	schema    string // quoted
+	log       zerolog.Logger
+	cfg       Config
+	passwords *password.File // nil without a PasswordFile
 
 	// closed is done once Close has called stop.
 	closed  context.Context
@@ -102,8 +108,14 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 	s := &Store{
 		schema:   `"` + schema + `"`,
 		log:      cfg.Logger,
+		cfg:      cfg,
 		clock:    clockSync{lock: make(chan struct{}, 1)},
 		failover: failover{acked: map[uint32]uint64{}},
+	}
+	if cfg.PasswordFile != "" {
+		if s.passwords, err = password.Open(cfg.PasswordFile); err != nil {
+			return nil, fmt.Errorf("postgres: %w", err)
+		}
 	}
 	poolConfig.BeforeConnect = s.beforeConnect
 	poolConfig.ConnConfig.ValidateConnect = s.requirePrimary

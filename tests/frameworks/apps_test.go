@@ -145,7 +145,7 @@ func TestBatchThatExhaustsTheHeapCompletes(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			n := startApp(t, []string{"node", "--max-old-space-size=256", dir + "/memory_app.js"})
 			await := func(method, key, body, want string) {
-				testkit.Eventually(t, 5*time.Minute, method+" of "+key, func() bool {
+				testkit.Eventually(t, 3*testkit.Timeout, method+" of "+key, func() bool {
 					return strings.HasPrefix(post(n.URL+"/v1/call/"+c.kind+"."+method+"?key="+key, body), want)
 				})
 			}

@@ -41,9 +41,7 @@ type site struct {
 
 func withSite(t *testing.T, volumeMiB int, test func(*site)) {
 	fixture.InNetwork(t, func(*fixture.Network) {
-		s := &site{T: t, project: t.TempDir()}
-		t.Setenv("PATH", filepath.Dir(fixture.Meshnode(t))+":"+os.Getenv("PATH"))
-		t.Setenv("PYTHONPATH", s.abs("../../sdk/python"))
+		s := newSite(t)
 		key, err := age.GenerateHybridIdentity()
 		fixture.Must(t, err)
 		s.sh(fmt.Sprintf(`mkdir backups; echo %s >backup.key; cat >meshnode.yaml <<END
@@ -66,15 +64,26 @@ meshnode config generate 127.0.0.1:7101 127.0.0.2:7101 127.0.0.3:7101`, key, s.a
 		}
 		s.start(0, 1, 2)
 		s.sh("meshnode store init --nodes 3")
-		defer pause.Every(20*time.Millisecond, func() {
-			if n, err := strconv.ParseInt(s.call("counter/c/Add", "null"), 10, 64); err == nil {
-				s.acked.Store(n)
-			} else {
-				s.failures.Add(1)
-			}
-		})()
+		defer s.startClient()()
 		s.awaitWrite()
 		test(s)
+	})
+}
+
+func newSite(t *testing.T) *site {
+	s := &site{T: t, project: t.TempDir()}
+	t.Setenv("PATH", filepath.Dir(fixture.Meshnode(t))+":"+os.Getenv("PATH"))
+	t.Setenv("PYTHONPATH", s.abs("../../sdk/python"))
+	return s
+}
+
+func (s *site) startClient() (stop func()) {
+	return pause.Every(20*time.Millisecond, func() {
+		if n, err := strconv.ParseInt(s.call("counter/c/Add", "null"), 10, 64); err == nil {
+			s.acked.Store(n)
+		} else {
+			s.failures.Add(1)
+		}
 	})
 }
 
@@ -156,8 +165,10 @@ func (s *site) interrupt(script, logged string) {
 }
 
 // runbook returns the blocks of commands under a heading.
-func (s *site) runbook(heading string) (blocks []string) {
-	page, err := os.ReadFile("../../docs/how-to/recover.md")
+func (s *site) runbook(heading string) []string { return s.guide("recover.md", heading) }
+
+func (s *site) guide(file, heading string) (blocks []string) {
+	page, err := os.ReadFile("../../docs/how-to/" + file)
 	fixture.Must(s.T, err)
 	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n##")

@@ -52,6 +52,7 @@ func (s *site) initFrom(command string) {
 func TestLostCluster(t *testing.T) {
 	withSite(t, 64, func(s *site) {
 		s.populate()
+		s.decide()
 		saved := s.awaitWrite()
 		s.backUp()
 		s.lose(0, 1, 2)
@@ -59,6 +60,7 @@ func TestLostCluster(t *testing.T) {
 		s.await("meshnode doctor", "store init --from")
 		steps := s.runbook("Replace a lost cluster")
 		s.initFrom(steps[0])
+		s.wantDecisions()
 		s.sh(steps[1])
 		s.wantRecovered(saved)
 		s.want(s.sh("meshnode store restore backups --identity backup.key --force --dry-run"), "would restore")
@@ -84,6 +86,7 @@ func TestLostMajority(t *testing.T) {
 func TestDamagedCopies(t *testing.T) {
 	withSite(t, 64, func(s *site) {
 		s.populate()
+		s.decide()
 		s.sh("meshnode store compact") // Each record is then in the file, once.
 		for i := range s.nodes {
 			f, err := os.OpenFile(s.data(i)+"/store/state.db", os.O_RDWR, 0)
@@ -105,6 +108,7 @@ func TestDamagedCopies(t *testing.T) {
 		s.lose(0, 1, 2)
 		s.start(0, 1, 2)
 		s.initFrom(steps[2])
+		s.wantDecisions()
 		s.wantRecovered(saved)
 	})
 }

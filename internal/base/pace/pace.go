@@ -14,6 +14,8 @@ const (
 	maxRest    = 250 * time.Millisecond
 	idleBatch  = 128
 	busyBatch  = 32
+	// entityBytes is the size that counts as one more entity, so a batch beside calls has about 1 MiB.
+	entityBytes = 32 << 10
 	// intervalFactor gives periodic work at most a hundredth of the time.
 	intervalFactor = 100
 )
@@ -41,6 +43,9 @@ func (p *Pacer) Batch() int {
 	}
 	return idleBatch
 }
+
+// Weight returns how many of a Batch's entities one with this many bytes counts as.
+func Weight(bytes int) int { return 1 + bytes/entityBytes }
 
 // Rest follows a batch of items. busy says whether calls have arrived since the previous one. It returns false once ctx is done.
 func (p *Pacer) Rest(ctx context.Context, items int, busy bool) bool {

@@ -187,4 +187,6 @@ type Visited struct {
 	Refusal string `json:"refusal,omitempty"`
 	// Busy means that the node has had other calls since its previous visit.
 	Busy bool `json:"busy,omitempty"`
+	// Bytes is the size of the state before the visit.
+	Bytes int `json:"bytes,omitempty"`
 }

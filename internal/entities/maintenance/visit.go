@@ -104,7 +104,7 @@ func (m *Kind) visitMethod() *runtime.Method {
 func (m *Kind) visit(r runtime.SystemRun, request any) (any, error) {
 	req := request.(*entityrpc.VisitRequest)
 	d := m.kind.Declaration()
-	visited := &entityrpc.Visited{Refusal: m.refuseVisit(d, req), Busy: m.kind.TakeBusy()}
+	visited := &entityrpc.Visited{Refusal: m.refuseVisit(d, req), Busy: m.kind.TakeBusy(), Bytes: len(r.Input().Data)}
 	if visited.Refusal != "" || r.Input().Data == nil {
 		return visited, nil
 	}

@@ -49,6 +49,10 @@ type Registers interface {
 	Values(kind string) []string
 	// Set writes at most 512 bytes of UTF-8. It returns after it has told the members that it can reach, and the rest follow.
 	Set(ctx context.Context, kind, key, value string) error
+	// Export encodes a kind's registers with their stamps, including the empty ones. It returns at least one page.
+	Export(kind string) (pages [][]byte)
+	// Import merges the result of an Export, so that the later write of each register wins. It tells the members as Set does.
+	Import(ctx context.Context, kind string, pages [][]byte) error
 	// OnChange adds a function that runs after registers have changed. It must not block.
 	OnChange(func())
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/meshnode/meshnode/internal/storage/pausetable"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -58,14 +59,15 @@ func (re *restorer) recordAncestry(ctx context.Context) error {
 
 // check fails if the restore must not begin, or could not finish. It changes nothing.
 func (re *restorer) check(ctx context.Context) error {
-	values, err := re.load(ctx, []store.Read{sysrecord.Ancestry.Read()})
+	values, err := re.load(ctx, []store.Read{sysrecord.Ancestry.Read(), sysrecord.Pauses.Read()})
 	if err != nil {
 		return err
 	}
 	ancestry := ParseAncestry(&values[0].Record)
-	re.version = values[1].Record.Version
+	re.decisions.ownPauses = pausetable.Parse(&values[1].Record)
+	re.version = values[2].Record.Version
 	re.awaited = re.version != 0
-	interrupted := parseMarker(values[1].Record.State)
+	interrupted := parseMarker(values[2].Record.State)
 	re.report.Resumed = interrupted.Checksum != ""
 	isRepeat := interrupted.Checksum == re.report.Checksum
 	if re.report.Resumed && !isRepeat && !re.Replace {

@@ -167,10 +167,15 @@ func writeItems(ctx context.Context, s Exporter, w io.Writer) error {
 // Read calls yield with each item of data in the backup in r, and verifies the backup when it reaches the
 // end. It returns the errors of r and yield unchanged.
 func Read(r io.Reader, yield func(store.Item) error) (Summary, error) {
-	return read(r, func(item store.Item, _ *Summary) error { return yield(item) })
+	return read(r, func(item store.Item, _ *Summary) error {
+		if !isData(&item) {
+			return nil
+		}
+		return yield(item)
+	})
 }
 
-// read is Read, which also passes the summary of the items so far.
+// read is Read, which also passes the system records, and the summary of the items so far.
 func read(r io.Reader, yield func(store.Item, *Summary) error) (Summary, error) {
 	src := &source{r: r}
 	if err := readHeader(src); err != nil {
@@ -196,7 +201,7 @@ func read(r io.Reader, yield func(store.Item, *Summary) error) (Summary, error) 
 		if !more {
 			return d.summary, nil
 		}
-		if !d.hasTime || !isData(&item) {
+		if !d.hasTime {
 			continue
 		}
 		if err := yield(item, &d.summary); err != nil {

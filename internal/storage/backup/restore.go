@@ -30,6 +30,8 @@ type Report struct {
 	Late time.Duration `json:"late_ns"`
 	// Paused means that the restore has paused all kinds.
 	Paused bool `json:"paused,omitempty"`
+	// Decisions is nil if the backup has none, or if release 0.4 has restored it.
+	Decisions *Decisions `json:"decisions,omitempty"`
 	// Capacity is the room in the store, in bytes. It is 0 if the store does not tell, so that the space was not checked.
 	Capacity int64 `json:"capacity_bytes,omitempty"`
 }
@@ -68,6 +70,10 @@ type restorer struct {
 	shift       time.Duration // from the store time of the backup to that of the store
 	announces   bool          // it must call announceClock
 	maxDowntime time.Duration // how much of the backup's age may count toward its delays
+	// lineEnd is the store time that the restore must reach, so that new backups sort after those of any abandoned history.
+	lineEnd   time.Time
+	registers Registers // nil: blocks are not restored
+	decisions decisionRecords
 
 	batch   []store.Item // all of one type
 	size    int          // of batch, in bytes
@@ -96,6 +102,9 @@ func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report,
 		if soFar.Store != want.Store || soFar.ClusterVersion != want.ClusterVersion { // The checks have relied on these.
 			return errChanged
 		}
+		if !isData(&item) {
+			return re.decisions.add(item)
+		}
 		if err := start(); err != nil {
 			return err
 		}
@@ -112,6 +121,9 @@ func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report,
 	}
 	if err == nil {
 		err = re.recordAncestry(ctx)
+	}
+	if err == nil {
+		err = re.restoreDecisions(ctx)
 	}
 	if err == nil && re.announces {
 		err = re.announceClock(ctx)

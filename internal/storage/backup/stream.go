@@ -11,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -20,6 +21,10 @@ var (
 	restoreStream = rpc.NewStream[Chunk, Report]("mesh.StoreRestore", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 	salvageStream = rpc.NewStream[struct{}, Chunk]("mesh.StoreSalvage", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 )
+
+// EndOfLine returns the store time of the last scheduled backup with a store id in its name, in Unix microseconds, or 0.
+// Only a daemon with --backup-to serves it.
+var EndOfLine = rpc.NewMethod[string, int64]("mesh.EndOfBackups", rpc.MethodTimeout(30*time.Second), rpc.Requires(rpc.RoleRead))
 
 // Chunk is a part of a backup. The first chunk of a restore has no Data.
 type Chunk struct {
@@ -33,14 +38,22 @@ type Chunk struct {
 // the smallest limit that the built-in store allows.
 const chunkSize = 7 << 10
 
+// Node is the node that serves backups and restores.
+type Node interface {
+	rpc.Registrar
+	rpc.Caller
+	Logger() zerolog.Logger
+}
+
 // Serve lets admins call Download and Upload for s. At most maxDowntime of a backup's age counts as passed. shared
 // returns the newest cluster version that the members support.
-func Serve(r rpc.Registrar, s store.Store, shared func(context.Context) (int, error), maxDowntime time.Duration, log zerolog.Logger) {
-	backupStream.Handle(r, func(ctx context.Context, stream *rpc.ServerStream[struct{}, Chunk]) error {
+func Serve(n Node, s store.Store, registers Registers, shared func(context.Context) (int, error), maxDowntime time.Duration) {
+	log := n.Logger()
+	backupStream.Handle(n, func(ctx context.Context, stream *rpc.ServerStream[struct{}, Chunk]) error {
 		log.Info().Str("caller", Requester(ctx)).Msg("backup requested")
-		return toRPC(Write(ctx, s, ChunkWriter(stream.Send)))
+		return toRPC(Write(ctx, WithBlocks(s, registers), ChunkWriter(stream.Send)))
 	})
-	restoreStream.Handle(r, func(ctx context.Context, stream *rpc.ServerStream[Chunk, Report]) error {
+	restoreStream.Handle(n, func(ctx context.Context, stream *rpc.ServerStream[Chunk, Report]) error {
 		first, err := stream.Recv()
 		if err != nil {
 			return err
@@ -50,13 +63,29 @@ func Serve(r rpc.Registrar, s store.Store, shared func(context.Context) (int, er
 			return cmp.Or[error](err, rpc.Errorf(rpc.FailedPrecondition, "the backup has the cluster version %d, which not all members support; "+
 				"nothing has changed; see 'meshnode upgrade status'", first.Summary.ClusterVersion))
 		}
-		re := &restorer{store: s, Options: first.Options, maxDowntime: maxDowntime}
+		re := &restorer{store: s, Options: first.Options, maxDowntime: maxDowntime, registers: registers}
+		if re.Continue && !re.DryRun {
+			re.lineEnd = findLineEnd(ctx, n, &first.Summary)
+		}
 		report, err := re.run(ctx, NewChunkReader(stream.Recv), first.Summary)
 		if err != nil {
 			return toRPC(err)
 		}
 		return stream.Send(&report)
 	})
+}
+
+// findLineEnd returns a store time after all scheduled backups of b's line. A destination that cannot be listed does not
+// fail the restore: whoever later picks the newest backup there notices two histories.
+func findLineEnd(ctx context.Context, n Node, b *Summary) (end time.Time) {
+	const maxLead = 10 * 365 * 24 * time.Hour // Store time never goes back, so ignore an absurd file name.
+	results, _ := EndOfLine.Gather(ctx, dispatch.IsolatedCaller{Caller: n}, new(cmp.Or(b.Line, b.Store)))
+	for _, r := range results {
+		if r.Err == nil && *r.Reply-b.Taken < maxLead.Microseconds() {
+			end = latest(end, time.UnixMicro(*r.Reply+1))
+		}
+	}
+	return end
 }
 
 // Requester names the caller of a request for stored data, for the log.

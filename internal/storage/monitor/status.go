@@ -154,6 +154,8 @@ func causeOf(err error) admin.WarningType {
 	switch {
 	case errors.Is(err, store.ErrNotInitialized):
 		return admin.NotInitialized
+	case errors.Is(err, store.ErrUnauthenticated):
+		return admin.CredentialsRejected
 	case errors.Is(err, store.ErrFull):
 		return admin.DiskFull
 	case errors.Is(err, store.ErrReadOnly):

@@ -4,6 +4,8 @@ package pausetable
 
 import (
 	"encoding/json"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
@@ -119,4 +121,28 @@ func (t *Table) Resume(kind string, now time.Time) {
 			t.Entries[name] = e
 		}
 	}
+}
+
+// Adopt continues the active pauses of a backup in t, and returns their kinds. own is t before the restore. A pause that
+// own has ended since then stays ended.
+func (t *Table) Adopt(backup, own *Table, now time.Time) (kinds []string) {
+	before := &Table{Entries: maps.Clone(t.Entries)}
+	for _, kind := range slices.Sorted(maps.Keys(backup.Entries)) {
+		saved := backup.Entries[kind]
+		if saved.Active(now) && !own.Of(kind).supersedes(saved, now) {
+			t.Pause(kind, Entry{Since: now, Until: saved.Until, Calls: saved.Calls, By: saved.By}.atLeast(before.Of(kind)))
+			kinds = append(kinds, kind)
+		}
+	}
+	for kind, saved := range backup.Entries {
+		if wasExempt := kind != All && !saved.Active(now); wasExempt && !before.Of(kind).Active(now) {
+			t.Resume(kind, now)
+		}
+	}
+	return kinds
+}
+
+// supersedes reports whether e is the same pause as saved, or a later decision.
+func (e Entry) supersedes(saved Entry, now time.Time) bool {
+	return e.Active(now) && e.Since.Equal(saved.Since) || e.Until.After(saved.Since)
 }

@@ -21,7 +21,7 @@ type BackupRule uint8
 
 const (
 	Omit    BackupRule = iota + 1
-	Include            // the restore needs it to interpret the data
+	Include            // the restore reads it
 	Refuse             // there is no backup while the record exists
 )
 
@@ -45,7 +45,9 @@ var (
 	// RestoreMarker exists while a restore is incomplete. A node that has seen it makes no loads, commits or claims.
 	RestoreMarker = Record{store.EntityID{Kind: "mesh.restore"}, Refuse, Keep}
 	// Pauses is a pausetable.Table. It lists the kinds that an operator has paused, which stay paused through a restore.
-	Pauses = Record{store.EntityID{Kind: "mesh.pause"}, Omit, Keep}
+	Pauses = Record{store.EntityID{Kind: "mesh.pause"}, Include, Keep}
+	// Blocks exists only in backups, once for each page of the registers that block users. Release 0.4 skips it.
+	Blocks = Record{store.EntityID{Kind: jobKind, Key: "mesh.blocks"}, Include, Keep}
 	// LastBackup describes the latest scheduled backup. Restored data needs a new one.
 	LastBackup = Record{store.EntityID{Kind: jobKind, Key: "mesh.backup"}, Omit, Delete}
 	// BackupFiles lists the files that the scheduled backups have written. Those outlast a restore.
@@ -65,7 +67,7 @@ func Migration(kind string) Record {
 
 // Of returns the record with an id, or false if the id is one of the application's.
 func Of(id store.EntityID) (Record, bool) {
-	for _, r := range []Record{Origin, Clock, RestoreMarker, Pauses, LastBackup, BackupFiles, BackupWriter, Comparison, Ancestry} {
+	for _, r := range []Record{Origin, Clock, RestoreMarker, Pauses, Blocks, LastBackup, BackupFiles, BackupWriter, Comparison, Ancestry} {
 		if r.ID == id {
 			return r, true
 		}

@@ -5,6 +5,8 @@ package registers
 
 import (
 	"context"
+	"encoding/json"
+	"slices"
 	"sync"
 	"time"
 
@@ -93,10 +95,43 @@ func (r *Replica) Set(ctx context.Context, kind, key, value string) error {
 	old, _ := r.get(name{kind, key})
 	now := uint64(max(router.Config().Hooks.Wall().UnixMilli(), 0))
 	list := []Register{{Kind: kind, Key: key, Value: value, Counter: max(old.Counter+1, now), Author: r.cfg.Name}}
+	return r.publish(ctx, list)
+}
+
+// publish accepts registers, and sends them to all members. Anti-entropy repairs a loss.
+func (r *Replica) publish(ctx context.Context, list []Register) error {
 	if err := r.accept(list); err != nil {
 		return err
 	}
-	_, _ = Push.Gather(ctx, outbound.PlusLatency(r.cfg.Caller), &list, rpc.Timeout(time.Second)) // Anti-entropy repairs a loss.
+	for page, rest := r.cutPage(list); len(page) > 0; page, rest = r.cutPage(rest) {
+		_, _ = Push.Gather(ctx, outbound.PlusLatency(r.cfg.Caller), &page, rpc.Timeout(time.Second))
+	}
+	return nil
+}
+
+// Export implements extension.Registers. A page is a JSON array of Register.
+func (r *Replica) Export(kind string) (pages [][]byte) {
+	rest := slices.DeleteFunc(slices.Collect(r.all), func(one Register) bool { return one.Kind != kind })
+	for len(rest) > 0 || pages == nil {
+		var page []Register
+		page, rest = r.cutPage(rest)
+		encoded, _ := json.Marshal(page) // It cannot fail.
+		pages = append(pages, encoded)
+	}
+	return pages
+}
+
+// Import implements extension.Registers.
+func (r *Replica) Import(ctx context.Context, kind string, pages [][]byte) error {
+	for _, encoded := range pages {
+		var page []Register
+		if json.Unmarshal(encoded, &page) != nil || slices.ContainsFunc(page, func(one Register) bool { return one.Kind != kind }) {
+			return rpc.Errorf(rpc.InvalidArgument, "a page of %s registers is malformed", kind)
+		}
+		if err := r.publish(ctx, page); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -127,7 +127,7 @@ BEGIN
       creates := true;
     END IF;
     IF item.has_rows THEN
-      incarnations[i] := coalesce(item.incarnation, nextval('meshnode.incarnations'));
+      incarnations[i] := coalesce(item.incarnation, meshnode.new_incarnation(at));
     END IF;
     CONTINUE WHEN NOT item.reindexed AND item.op <> meshnode.op_delete();
 

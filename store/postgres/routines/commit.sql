@@ -64,6 +64,11 @@ BEGIN
     END IF;
   END IF;
   at := meshnode.begin_call(client);
+  IF (sends IS NOT NULL OR updates IS NOT NULL) AND meshnode.is_message_seq_behind() THEN
+    unused := meshnode.raise_message_seq();
+    COMMIT AND CHAIN; -- releases the lock on the table before any other lock is taken
+    at := meshnode.begin_call(client);
+  END IF;
   verdicts := array_fill(meshnode.verdict_applied(), ARRAY[txns::integer]);
 
   -- Phase 2: lock, and check the preconditions. See checks.sql.

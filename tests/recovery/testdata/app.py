@@ -27,6 +27,25 @@ async def drop(ctx):
     return True
 
 
+@doc.method("Remind")
+async def remind(ctx, other):
+    ctx.state["text"] = other
+    ctx.send("doc.Fill", other, 1)
+    ctx.set_timer("again", "Remind", after=0.02, request=other)
+
+
+@doc.method("Push")
+async def push(ctx):
+    ctx.list("lines").push(ctx.key)
+    ctx.set_timer("later", "Check", after="1h")
+    return True
+
+
+@doc.method("CheckRows")
+def check_rows(ctx):
+    return ctx.list("lines").last(9) == [ctx.key]
+
+
 @workflow("report", cron="* * * * *")
 async def report(run):
     await run.step("count", lambda: 1)

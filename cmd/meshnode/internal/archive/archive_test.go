@@ -172,3 +172,34 @@ func TestDownloadOutlastsErrorsAndCuts(t *testing.T) {
 		t.Errorf("%q, %v", got.String(), err)
 	}
 }
+
+func TestOnlyTheOperatorChoosesBetweenHistories(t *testing.T) {
+	dir := directory(t.TempDir())
+	names := fill(t, dir, 1, 2001, 2004, 2005, 2002, 2003)
+	if _, err := new(Filter).newest(t.Context(), dir); !strings.HasSuffix(fmt.Sprint(err), ": "+names[4]+", "+names[2]) {
+		t.Error(err)
+	}
+}
+
+func TestEachRequestReadsTheCredentialsFile(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.ServeContent(w, r, "", time.Now(), strings.NewReader(r.Header.Get("Authorization")))
+	}))
+	defer server.Close()
+	file := filepath.Join(t.TempDir(), "credentials")
+	for name, value := range map[string]string{
+		"AWS_ENDPOINT_URL_S3": server.URL, "AWS_REGION": "r", "AWS_SHARED_CREDENTIALS_FILE": file,
+		"AWS_PROFILE": "", "AWS_ACCESS_KEY_ID": "", "AWS_SECRET_ACCESS_KEY": "",
+	} {
+		t.Setenv(name, value)
+	}
+	folder, err := NewFolder("s3://bucket")
+	must(t, err)
+	for _, key := range []string{"old", "new"} {
+		must(t, os.WriteFile(file, []byte("[default]\naws_secret_access_key=s\naws_access_key_id="+key), 0o600))
+		var got strings.Builder
+		if _, err := download(t.Context(), folder, "f", &got); !strings.Contains(got.String(), "Credential="+key) {
+			t.Errorf("want the key %s: %q, %v", key, &got, err)
+		}
+	}
+}

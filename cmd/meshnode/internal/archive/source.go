@@ -66,12 +66,28 @@ func (f *Filter) newest(ctx context.Context, folder Folder) (string, error) {
 		return "", cli.Failf(rpc.FailedPrecondition, "%s has backups of several stores (%s); see 'meshnode store backups', and choose one with --store-id",
 			folder.Path(""), render.Join(stores, 5))
 	}
+	switch names := f.candidates(entries); len(names) {
+	case 0:
+		return "", cli.Failf(rpc.NotFound, "%s; see 'meshnode store backups'", f.ExplainNoMatch(folder, entries))
+	case 1:
+		return names[0], nil
+	default:
+		return "", cli.Failf(rpc.FailedPrecondition, "the newest backup in %s is ambiguous, because a restore has begun another history, or a clock was wrong; "+
+			"give the path of one of these files: %s", folder.Path(""), render.Join(names, 10))
+	}
+}
+
+// candidates returns the selected backups that no other one follows in both store time and wall time. Each may be the
+// end of a history. entries must be in the order of List.
+func (f *Filter) candidates(entries []Entry) (names []string) {
+	var latest time.Time
 	for _, e := range slices.Backward(entries) {
-		if !f.Rejects(e) {
-			return e.Name, nil
+		if !f.Rejects(e) && e.Time.After(latest) {
+			latest = e.Time
+			names = append(names, e.Name)
 		}
 	}
-	return "", cli.Failf(rpc.NotFound, "%s; see 'meshnode store backups'", f.ExplainNoMatch(folder, entries))
+	return names
 }
 
 // ExplainNoMatch says why the filter selects none of a folder's entries.

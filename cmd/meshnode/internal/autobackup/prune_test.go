@@ -23,6 +23,10 @@ type gossip map[string]string
 
 func (g gossip) Get(_, key string) (string, bool) { return g[key], true }
 
+func (gossip) Values(string) []string                         { return nil }
+func (gossip) Export(string) [][]byte                         { return nil }
+func (gossip) Import(context.Context, string, [][]byte) error { return nil }
+
 func (g gossip) Set(_ context.Context, _, key, value string) error {
 	g[key] = value
 	return nil
@@ -86,7 +90,7 @@ func TestStatusDescribesTheLastBackupAndNotTheSettings(t *testing.T) {
 		f.create("cart")
 		f.run(5 * time.Minute)
 		f.cfg.Recipients = []age.Recipient{nil}
-		if s := f.run(time.Minute); s.Last == "" || s.Encrypted {
+		if s := f.run(0); s.Last == "" || s.Encrypted {
 			t.Errorf("%+v", s)
 		}
 	})

@@ -37,6 +37,9 @@ type record struct {
 	Last  string  `json:"last,omitempty"`
 	Bytes int64   `json:"bytes,omitempty"`
 	Error string  `json:"error,omitempty"`
+	Full  bool    `json:"full,omitempty"` // Error is a lack of space
+	// Recipients is the Config.recipients of Last. It is empty if release 0.4 has written that.
+	Recipients string `json:"recipients,omitempty"`
 	// To is the location of Last, and ListError says why that cannot be listed now.
 	To        string `json:"to,omitempty"`
 	ListError string `json:"list_error,omitempty"`
@@ -109,14 +112,25 @@ func (st *state) ageAtTick(periodic string, n int) time.Duration {
 func (st *state) status(cfg *Config) *admin.BackupStatus {
 	last, _ := archive.ParseName(st.Last)
 	return &admin.BackupStatus{
-		To:        cfg.Folder.Path(""),
-		Schedule:  cfg.Schedule.text,
-		Keep:      cfg.Keep,
-		Encrypted: last.Encrypted,
-		Last:      st.Last,
-		Bytes:     st.Bytes,
-		Age:       st.age().Round(time.Millisecond).Seconds(),
-		MaxAge:    max(st.ageAtTick(cfg.Schedule.periodic, 2), 2*retryInterval).Seconds(),
-		Error:     cmp.Or(st.Error, st.ListError),
+		To:          cfg.Folder.Path(""),
+		Schedule:    cfg.Schedule.text,
+		Keep:        cfg.Keep,
+		Encrypted:   last.Encrypted,
+		Last:        st.Last,
+		Bytes:       st.Bytes,
+		Age:         st.age().Round(time.Millisecond).Seconds(),
+		MaxAge:      max(st.ageAtTick(cfg.Schedule.periodic, 2), 2*retryInterval).Seconds(),
+		Error:       cmp.Or(st.Error, st.ListError),
+		Full:        st.Full,
+		KeysChanged: st.Last != "" && st.Recipients != "" && st.Recipients != cfg.recipients(),
 	}
+}
+
+// isDue reports whether the schedule or a change of the keys calls for a backup.
+func (st *state) isDue(cfg *Config) bool {
+	return st.Last == "" || st.untilTick(cfg) <= 0 || st.Recipients != cfg.recipients()
+}
+
+func (st *state) untilTick(cfg *Config) time.Duration {
+	return st.ageAtTick(cfg.Schedule.periodic, 1) - st.age()
 }

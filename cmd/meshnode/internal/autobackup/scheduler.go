@@ -73,6 +73,22 @@ type Config struct {
 	Recipients []age.Recipient
 }
 
+// recipients lists the public keys in a canonical form, which is never empty.
+func (c *Config) recipients() string {
+	var keys []string
+	for _, r := range c.Recipients {
+		keys = append(keys, fmt.Sprint(r))
+	}
+	slices.Sort(keys)
+	return fmt.Sprint(keys)
+}
+
+// Registers are those of the node.
+type Registers interface {
+	singleton.Registers
+	backup.Registers
+}
+
 // job is a singleton.Job.
 type job interface {
 	Assigned() bool
@@ -90,7 +106,7 @@ type scheduler struct {
 	name      string
 	log       zerolog.Logger
 	job       job
-	registers singleton.Registers
+	registers Registers
 	latest    atomic.Pointer[state] // never nil, and immutable
 
 	// unsaved is an outcome that the store has not accepted yet. Without it, a full store would be backed up
@@ -102,7 +118,7 @@ type scheduler struct {
 }
 
 // Start backs up s until stop is called. n must not have started.
-func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.Registry, registers singleton.Registers, cfg Config) (stop func()) {
+func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.Registry, registers Registers, cfg Config) (stop func()) {
 	sch := &scheduler{cfg: cfg, store: s, files: ownFiles{store: s}, registers: registers, name: n.Name(), log: n.Logger()}
 	now := instant{Wall: time.Now()}
 	sch.latest.Store(&state{record: record{Began: now}, now: now, read: now.Wall})
@@ -114,6 +130,7 @@ func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.R
 		}
 		return st.status(&cfg), nil
 	})
+	backup.EndOfLine.Handle(n, sch.endOfLine)
 	ctx, cancel := context.WithCancel(ctx)
 	eligible := func(m member.Info) bool { return canUpload(ctx, n, m) }
 	sch.job = &singleton.Job{Node: n, Registers: registers, Service: "mesh", Key: uploaderKey, Eligible: eligible}
@@ -127,6 +144,18 @@ func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.R
 		cancel()
 		wg.Wait()
 	}
+}
+
+// endOfLine serves backup.EndOfLine.
+func (s *scheduler) endOfLine(ctx context.Context, line *string) (*int64, error) {
+	entries, err := archive.List(ctx, s.cfg.Folder)
+	var end int64
+	for _, e := range entries {
+		if e.Store == *line {
+			end = max(end, e.StoreTime)
+		}
+	}
+	return &end, err
 }
 
 // canUpload reports whether a member can use the store, and has a schedule.
@@ -148,14 +177,10 @@ func (s *scheduler) collect(out *metrics.Sink) {
 
 // nextPoll returns the delay until the next poll, which is shorter if a backup becomes due meanwhile.
 func (s *scheduler) nextPoll() time.Duration {
-	if wait := s.untilDue(s.latest.Load()); wait > 0 {
+	if wait := s.latest.Load().untilTick(&s.cfg); wait > 0 {
 		return min(wait, pollInterval)
 	}
 	return pollInterval
-}
-
-func (s *scheduler) untilDue(st *state) time.Duration {
-	return st.ageAtTick(s.cfg.Schedule.periodic, 1) - st.age()
 }
 
 // poll takes a backup if one is due, and if this node is the uploader.
@@ -169,7 +194,7 @@ func (s *scheduler) poll(ctx context.Context) {
 		st.record = s.unsaved.record
 	}
 	s.latest.Store(st)
-	if isDue := st.Last == "" || s.untilDue(st) <= 0; !isDue {
+	if !st.isDue(&s.cfg) {
 		s.checkLast(ctx, st)
 		return
 	}
@@ -233,6 +258,7 @@ func (s *scheduler) flush(ctx context.Context) {
 func (s *scheduler) attempt(ctx context.Context, st *state) {
 	st.Error = ""
 	err := s.backUp(ctx, st)
+	st.Full = errors.Is(err, disk.ErrFull)
 	if err == nil || ctx.Err() != nil {
 		s.backoff = 0
 		s.job.Report(ctx, nil)
@@ -240,7 +266,7 @@ func (s *scheduler) attempt(ctx context.Context, st *state) {
 	}
 	s.log.Error().Err(err).Msg("scheduled backup failed")
 	st.Error = s.errorText(err)
-	if errors.Is(err, errSharedLocation) && !errors.Is(err, disk.ErrFull) {
+	if errors.Is(err, errSharedLocation) && !st.Full {
 		return // the backup itself has succeeded, so the schedule holds
 	}
 	s.backoff = backoff.Next(s.backoff, retryInterval, maxRetryInterval)
@@ -274,7 +300,7 @@ func (s *scheduler) backUp(ctx context.Context, st *state) error {
 	}
 	s.log.Info().Str("file", name).Msg("scheduled backup started")
 	size, err := archive.Save(ctx, s.cfg.Folder, name, s.cfg.Recipients, func(ctx context.Context, w io.Writer) error {
-		return backup.Write(ctx, s.store, w)
+		return backup.Write(ctx, backup.WithBlocks(s.store, s.registers), w)
 	})
 	if errors.Is(err, disk.ErrFull) {
 		return errors.Join(fmt.Errorf("%w; grow the destination, or lower --backup-keep", err), s.prune(ctx, st, true))
@@ -285,7 +311,7 @@ func (s *scheduler) backUp(ctx context.Context, st *state) error {
 	if err != nil {
 		return err
 	}
-	st.record = record{Began: st.now, Last: name, Bytes: size, To: s.cfg.Folder.Path("")}
+	st.record = record{Began: st.now, Last: name, Bytes: size, To: s.cfg.Folder.Path(""), Recipients: s.cfg.recipients()}
 	s.log.Info().Str("file", name).Int64("bytes", size).Dur("took_ms", time.Since(st.read)).Msg("scheduled backup verified")
 	if err := s.prune(ctx, st, false); err != nil {
 		return fmt.Errorf("the backup is verified, but older ones cannot be deleted: %w", err)

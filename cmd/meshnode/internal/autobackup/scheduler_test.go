@@ -13,12 +13,14 @@ import (
 	"testing/iotest"
 	"time"
 
+	"filippo.io/age"
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/archive"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/storage/backup"
+	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/store"
 )
@@ -301,6 +303,29 @@ func TestUnreachableDestinationIsCreditedOnlyWithItsOwnBackup(t *testing.T) {
 		f.cfg.Folder = unreachableFolder{other}
 		if s := f.run(2 * time.Minute); s.Last != "" || !strings.Contains(s.Error, "unreachable") {
 			t.Errorf("at another destination: %+v", s)
+		}
+	})
+}
+
+func TestNewKeyCausesABackupAndAWarningUntilThen(t *testing.T) {
+	withScheduler(t, func(t *testing.T, f *fixture) {
+		replaceKey := func() {
+			key, err := age.GenerateX25519Identity()
+			must(t, err)
+			f.cfg.Recipients = []age.Recipient{key.Recipient()}
+		}
+		replaceKey()
+		f.create("cart")
+		old := f.run(5 * time.Minute)
+		replaceKey()
+		f.folder.fault = func(context.Context, io.Reader) io.Reader { return iotest.ErrReader(disk.ErrFull) }
+		if s := f.run(time.Minute); !s.KeysChanged || !s.Full {
+			t.Errorf("with a full destination: %+v", s)
+		}
+		f.folder.fault = nil
+		s := f.run(5 * time.Minute)
+		if s.KeysChanged || s.Full || s.Last == old.Last || f.run(5*time.Minute).Last != s.Last {
+			t.Errorf("want one new backup: %+v", s)
 		}
 	})
 }

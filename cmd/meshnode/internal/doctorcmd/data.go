@@ -62,6 +62,8 @@ func storeFix(warning admin.WarningType) string {
 		return "grow the volumes, or delete entities; for the built-in store, then run 'meshnode store compact'"
 	case admin.ReadOnly:
 		return "promote the standby, or add the primary to the store's URL"
+	case admin.CredentialsRejected:
+		return "write the current password into each node's store-password-file, which needs no restart; check that the database user may log in"
 	case admin.Restoring:
 		return "wait for the restore, or repeat its command"
 	case admin.ReplicaDamaged:
@@ -85,7 +87,6 @@ func storeFix(warning admin.WarningType) string {
 }
 
 func (f *facts) checkBackups(c *check) {
-	const repair = "make backup-to writable from all nodes, whose logs have the errors; meanwhile, run 'meshnode store backup FILE'"
 	if f.isStoreDown() {
 		c.add(unknown, "the store, which records the backups, is unavailable", repairFirst)
 		return
@@ -100,14 +101,28 @@ func (f *facts) checkBackups(c *check) {
 	case b == nil: // only a warning, because the cluster cannot see backups that others make
 		c.add(warning, "no backups are scheduled", "set backup-to on all nodes; see docs/how-to/back-up.md")
 	case b.Age > b.MaxAge:
-		c.add(failed, strings.TrimSuffix(fmt.Sprintf("there has been no backup to %s for %s: %s", b.To, render.Age(b.Age), b.Error), ": "), repair)
+		c.add(failed, strings.TrimSuffix(fmt.Sprintf("there has been no backup to %s for %s: %s", b.To, render.Age(b.Age), b.Error), ": "), backupFix(b))
 	case b.Last == "" && b.Error != "":
-		c.add(failed, "there is no current backup in "+b.To+": "+b.Error, repair)
+		c.add(failed, "there is no current backup in "+b.To+": "+b.Error, backupFix(b))
 	case b.Last == "":
 		c.add(warning, "there is no backup in "+b.To+" yet", "check again once the store has data; the first backup then begins within seconds")
+	case b.KeysChanged && b.Error != "":
+		c.add(warning, keysChanged+": "+b.Error, "keep the old private key; "+backupFix(b))
+	case b.KeysChanged:
+		c.add(warning, keysChanged, "keep the old private key; a backup begins once all nodes have the new setting")
 	case b.Error != "":
-		c.add(warning, "the latest attempt has failed: "+b.Error, repair)
+		c.add(warning, "the latest attempt has failed: "+b.Error, backupFix(b))
 	}
+}
+
+const keysChanged = "backup-encrypt-to has changed, and no backup has been taken since"
+
+func backupFix(b *admin.BackupStatus) string {
+	const meanwhile = "; meanwhile, run 'meshnode store backup FILE'"
+	if b.Full {
+		return "grow the destination, or lower backup-keep" + meanwhile
+	}
+	return "make backup-to writable from all nodes, whose logs have the errors" + meanwhile
 }
 
 func (f *facts) checkRollouts(c *check) {

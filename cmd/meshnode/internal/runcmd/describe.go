@@ -31,6 +31,9 @@ func (f *runFlags) serveInfo(n *node.Node, reloads *reloader, files []*watchedFi
 				file.describe(info)
 			}
 		}
+		if f.store.checkPasswordFile() != nil {
+			info.Invalid = append(info.Invalid, f.store.passwordFile)
+		}
 		f.describeTLS(info)
 		f.describeGossipKey(ctx, n, info)
 		return info, nil

@@ -62,7 +62,7 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 	cli.Flag(cmd, &f.builtin.ReplaceAfter, "store-replace-after", "", "1m",
 		"move a silent node's copy of the built-in store to a spare node after this `duration`; allow time for a restart", cli.ParseTimeout)
 	flags.BoolVar(&f.faults, "dev-faults", false, "how dev passes on --faults")
-	flags.StringVar(&f.passwordFile, "store-password-file", "", "read the database password from this `file`; otherwise it comes from the URL, or for PostgreSQL from PGPASSWORD")
+	flags.StringVar(&f.passwordFile, "store-password-file", "", "read the database password from this `file`, again for each connection; otherwise it comes from the URL, or for PostgreSQL from PGPASSWORD")
 	flags.StringVar(&f.schema, "store-schema", "", "PostgreSQL `schema` or MongoDB database; defaults to the one in a MongoDB URL, then to meshnode, or meshnode_NAME with --cluster NAME")
 	cli.Flag(cmd, &f.retention, "store-retention", "", "24h", "keep the id and the reply of a delivered message for this `duration`", func(text string) (time.Duration, error) {
 		d, err := duration.Parse(text)
@@ -107,8 +107,7 @@ func (f *storeFlags) check() error {
 	case isDatabase && !isDatabaseURL(f.url):
 		return cli.Usagef("--store: want builtin or a URL, which must start with postgres://, mongodb:// or mongodb+srv://")
 	}
-	_, err := f.password()
-	return cmp.Or(err, f.backups.check(f.url != ""))
+	return cmp.Or(f.checkPasswordFile(), f.backups.check(f.url != ""))
 }
 
 // open attaches the store to n, without waiting for it, and returns the node's entity host. Call
@@ -212,12 +211,8 @@ func (f *storeFlags) mongoDatabase(cluster string) string {
 }
 
 func (f *storeFlags) openDatabase(ctx context.Context, n *node.Node, cluster string) (store.Store, func(), error) {
-	password, err := f.password()
-	if err != nil {
-		return nil, nil, err
-	}
 	if isMongoURL(f.url) {
-		cfg := mongodb.Config{URL: f.url, Password: password, Database: f.mongoDatabase(cluster), Logger: n.Logger()}
+		cfg := mongodb.Config{URL: f.url, PasswordFile: f.passwordFile, Database: f.mongoDatabase(cluster), Logger: n.Logger()}
 		db, err := mongodb.Open(ctx, cfg)
 		if err != nil {
 			return nil, nil, cli.Usagef("--store: %w", err)
@@ -225,7 +220,7 @@ func (f *storeFlags) openDatabase(ctx context.Context, n *node.Node, cluster str
 		cfg.Logger.Info().Str("database", cfg.Database).Msg("using the store in MongoDB")
 		return db, db.Close, nil
 	}
-	cfg := postgres.Config{URL: f.url, Password: password, Schema: cmp.Or(f.schema, defaultSchema(cluster)), Logger: n.Logger()}
+	cfg := postgres.Config{URL: f.url, PasswordFile: f.passwordFile, Schema: cmp.Or(f.schema, defaultSchema(cluster)), Logger: n.Logger()}
 	db, err := postgres.Open(ctx, cfg)
 	if err != nil {
 		return nil, nil, cli.Usagef("--store: %w", err)
@@ -234,19 +229,18 @@ func (f *storeFlags) openDatabase(ctx context.Context, n *node.Node, cluster str
 	return db, db.Close, nil
 }
 
-func (f *storeFlags) password() (string, error) {
+func (f *storeFlags) checkPasswordFile() error {
 	if f.passwordFile == "" {
-		return "", nil
+		return nil
 	}
 	text, err := os.ReadFile(f.passwordFile)
 	if err != nil {
-		return "", fmt.Errorf("--store-password-file: %w", err)
+		return fmt.Errorf("--store-password-file: %w", err)
 	}
-	password := strings.TrimRight(string(text), "\r\n")
-	if password == "" {
-		return "", cli.Usagef("--store-password-file: %s is empty", f.passwordFile)
+	if strings.TrimRight(string(text), "\r\n") == "" {
+		return cli.Usagef("--store-password-file: %s is empty", f.passwordFile)
 	}
-	return password, nil
+	return nil
 }
 
 var schemaSuffix = regexp.MustCompile(`^[a-z0-9_-]{1,54}$`)

@@ -69,6 +69,9 @@ func describeBackups(t *render.Table, b *admin.BackupStatus) {
 	} else {
 		t.Add("last backup", fmt.Sprintf("%s ago (%s, %s)", render.Age(b.Age), render.Bytes(b.Bytes), encryption))
 	}
+	if b.KeysChanged {
+		t.Add("backup keys", "changed since the last backup; keep the old private key")
+	}
 	if b.Error != "" {
 		t.Add("backup error", render.OneLine(b.Error))
 	}

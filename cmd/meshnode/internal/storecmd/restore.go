@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/archive"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
@@ -165,6 +167,10 @@ func (f *restoreFlags) restore(ctx context.Context, a *cli.App, c rpc.Caller, b 
 	if report.Paused {
 		lines = append(lines, "all kinds are paused until 'meshnode resume --all'")
 	}
+	lines = append(lines, describeDecisions(report.Decisions)...)
+	if !a.JSON() {
+		defer fmt.Fprintln(a.Stderr, notRestored)
+	}
 	if report.Late > 0 {
 		lines = append(lines, fmt.Sprintf("its delays are late by %v, because the backup is older than --max-downtime", report.Late.Round(time.Second)))
 	}
@@ -173,4 +179,21 @@ func (f *restoreFlags) restore(ctx context.Context, a *cli.App, c rpc.Caller, b 
 	}
 	return cli.Failf(rpc.FailedPrecondition, "the restore is complete, but has replaced %s that calls wrote meanwhile",
 		render.Plural(report.Overwritten, "entity", "entities"))
+}
+
+const notRestored = `note: a backup has no drains, evictions, weights, rollouts, pause of balancing, rotated gossip key or running migration.
+Set those again if the nodes are new. Repeat any purge since the backup, and on new nodes any block or pause since then.`
+
+func describeDecisions(d *backup.Decisions) (lines []string) {
+	if d == nil {
+		return []string{"blocks and pauses were not restored, because the backup or the node is from a release before 0.5"}
+	}
+	if d.BlockedUsers > 0 {
+		lines = append(lines, render.Plural(d.BlockedUsers, "user stays", "users stay")+" blocked")
+	}
+	if len(d.PausedKinds) > 0 {
+		kinds := strings.ReplaceAll(render.OneLine(strings.Join(d.PausedKinds, ", ")), admin.AllKinds, "all kinds")
+		lines = append(lines, "still paused, as in the backup: "+kinds+" ('meshnode resume --all' ends that too)")
+	}
+	return lines
 }

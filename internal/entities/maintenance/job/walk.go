@@ -20,6 +20,8 @@ const (
 	// restart of an app.
 	retryInterval = 250 * time.Millisecond
 	retryTimeout  = 20 * time.Second
+	// maxGrowth limits how much a batch grows, because one small entity says little about the next ones.
+	maxGrowth = 4
 )
 
 // listing yields entities by key. An error ends it.
@@ -95,9 +97,14 @@ func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
 	var listed int64
 	var next string
 	pacer := pace.New(w.rate)
+	// A listing has no sizes, so each entity is taken to weigh as much as the previous batch's. The first one goes alone.
+	weight := pacer.Batch()
 	flush := func() (goOn bool, _ error) {
 		progress, err := r.visitAll(ctx, batch, w.request)
 		pacer.Rest(ctx, len(batch), progress.Busy)
+		if len(batch) > 0 {
+			weight = max(pace.Weight(progress.Bytes/len(batch)), weight/maxGrowth)
+		}
 		progress.Visited = listed
 		batch = nil
 		listed = 0
@@ -113,7 +120,7 @@ func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
 		if w.selects(e.Schema) {
 			batch = append(batch, e.Key)
 		}
-		if len(batch) >= pacer.Batch() || listed == entityrpc.PageSize {
+		if len(batch)*weight >= pacer.Batch() || listed == entityrpc.PageSize {
 			if goOn, err := flush(); !goOn {
 				return false, err
 			}
@@ -143,6 +150,7 @@ func (r *Runner) visitAll(ctx context.Context, keys []string, req entityrpc.Visi
 			return sum, refusal(last.Refusal)
 		default:
 			sum.Add(last.Progress)
+			sum.Bytes += last.Bytes
 			sum.Busy = sum.Busy || last.Busy
 		}
 	}

@@ -49,3 +49,31 @@ func TestBackfillMovesUnlessTheEntitiesAreAtFault(t *testing.T) {
 		})
 	}
 }
+
+type statesOfSize struct {
+	Kind
+	bytes int
+}
+
+func (k statesOfSize) Visit(context.Context, string, entityrpc.VisitRequest) (*entityrpc.Visited, error) {
+	return &entityrpc.Visited{Busy: true, Bytes: k.bytes}, nil
+}
+
+func TestBatchesBesideCallsAreLimitedInBytes(t *testing.T) {
+	for bytes, want := range map[int]int64{100: 32, 100 << 10: 8, 1 << 20: 1} {
+		r := Runner{cfg: Config{Kind: statesOfSize{bytes: bytes}}}
+		var largest int64
+		_, err := r.run(t.Context(), walk{
+			entities: paginate("", func(string) ([]entityrpc.Summary, error) { return make([]entityrpc.Summary, 90), nil }),
+			selects:  func(uint32) bool { return true },
+			request:  entityrpc.VisitRequest{Migrate: true},
+			report: func(batch entityrpc.Progress, _ string) bool {
+				largest = max(largest, batch.Visited)
+				return true
+			},
+		})
+		if largest != want || err != nil {
+			t.Errorf("states of %d bytes: batches of up to %d, want %d: %v", bytes, largest, want, err)
+		}
+	}
+}

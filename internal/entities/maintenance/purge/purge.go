@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// maxRounds limits how often the purge of a key starts over because further messages have arrived.
+	// maxRounds limits how often a purge starts over because further messages or entities have appeared.
 	maxRounds = 5
 	// maxSamples limits entityrpc.Purged.Keys.
 	maxSamples = 10
@@ -32,7 +32,8 @@ const (
 
 // Purge describes the purge of a key or a prefix.
 //
-// Invariant: it erases no message or reply of a key before its deletion has succeeded once.
+// Invariant: it erases no message or reply of a key before its deletion has succeeded once. It succeeds only after a
+// listing has found no entity.
 type Purge struct {
 	entityrpc.PurgeRequest
 	Kind, Key string
@@ -53,7 +54,7 @@ type Purge struct {
 // purges the others, and fails with FailedPrecondition.
 func (p *Purge) Run(ctx context.Context) (*entityrpc.Purged, error) {
 	p.refused = map[string]error{}
-	if err := p.purgeAll(ctx); err != nil {
+	if err := p.purgeUntilEmpty(ctx); err != nil {
 		return nil, err
 	}
 	if len(p.refused) > 0 {
@@ -61,6 +62,32 @@ func (p *Purge) Run(ctx context.Context) (*entityrpc.Purged, error) {
 		return nil, rpc.Errorf(rpc.FailedPrecondition, "purged all keys but %d, such as %.128q: %s", len(p.refused), key, rpc.AsError(p.refused[key]).Message)
 	}
 	return &p.counts, nil
+}
+
+// purgeUntilEmpty repeats the purge, because an entity that is purged late may send a message to one that was purged early.
+func (p *Purge) purgeUntilEmpty(ctx context.Context) (err error) {
+	var left []string
+	for range maxRounds {
+		if err := p.purgeAll(ctx); err != nil || p.DryRun {
+			return err
+		}
+		if left, err = p.listRemaining(ctx); err != nil || len(left) == 0 {
+			return err
+		}
+	}
+	return rpc.Errorf(rpc.FailedPrecondition, "keys keep returning, such as %.128q; stop the callers, timers and runs that write them", left)
+}
+
+// listRemaining returns some keys that exist, although they have not refused their deletion. One page is enough: if that
+// has only refused keys, the purge fails anyway.
+func (p *Purge) listRemaining(ctx context.Context) (keys []string, _ error) {
+	page, err := p.List(ctx, "")
+	for _, e := range page {
+		if p.refused[e.Key] == nil && len(keys) < maxSamples {
+			keys = append(keys, e.Key)
+		}
+	}
+	return keys, err
 }
 
 func (p *Purge) purgeAll(ctx context.Context) error {

@@ -3,34 +3,62 @@ package purge
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func TestRefusedKeyDoesNotStopAPrefix(t *testing.T) {
-	var page []entityrpc.Summary
-	for i := range entityrpc.PageSize - 1 {
-		page = append(page, entityrpc.Summary{Key: fmt.Sprint("acme/", i)})
+// run purges 100 keys. onDelete can refuse a deletion, or name a key that it recreates.
+func run(t *testing.T, onDelete func(key string) (recreated string, _ error)) (left []entityrpc.Summary, _ error) {
+	for i := range 100 {
+		left = append(left, entityrpc.Summary{Key: fmt.Sprint("acme/", i)})
 	}
-	var deleted atomic.Int64
+	var mu sync.Mutex
 	p := Purge{
 		PurgeRequest: entityrpc.PurgeRequest{Prefix: true},
-		List:         func(context.Context, string) ([]entityrpc.Summary, error) { return page, nil },
+		List:         func(context.Context, string) ([]entityrpc.Summary, error) { return slices.Clone(left), nil },
 		TakeBusy:     func() bool { return false },
 		Delete: func(_ context.Context, key string) error {
-			if key == "acme/0" {
-				return rpc.Errorf(rpc.FailedPrecondition, "its parent waits")
+			mu.Lock()
+			defer mu.Unlock()
+			recreated, err := onDelete(key)
+			left = slices.DeleteFunc(left, func(e entityrpc.Summary) bool { return err == nil && e.Key == key })
+			if recreated != "" {
+				left = append(left, entityrpc.Summary{Key: recreated})
 			}
-			deleted.Add(1)
-			return nil
+			return err
 		},
 	}
 	_, err := p.Run(t.Context())
-	if int(deleted.Load()) != len(page)-1 || !strings.Contains(fmt.Sprint(err), `but 1, such as "acme/0": its parent waits`) {
-		t.Errorf("deleted %d of %d: %v", deleted.Load(), len(page), err)
+	return left, err
+}
+
+func TestRefusedKeyDoesNotStopAPrefix(t *testing.T) {
+	left, err := run(t, func(key string) (string, error) {
+		if key == "acme/0" {
+			return "", rpc.Errorf(rpc.FailedPrecondition, "its parent waits")
+		}
+		return "", nil
+	})
+	if len(left) != 1 || !strings.Contains(fmt.Sprint(err), `but 1, such as "acme/0": its parent waits`) {
+		t.Errorf("%v are left: %v", left, err)
+	}
+}
+
+func TestKeyThatReturnsIsPurgedAgain(t *testing.T) {
+	left, err := run(t, func(key string) (string, error) { return map[string]string{"acme/99": "acme/0"}[key], nil })
+	if len(left) != 0 || err != nil {
+		t.Errorf("%v are left: %v", left, err)
+	}
+}
+
+func TestKeyThatKeepsReturningIsNamed(t *testing.T) {
+	_, err := run(t, func(key string) (string, error) { return map[string]string{"acme/7": key}[key], nil })
+	if rpc.CodeOf(err) != rpc.FailedPrecondition || !strings.Contains(err.Error(), `["acme/7"]`) {
+		t.Error(err)
 	}
 }

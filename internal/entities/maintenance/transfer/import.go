@@ -108,15 +108,16 @@ func Import(ctx context.Context, c rpc.Caller, file io.ReadSeeker, o Options) (*
 	ctx, s.stop = context.WithCancelCause(ctx)
 	defer s.stop(nil)
 	pacer := pace.New(o.Rate)
-	batch := 0
+	var batch, weight int
 	_, err = read(file, &o.Kind, o.Prefix, func(p *part) error {
 		s.submit(ctx, p)
 		if p.Last {
 			batch++
 		}
-		if batch >= pacer.Batch() {
+		if weight += pace.Weight(p.size); weight >= pacer.Batch() {
 			pacer.Rest(ctx, batch, o.Rate == 0 && s.takeBusy(ctx))
 			batch = 0
+			weight = 0
 		}
 		return ctx.Err()
 	})
