@@ -29,8 +29,8 @@ func TestHelp(t *testing.T) {
 		}
 		path := strings.Fields(cmd.CommandPath())[1:]
 		names = append(names, strings.Join(path, " "))
-		text := meshnode.MustRun(t, append(path, "--help")...)
-		if text != meshnode.MustRun(t, append([]string{"help"}, path...)...) {
+		text := meshnode.MustRun(t, append([]string{"help"}, path...)...)
+		if cmd.CommandPath() != "meshnode run" && text != meshnode.MustRun(t, append(path, "--help")...) {
 			t.Errorf("help %s and %s --help differ", path, path)
 		}
 		for _, want := range []string{"Usage:\n  " + cmd.CommandPath(), "Examples:\n  "} {
@@ -118,7 +118,7 @@ func TestCompletion(t *testing.T) {
 
 // The help of run has at most two screens of text before the flags, which are grouped.
 func TestRunHelpLayout(t *testing.T) {
-	intro, flags, _ := strings.Cut(meshnode.MustRun(t, "run", "--help"), "\nFlags")
+	intro, flags, _ := strings.Cut(meshnode.MustRun(t, "help", "run"), "\nFlags")
 	if lines := strings.Count(intro, "\n"); lines > 48 {
 		t.Errorf("%d lines before the flags; want at most 48", lines)
 	}
@@ -132,12 +132,31 @@ func TestRunHelpLayout(t *testing.T) {
 	for _, match := range regexp.MustCompile(`(?m)^  (?:-\w,|   ) --(\S+)`).FindAllStringSubmatch(first, -1) {
 		names = append(names, match[1])
 	}
-	if got := strings.Join(names, " "); got != "config name cluster bind join data-dir store gossip-key tls-cert tls-key tls-ca http http-token" {
+	if got := strings.Join(names, " "); got != "name bind join http cluster data-dir config" {
 		t.Errorf("the help leads with the flags %s", got)
 	}
-	for _, want := range []string{"\nEssential:\n      --config ", "\nSecurity:\n      --policy ", "\nProxy:\n      --proxy "} {
+	for _, want := range []string{"\nCommon flags:\n  -n, --name ", "\nSecurity:\n      --gossip-key ", "\nProxy:\n      --proxy "} {
 		if !strings.Contains(flags, want) {
 			t.Errorf("no %q in\n%s", want, flags)
 		}
+	}
+}
+
+func TestShortHelpOfRunFitsOneScreen(t *testing.T) {
+	text := meshnode.MustRun(t, "run", "--help")
+	if strings.Count(text, "\n") > 35 || !strings.Contains(text, "meshnode help run") {
+		t.Error(text)
+	}
+}
+
+func TestAliasesHaveNoVariables(t *testing.T) {
+	t.Setenv("MESHNODE_SEED", "7")
+	t.Setenv("MESHNODE_VERSION", "true")
+	if meshnode.MustRun(t, "--version") != meshnode.MustRun(t, "version") {
+		t.Error("--version differs from version")
+	}
+	meshnode.MustRun(t, "config", "show")
+	if text := meshnode.MustRun(t, "config", "show", "--seed", "10.0.0.1:7101", "--join", "10.0.0.2:7101"); strings.Count(text, "10.0.0.") != 2 {
+		t.Error(text)
 	}
 }

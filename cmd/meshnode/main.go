@@ -48,8 +48,10 @@ func main() {
 func newRoot(a *cli.App) *cobra.Command {
 	root := cli.NewRoot(a,
 		cli.Group{Title: "Run nodes:", Commands: slices.Concat(initcmd.Commands(a), runcmd.Commands(a), devcmd.Commands(a), simcmd.Commands(a))},
-		cli.Group{Title: "Inspect and call running nodes:", Commands: slices.Concat(inspectcmd.Commands(a), callcmd.Commands(a), entitycmd.Commands(a), workflowcmd.Commands(a), queuecmd.Commands(a), storecmd.Commands(a))},
+		cli.Group{Title: "Inspect and call running nodes:", Commands: slices.Concat(inspectcmd.Commands(a), callcmd.Commands(a))},
 		cli.Group{Title: "Maintain a cluster:", Commands: slices.Concat(doctorcmd.Commands(a), admincmd.Commands(a))},
+		cli.Group{Title: "Entities, workflows and their store (optional):", Commands: slices.Concat(
+			entitycmd.Commands(a), workflowcmd.Commands(a), queuecmd.Commands(a), storecmd.Commands(a), admincmd.EntityCommands(a))},
 		cli.Group{Title: "Other:", Commands: certcmd.Commands(a)},
 	)
 	root.Long = rootLong

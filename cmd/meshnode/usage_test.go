@@ -26,6 +26,8 @@ func TestUsageErrors(t *testing.T) {
 		want string // expected in the line
 		help string // the command to whose help the line refers
 	}{
+		{"serve", `unknown command "serve" (did you mean "run"?)`, ""},
+		{"start", `unknown command "start" (did you mean "run"?)`, ""},
 		{"rum", `unknown command "rum" (did you mean "run"?)`, ""},
 		{"-o json nothing", `unknown command "nothing"`, ""},
 		{"--no-such-flag", "unknown flag: --no-such-flag", ""},

@@ -28,6 +28,7 @@ func TestVersionsMatchChangelog(t *testing.T) {
 		"docs/tutorials/workflow.md":               tarball,
 		"sdk/python/meshnode/_harness/binary.py":   `\nVERSION = "(.*?)"`,
 		"README.md":                                `This is version (\S+)\.`,
+		templates + "mesh/go.mod.tmpl":             `meshnode v(.*)`,
 		templates + "go/go.mod.tmpl":               `meshnode v(.*)`,
 	} {
 		matches := regexp.MustCompile(pattern).FindAllStringSubmatch(repositoryFile(t, file), -1)

@@ -53,6 +53,9 @@ func (c *Controller) Join(ctx context.Context) error {
 	if last := c.JoinError(); last != nil {
 		return fmt.Errorf("membership: join: %w; last round: %w", ctx.Err(), last)
 	}
+	if len(c.join.seeds) > 0 {
+		return fmt.Errorf("membership: join: %w; no answer yet from the seeds %v", ctx.Err(), c.join.seeds)
+	}
 	return fmt.Errorf("membership: join: %w", ctx.Err())
 }
 

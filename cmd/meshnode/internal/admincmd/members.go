@@ -16,7 +16,12 @@ import (
 )
 
 func Commands(a *cli.App) []*cobra.Command {
-	return []*cobra.Command{newDrain(a), newUncordon(a), newWeight(a), newEvict(a), newUpgrade(a), newRollout(a), newRebalance(a), newKeys(a), newPolicy(a), newUser(a), newPause(a), newResume(a)}
+	return []*cobra.Command{newDrain(a), newUncordon(a), newWeight(a), newEvict(a), newUpgrade(a), newRollout(a), newRebalance(a), newKeys(a), newPolicy(a)}
+}
+
+// EntityCommands returns the commands that concern only entities.
+func EntityCommands(a *cli.App) []*cobra.Command {
+	return []*cobra.Command{newUser(a), newPause(a), newResume(a)}
 }
 
 // memberCommand adds the action and common flags to a command whose first argument names a member.

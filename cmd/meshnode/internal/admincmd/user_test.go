@@ -61,7 +61,7 @@ func TestOperatorFindsBlocksAndPurgesOneUser(t *testing.T) {
 		{"purge alice", "has 2 messages and 1 ended run"},
 		{"unblock mallory", "mallory is unblocked"},
 	} {
-		got := clitest.With(Commands).MustRun(t, strings.Fields("user "+c.command+" --addr "+n.Addr().String())...)
+		got := clitest.With(EntityCommands).MustRun(t, strings.Fields("user "+c.command+" --addr "+n.Addr().String())...)
 		if !regexp.MustCompile(c.want).MatchString(got) {
 			t.Errorf("user %s printed %q; want %s", c.command, got, c.want)
 		}

@@ -41,7 +41,11 @@ type App struct {
 // Execute runs the subcommand of root that args select, prints any error, and returns the exit
 // status.
 func (a *App) Execute(ctx context.Context, root *cobra.Command, args []string) int {
-	root.SetArgs(append([]string{}, args...)) // cobra would replace nil with os.Args
+	args = append([]string{}, args...) // cobra would replace nil with os.Args
+	if len(args) > 0 && args[0] == "--version" {
+		args[0] = "version"
+	}
+	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
 	return a.report(cmd, err)
 }

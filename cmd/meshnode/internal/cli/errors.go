@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -132,7 +133,13 @@ func (f *Failure) toJSON() ErrorJSON {
 }
 
 func unknownCommand(parent *cobra.Command, name string) error {
-	if near := parent.SuggestionsFor(name); len(near) > 0 {
+	near := parent.SuggestionsFor(name)
+	for _, cmd := range parent.Commands() {
+		if slices.Contains(cmd.SuggestFor, name) { // A synonym beats a similar spelling.
+			near = []string{cmd.Name()}
+		}
+	}
+	if len(near) > 0 {
 		return fmt.Errorf("unknown command %q (did you mean %q?)", name, near[0])
 	}
 	return fmt.Errorf("unknown command %q", name)

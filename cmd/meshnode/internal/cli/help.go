@@ -22,13 +22,29 @@ func newHelp(a *App) *cobra.Command {
 				return fmt.Errorf("unknown command %q", strings.Join(args, " "))
 			}
 			about.InitDefaultHelpFlag()
-			a.help(about, nil)
+			a.fullHelp(about)
 			return nil
 		},
 	}
 }
 
+// summary annotates a command with the text of its short help.
+const summary = "meshnode_summary"
+
+// ShortenHelp makes --help print only text and the LeadFlags, which cmd must have. The command help prints the rest.
+func ShortenHelp(cmd *cobra.Command, text string) { cmd.Annotations[summary] = text }
+
 func (a *App) help(cmd *cobra.Command, _ []string) {
+	text, isShortened := cmd.Annotations[summary]
+	if !isShortened {
+		a.fullHelp(cmd)
+		return
+	}
+	fmt.Fprintf(a.Stdout, "%s\n%s\nRun 'meshnode help %s' for all flags, including those for TLS and for apps.\n",
+		text, flagHelp(leadingFlags(cmd), a.HelpWidth()), cmd.Name())
+}
+
+func (a *App) fullHelp(cmd *cobra.Command) {
 	var b strings.Builder
 	b.WriteString(cmp.Or(strings.TrimSpace(cmd.Long), cmd.Short))
 	b.WriteString("\n\nUsage:\n")
@@ -92,11 +108,16 @@ func LeadFlags(cmd *cobra.Command, title string, names ...string) {
 	cmd.Annotations[leading] = strings.Join(names, " ")
 }
 
-func helpOrder(cmd *cobra.Command) *pflag.FlagSet {
+func leadingFlags(cmd *cobra.Command) *pflag.FlagSet {
 	ordered := &pflag.FlagSet{}
 	for name := range strings.FieldsSeq(cmd.Annotations[leading]) {
 		ordered.AddFlag(cmd.Flags().Lookup(name))
 	}
+	return ordered
+}
+
+func helpOrder(cmd *cobra.Command) *pflag.FlagSet {
+	ordered := leadingFlags(cmd)
 	ordered.AddFlagSet(cmd.LocalFlags()) // skips those that it has
 	return ordered
 }

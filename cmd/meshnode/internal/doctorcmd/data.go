@@ -1,6 +1,8 @@
 package doctorcmd
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,7 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 )
 
-const repairFirst = "repair the members and the store first"
+const repairFirst = "repair the failures above first"
 
 func (f *facts) isStoreDown() bool {
 	return f.store.err != nil || f.store.reply != nil && f.store.reply.Problem != "" && f.store.reply.Cause != admin.DiskFull
@@ -24,8 +26,6 @@ func (f *facts) checkStore(c *check) {
 	switch {
 	case f.store.err != nil:
 		c.add(unknown, "cannot read the store's status: "+f.store.err.Error(), storeFix(""))
-		return
-	case s == nil:
 		return
 	case s.Cause == admin.NotInitialized:
 		c.add(failed, s.Problem, storeFix(s.Cause))
@@ -91,9 +91,6 @@ func (f *facts) checkBackups(c *check) {
 		c.add(unknown, "the store, which records the backups, is unavailable", repairFirst)
 		return
 	}
-	if f.store.reply == nil {
-		return
-	}
 	isScheduled := slices.ContainsFunc(f.members, func(m *member) bool { return m.info != nil && m.info.Shared["backup-to"] != "" })
 	switch b := f.store.reply.Backups; {
 	case b == nil && isScheduled:
@@ -127,7 +124,7 @@ func backupFix(b *admin.BackupStatus) string {
 
 func (f *facts) checkRollouts(c *check) {
 	if f.placement.reply == nil {
-		c.add(unknown, fmt.Sprint("cannot read the rollouts: ", f.placement.err), repairFirst)
+		c.add(unknown, fmt.Sprint("cannot read the rollouts: ", cmp.Or(f.placement.err, errors.New("no member answers"))), repairFirst)
 		return
 	}
 	rollouts := f.placement.reply.Rollouts

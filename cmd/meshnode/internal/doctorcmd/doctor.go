@@ -110,12 +110,16 @@ func diagnose(f *facts) *report {
 	run("members", f.checkMembers)
 	run("mesh", f.checkMesh)
 	run("listeners", f.checkListeners)
-	run("store", f.checkStore)
-	run("backups", f.checkBackups)
+	if f.hasStore() {
+		run("store", f.checkStore)
+		run("backups", f.checkBackups)
+	}
 	run("certificates", f.checkCertificates)
 	run("rollouts", f.checkRollouts)
 	run("pauses", f.checkPauses)
-	run("migrations", f.checkMigrations)
+	if f.hasStore() || len(f.kinds) > 0 {
+		run("migrations", f.checkMigrations)
+	}
 	run("settings", f.checkSettings)
 	return r
 }

@@ -2,6 +2,7 @@ package doctorcmd
 
 import (
 	"errors"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -115,5 +116,14 @@ func TestEmbeddedNodeWithoutAStorePasses(t *testing.T) {
 	addr := clitest.StartCluster(t, 1)[0].Addr().String()
 	if out := clitest.With(Commands).MustRun(t, "doctor", "--addr", addr); !strings.Contains(out, "embedded nodes do not report") {
 		t.Error(out)
+	}
+}
+
+func TestMeshWithoutAStoreNeverMentionsOne(t *testing.T) {
+	nodes := clitest.StartCluster(t, 3)
+	nodes[2].Close()
+	r := clitest.With(Commands).Run(t, "", "doctor", "--addr", nodes[0].Addr().String())
+	if !strings.Contains(r.Stdout, "meshnode evict n3") || regexp.MustCompile("store|database|backup|entit").MatchString(r.Stdout) {
+		t.Error(r.Stdout)
 	}
 }

@@ -119,17 +119,21 @@ func (m *member) ask(ctx context.Context, c rpc.Caller, hasTLS bool, opts ...rpc
 	return err
 }
 
-// askAny returns the answer of the first member that serves a method. It is empty only if all have said that they do not.
-func askAny[T any](ctx context.Context, c rpc.Caller, members []*member, method rpc.Method[struct{}, T], timeout rpc.CallOption) (a answer[T]) {
+// askAny returns the answer of the first member that serves a method. It is empty if no member that answers does so. A silent
+// member fails the check of the members.
+func askAny[T any](ctx context.Context, c rpc.Caller, members []*member, method rpc.Method[struct{}, T], timeout rpc.CallOption) answer[T] {
 	for _, m := range members {
 		if m.ping == nil {
-			a.err = fmt.Errorf("%s does not answer", m.Name)
-		} else if reply, err := method.Call(ctx, c, nil, rpc.Peer(m.Name), timeout); !errors.Is(err, rpc.Unimplemented) {
+			continue
+		}
+		if reply, err := method.Call(ctx, c, nil, rpc.Peer(m.Name), timeout); !errors.Is(err, rpc.Unimplemented) {
 			return answer[T]{reply, err}
 		}
 	}
-	return a
+	return answer[T]{}
 }
+
+func (f *facts) hasStore() bool { return f.store.reply != nil || f.store.err != nil }
 
 // countKinds counts the outstanding entities anew, because the nodes' own counts may precede a deploy. Those remain
 // as the fallback for a kind that is too large to count within the timeout.

@@ -35,7 +35,7 @@ func (f *facts) checkMembers(c *check) {
 		case !m.ping.Ready:
 			c.add(failed, m.Name+" is not ready: "+m.ping.Why, "wait if it is starting or stopping; otherwise see docs/how-to/fix-mistakes.md")
 		case m.ping.Problem != "":
-			c.add(failed, m.Name+" is not ready: "+m.ping.Problem, "repair the store if that has failed too; otherwise see the node's log")
+			c.add(failed, m.Name+" is not ready: "+m.ping.Problem, "repair any other failure first, and then see the node's log")
 		case m.ping.App != nil && !m.ping.App.Healthy:
 			c.add(failed, "the app on "+m.Name+" is unhealthy: "+m.ping.App.Reason, "see the app's output in the node's log")
 		case m.Reach != "" && m.Reach != adminrpc.ReachOK:

@@ -126,7 +126,7 @@ func listKinds(ctx context.Context, a *cli.App, c rpc.Caller) error {
 		return err
 	}
 	if len(kinds) == 0 {
-		return a.Print(kinds, "no node hosts entities; see 'meshnode run --help' for --entity")
+		return a.Print(kinds, "no node hosts entities; see 'meshnode help run' for --entity")
 	}
 	t := render.NewTable("KIND", "STATE", "HANDLERS", ">ACTIVE", "METHODS")
 	for _, k := range kinds {

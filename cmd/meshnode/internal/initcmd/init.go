@@ -28,17 +28,20 @@ func Commands(a *cli.App) []*cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init [DIR]",
 		Short: "Create a project",
-		Long: `Writes a small project into DIR, by default the current directory: an entity, a test,
-a Dockerfile, and a meshnode.yaml with which 'meshnode dev' runs and watches it. It keeps
-every file that exists, installs nothing, and prints the commands to run next.
+		Long: `Writes a small project into DIR, by default the current directory. It keeps every file that
+exists, installs nothing, and prints the commands to run next.
 
-The template react is typescript with a page, sign-in and a policy.`,
-		Example: `  meshnode init --template typescript
+The template mesh is a keyed Go service with a handoff, and a test under random faults.
+
+The others have an entity, a test, a Dockerfile, and a meshnode.yaml with which 'meshnode dev'
+runs and watches it. react is typescript with a page, sign-in and a policy.`,
+		Example: `  meshnode init visits --template mesh
+  meshnode init --template typescript
   meshnode init counter --template python`,
 		Args: cli.ArgCount(0, 1, "want at most one directory"),
 		RunE: cli.Action(func(_ context.Context, _ *cobra.Command, args []string) error {
 			if template == "" {
-				return cli.Usagef("choose a language with --template typescript, react, python or go")
+				return cli.Usagef("choose --template mesh for a keyed Go service, or for an entity typescript, react, python or go")
 			}
 			p := &project{Dir: filepath.Clean(filepath.Join(args...))}
 			if err := p.write(template); err != nil {
@@ -48,7 +51,7 @@ The template react is typescript with a page, sign-in and a policy.`,
 			return a.Print(p, p.lines()...)
 		}),
 	}
-	cli.ChoiceFlag(cmd, &template, "template", "t", "", "the project's `language`: typescript, react, python or go", "typescript", "react", "python", "go")
+	cli.ChoiceFlag(cmd, &template, "template", "t", "", "the project's `template`: mesh, typescript, react, python or go", "mesh", "typescript", "react", "python", "go")
 	a.OutputFlag(cmd)
 	return []*cobra.Command{cmd}
 }
@@ -122,8 +125,12 @@ func (p *project) nextCommands(template string) (next []string) {
 	if p.Dir != "." {
 		next = append(next, "cd "+render.ShellQuote(p.Dir))
 	}
-	if template == "go" {
-		return append(next, "go mod edit -replace github.com/meshnode/meshnode=PATH_OF_YOUR_CLONE", "go mod tidy", "go mod vendor", "go test", "meshnode dev")
+	const useClone = "go mod edit -replace github.com/meshnode/meshnode=PATH_OF_YOUR_CLONE"
+	switch template {
+	case "mesh":
+		return append(next, useClone, "go mod tidy", "go test", "go run .")
+	case "go":
+		return append(next, useClone, "go mod tidy", "go mod vendor", "go test", "meshnode dev")
 	}
 	if !p.has("vendor") {
 		next = append(next, "# first install meshnode into this directory, as docs/how-to/install.md shows")
@@ -147,7 +154,7 @@ func (p *project) lines() (lines []string) {
 		lines = append(lines, "created  "+name)
 	}
 	for _, name := range p.Kept {
-		if strings.HasSuffix(name, "ignore") {
+		if strings.HasSuffix(name, "ignore") && p.has("meshnode.yaml") {
 			name += " (it should list .meshnode, which holds dev's state)"
 		}
 		lines = append(lines, "kept     "+name)

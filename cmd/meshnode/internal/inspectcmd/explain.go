@@ -28,7 +28,7 @@ place in the table. Members that differ are shown in groups, largest first. Usua
 the smaller group has not yet received the latest change.
 
 Each service has its own routing table. If your members serve different services,
-or balancing or a rollout has moved keys, select one with --service.
+or balancing or a rollout has moved keys, each table gets a section. --service selects one.
 
 In a large cluster only some members are listed, starting with those that have a NOTE.
 --all and -o json list all of them.
@@ -66,6 +66,9 @@ type explanation struct {
 	Agree  bool         `json:"agree"`
 	Groups []viewGroup  `json:"groups"` // largest group first
 	Silent []silentNode `json:"silent"` // members that did not answer
+	// ByService has an explanation for each table, unless all services have the cluster-wide one. Only those have Services.
+	ByService []*explanation `json:"by_service,omitempty"`
+	Services  serviceGroup   `json:"services,omitempty"`
 }
 
 // viewGroup is a set of members that report the same table fingerprint and membership digest.
@@ -84,19 +87,54 @@ type silentNode struct {
 }
 
 func runExplain(ctx context.Context, a *cli.App, c rpc.Caller, key string, timeout time.Duration, all bool, service string) error {
-	answers, err := broadcast(ctx, c, adminrpc.Explain.Name(), &adminrpc.ExplainRequest{Key: key, Service: service}, timeout)
+	x, err := explain(ctx, c, key, service, timeout)
 	if err != nil {
 		return err
 	}
+	if service == "" {
+		if x.ByService, err = explainServices(ctx, c, key, timeout); err != nil {
+			return err
+		}
+	}
+	var lines []string
+	if !x.Agree || x.ByService == nil {
+		lines = append(x.lines(all), "")
+	}
+	problem := x.disagreement()
+	for _, one := range x.ByService {
+		lines = slices.Concat(lines, []string{"service " + one.Services.String() + ":"}, one.lines(all), []string{""})
+		if x.Agree && !one.Agree {
+			x.Agree = false
+			problem = one.disagreement()
+		}
+	}
+	if err := a.Print(x, lines[:len(lines)-1]...); err != nil || x.Agree {
+		return err
+	}
+	return cli.Failf(rpc.FailedPrecondition, "no agreement on key %s: %s", render.Printable(key), problem)
+}
+
+func explain(ctx context.Context, c rpc.Caller, key, service string, timeout time.Duration) (*explanation, error) {
+	answers, err := broadcast(ctx, c, adminrpc.Explain.Name(), &adminrpc.ExplainRequest{Key: key, Service: service}, timeout)
+	if err != nil {
+		return nil, err
+	}
 	if !slices.ContainsFunc(answers, func(a forward.Answer) bool { return a.Code != rpc.NotFound }) {
-		return answers[0].Err() // no member knows the service
+		return nil, answers[0].Err() // no member knows the service
 	}
-	x := explainAnswers(key, answers)
-	err = a.Print(x, x.lines(all)...)
-	if err == nil && !x.Agree {
-		err = cli.Failf(rpc.FailedPrecondition, "no agreement on key %s: %s", render.Printable(key), x.disagreement())
+	return explainAnswers(key, answers), nil
+}
+
+func explainServices(ctx context.Context, c rpc.Caller, key string, timeout time.Duration) (all []*explanation, _ error) {
+	for _, group := range groupServices(ctx, c) {
+		x, err := explain(ctx, c, key, group[0], timeout)
+		if err != nil {
+			return nil, err
+		}
+		x.Services = group
+		all = append(all, x)
 	}
-	return err
+	return all, nil
 }
 
 func (x *explanation) disagreement() string {

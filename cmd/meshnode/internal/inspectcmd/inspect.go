@@ -22,7 +22,7 @@ func Commands(a *cli.App) []*cobra.Command {
 
 // serviceFlag adds --service, which selects the routing table to query.
 func serviceFlag(cmd *cobra.Command, to *string) {
-	cmd.Flags().StringVar(to, "service", "", "use the routing table of this `service`, such as cart, instead of the cluster-wide table")
+	cmd.Flags().StringVar(to, "service", "", "show only the routing table of this `service`, such as cart")
 }
 
 // broadcast calls an idempotent method on every member, through the node that c is connected to.

@@ -29,9 +29,10 @@ func newLeave(a *cli.App) *cobra.Command {
 	var wait bool
 	var timeout time.Duration
 	cmd := &cobra.Command{
-		Use:   "leave",
-		Short: "Shut a node down gracefully",
-		Long:  leaveLong,
+		Use:        "leave",
+		SuggestFor: []string{"stop", "shutdown"},
+		Short:      "Shut a node down gracefully",
+		Long:       leaveLong,
 		Example: `  meshnode leave --addr 127.0.0.1:7103
   meshnode leave --addr 127.0.0.1:7103 --wait --timeout 1m`,
 		Args: cli.NoArgs,

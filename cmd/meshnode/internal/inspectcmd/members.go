@@ -30,6 +30,7 @@ SERVING   the member's own status: joining, serving, draining, standby (temporar
           "40% loss" (loss_percent) means that the member's own network loses that share of
           its probes, so it leaves its keys to other servers where it can.
 SHARE     the member's fraction of the key space in the queried node's routing table.
+          If services have other shares, a second table lists those.
 AGE       the member's uptime by its own clock, or - if it is dead or has left.
 VERSION   the member's version of meshnode, and APP its --app-version.
 REACH     the result of a probe from the queried node: ok, "tcp only" (UDP is blocked,
@@ -46,9 +47,10 @@ IDENTITY     with TLS, whether the queried node has verified the member's identi
 func newMembers(a *cli.App) *cobra.Command {
 	var wide bool
 	cmd := &cobra.Command{
-		Use:   "members",
-		Short: "List the cluster's members",
-		Long:  membersLong,
+		Use:        "members",
+		SuggestFor: []string{"status", "nodes", "peers"},
+		Short:      "List the cluster's members",
+		Long:       membersLong,
 		Example: `  meshnode members
   meshnode members --wide
   meshnode members --addr 10.0.0.7:7101 -o json | jq -r '.[] | select(.state == "alive") | .name'`,
@@ -58,7 +60,10 @@ func newMembers(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Print(reply.Members, membersTable(reply.Members, wide).Lines()...)
+			if a.JSON() {
+				return a.PrintJSON(reply.Members)
+			}
+			return a.PrintLines(append(membersTable(reply.Members, wide).Lines(), serviceShareLines(ctx, c)...)...)
 		}),
 	}
 	a.AnyAddrFlag(cmd)

@@ -56,7 +56,11 @@ func runMethods(ctx context.Context, a *cli.App, c rpc.Caller, builtin bool) err
 		list = append(list, methodJSON{name, by[name]})
 		t.Add(name, render.Thousands(len(by[name])), render.Join(by[name], render.MaxNames))
 	}
-	err = a.Print(list, t.Lines()...)
+	lines := t.Lines()
+	if len(list) == 0 {
+		lines = []string{"The members serve only built-in methods, which --all lists. To try one:", "  meshnode call mesh.Ping --key alice"}
+	}
+	err = a.Print(list, lines...)
 	if err == nil && len(silent) > 0 {
 		return cli.Failf(rpc.Unavailable, "%s did not answer", render.Join(silent, render.MaxNames))
 	}

@@ -2,8 +2,8 @@ package inspectcmd
 
 import (
 	"context"
+	"fmt"
 	"math"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,7 +18,10 @@ const ownerLong = `Shows the owners of keys according to the queried node's rout
 
 Calls for a key go to its first owner. The others are fallback owners, in failover
 order, and are in different zones where possible. Nodes with the same table fingerprint
-agree on every owner.`
+agree on every owner.
+
+Each service divides its keys among the members that serve it. If that gives services
+different owners, a key has a row for each.`
 
 func newOwner(a *cli.App) *cobra.Command {
 	var owners int
@@ -42,26 +45,53 @@ func newOwner(a *cli.App) *cobra.Command {
 	return cmd
 }
 
+// ownerRow has the owners of one key in one table. Services is empty unless the services have different tables.
+type ownerRow struct {
+	adminrpc.KeyOwner
+	Services serviceGroup `json:"services,omitempty"`
+}
+
 func runOwner(ctx context.Context, a *cli.App, c rpc.Caller, keys []string, owners int, service string) error {
-	reply, err := adminrpc.Owner.Call(ctx, c, &adminrpc.OwnerRequest{Keys: keys, N: owners, Service: service})
-	if err != nil {
-		return err
+	var groups []serviceGroup
+	if service == "" {
+		groups = groupServices(ctx, c)
 	}
-	if a.JSON() {
-		for i := range reply.Owners { // print [] instead of null for no owners
-			reply.Owners[i].Owners = append([]string{}, reply.Owners[i].Owners...)
+	showsServices := groups != nil
+	if !showsServices {
+		groups = []serviceGroup{{service}}
+	}
+	var rows []ownerRow
+	for _, group := range groups {
+		reply, err := adminrpc.Owner.Call(ctx, c, &adminrpc.OwnerRequest{Keys: keys, N: owners, Service: group[0]})
+		if err != nil {
+			return err
 		}
-		return a.PrintJSON(reply.Owners)
+		for _, o := range reply.Owners {
+			row := ownerRow{KeyOwner: o}
+			row.Owners = append([]string{}, o.Owners...) // print [] instead of null for no owners
+			if showsServices {
+				row.Services = group
+			}
+			rows = append(rows, row)
+		}
 	}
-	t := render.NewTable("KEY", ">PARTITION", "OWNER", "THEN", "TABLE")
-	for _, o := range reply.Owners {
-		first := ""
-		then := ""
+	return a.Print(rows, ownerLines(rows, showsServices)...)
+}
+
+func ownerLines(rows []ownerRow, showsServices bool) []string {
+	columns := []string{"KEY", ">PARTITION", "OWNER", "THEN", "TABLE"}
+	if showsServices {
+		columns = append(columns, "SERVICE")
+	}
+	t := render.NewTable(columns...)
+	for _, o := range rows {
+		var first, then string
 		if len(o.Owners) > 0 {
 			first = o.Owners[0]
 			then = strings.Join(o.Owners[1:], ", ")
 		}
-		t.Add(render.Printable(o.Key), strconv.FormatUint(uint64(o.Partition), 10), render.Dash(first), render.Dash(then), o.Fingerprint)
+		cells := []string{render.Printable(o.Key), fmt.Sprint(o.Partition), render.Dash(first), render.Dash(then), o.Fingerprint, o.Services.String()}
+		t.Add(cells[:len(columns)]...)
 	}
-	return a.PrintLines(t.Lines()...)
+	return t.Lines()
 }

@@ -44,7 +44,11 @@ func newRing(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Print(reply, ringLines(reply, all, time.Now())...)
+			lines := ringLines(reply, all, time.Now())
+			if service == "" && !a.JSON() {
+				lines = append(lines, serviceShareLines(ctx, c)...)
+			}
+			return a.Print(reply, lines...)
 		}),
 	}
 	a.AnyAddrFlag(cmd)

@@ -99,8 +99,7 @@ func (f *runFlags) add(cmd *cobra.Command) {
 
 	f.log.AddTo(cmd)
 	cli.GroupFlags(cmd, "Logs")
-	cli.LeadFlags(cmd, "Essential", "config", "name", "cluster", "bind", "join", "data-dir", "store",
-		"gossip-key", "tls-cert", "tls-key", "tls-ca", "http", "http-token")
+	cli.LeadFlags(cmd, "Common flags", "name", "bind", "join", "http", "cluster", "data-dir", "config")
 	hideDevFlags(flags)
 	cmd.SetFlagErrorFunc(ExplainRemoved)
 }
@@ -109,18 +108,21 @@ func (f *runFlags) addCluster(cmd *cobra.Command) {
 	c, flags := &f.node, cmd.Flags()
 	flags.StringVarP(&c.Cluster, "cluster", "c", node.DefaultCluster, "cluster `name`; nodes of other clusters are rejected")
 	flags.VarP(&cli.List{Items: &c.Seeds, Check: checkSeed, Commas: true}, "join", "j",
-		"seed `host:port` to join through; a hostname stands for all its addresses; repeatable or comma-separated")
+		"seed `host:port` to join through; a hostname stands for all its addresses; repeatable or comma-separated; also --seed")
 	flags.BoolVar(&c.Join.Bootstrap, "bootstrap", false, "start a new cluster immediately if no seed responds; use it only for the first start of the first node")
 	cli.Flag(cmd, &c.Join.MinMembers, "bootstrap-expect", "e", "1", "in a new cluster, become ready only after seeing `n` members, including this node", cli.ParseCount(1, 1<<16))
-	flags.SetNormalizeFunc(expectAlias)
+	flags.SetNormalizeFunc(resolveAlias)
 	profileFlag(cmd, &c.Profile)
 	cli.Flag(cmd, &f.damping, "damping", "", "5m",
 		"withhold keys from a flapping node for up to this `duration` after it rejoins; 0 disables damping", cli.ParseDuration)
 }
 
-func expectAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-	if name == "expect" {
+func resolveAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+	switch name {
+	case "expect":
 		name = "bootstrap-expect"
+	case "seed":
+		name = "join"
 	}
 	return pflag.NormalizedName(name)
 }

@@ -5,6 +5,7 @@ package runcmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 
@@ -20,6 +21,18 @@ import (
 	"github.com/meshnode/meshnode/prom"
 	"github.com/meshnode/meshnode/transport"
 )
+
+const runSummary = `Runs a node until it receives a signal or 'meshnode leave'. Give every node the same seeds.
+Several nodes on one host each need their own --name and --bind. A command after -- is your
+app, which the node runs and restarts.
+
+Usage:
+  meshnode run [-- COMMAND...] [flags]
+
+Examples:
+  meshnode run --name a --seed 127.0.0.1:7101 --http 127.0.0.1:7180
+  meshnode run --name b --seed 127.0.0.1:7101 --bind 127.0.0.1:7102
+  meshnode run --config production/node-1/meshnode.yaml    # from 'meshnode config generate'`
 
 const runLong = `Runs a node until it receives a signal or 'meshnode leave'.
 
@@ -49,7 +62,7 @@ the app serves plain methods instead, and --proxy shards HTTP requests across un
 
 Documentation:
   docs/how-to/three-machines.md     a first cluster with TLS and the built-in store
-  docs/how-to/fix-mistakes.md           nodes that do not join
+  docs/how-to/fix-mistakes.md       nodes that do not join
   docs/reference/configuration.md   the configuration file
   docs/reference/http.md            the HTTP API
   docs/reference/app-protocol.md    apps
@@ -68,11 +81,12 @@ const runExample = `  meshnode run --config production/node-1/meshnode.yaml    #
 func Commands(a *cli.App) []*cobra.Command {
 	f := &runFlags{}
 	cmd := &cobra.Command{
-		Use:     "run [-- COMMAND...]",
-		Short:   "Run a node",
-		Long:    runLong,
-		Example: runExample,
-		Args:    f.app.afterDash,
+		Use:        "run [-- COMMAND...]",
+		Short:      "Run a node",
+		Long:       runLong,
+		SuggestFor: []string{"serve", "server", "start", "agent", "daemon", "up"},
+		Example:    runExample,
+		Args:       f.app.afterDash,
 		RunE: cli.Action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
 			if err := f.load(cmd); err != nil {
 				return err
@@ -81,6 +95,7 @@ func Commands(a *cli.App) []*cobra.Command {
 		}),
 	}
 	f.add(cmd)
+	cli.ShortenHelp(cmd, runSummary)
 	return []*cobra.Command{cmd, newConfig(a)}
 }
 
@@ -185,7 +200,7 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 	runner.start(ctx, n, listening, env, stop)
 	defer runner.close()
 	if err := badConfig(n.Run(ctx)); err != nil {
-		return err
+		return withFlagHint(err)
 	}
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
@@ -219,6 +234,17 @@ func (f *runFlags) openListeners(ctx context.Context, a *cli.App, n *node.Node, 
 	env = server.appEnv()
 	env["SOCKET"] = f.socket
 	return env, shutdown, nil
+}
+
+// withFlagHint names the flag that a second node on one host lacks.
+func withFlagHint(err error) error {
+	if errors.Is(err, membership.ErrNameTaken) {
+		return fmt.Errorf("%w; give each node its own --name, which defaults to the hostname", err)
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "listen" {
+		return fmt.Errorf("%w; choose another address with --bind", err)
+	}
+	return err
 }
 
 // badConfig converts configuration errors from node.New or Node.Run to usage errors. It returns
