@@ -89,8 +89,10 @@ func TestNewConnectionsReadPasswordFilesAgain(t *testing.T) {
 	wantError(t, pooled.Ping(t.Context()), store.ErrUnauthenticated)
 
 	t.Setenv("PGPASSWORD", "")
+	wantError(t, os.WriteFile(file, []byte("*:*:*:app:three"), 0o600), nil)
 	s, err = newStore(t.Context(), Config{URL: db.URL() + "&user=app&passfile=" + file})
 	wantError(t, err, nil)
 	defer s.Close()
+	rotate("", "three", nil)
 	rotate("*:*:*:app:four", "four", nil)
 }

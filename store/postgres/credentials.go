@@ -15,7 +15,7 @@ import (
 // URL's files is invalid, the connection gets those from the start.
 func (s *Store) reloadCredentials(cc *pgx.ConnConfig) {
 	if current, err := parseURL(s.cfg.URL); err == nil {
-		cc.Password = cmp.Or(s.cfg.Password, current.ConnConfig.Password)
+		cc.Password = cmp.Or(s.cfg.Password, current.ConnConfig.Password, cc.Password)
 		cc.TLSConfig = current.ConnConfig.TLSConfig
 		cc.Fallbacks = current.ConnConfig.Fallbacks
 	}

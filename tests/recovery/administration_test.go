@@ -54,7 +54,7 @@ func TestAbandonedHistoryIsNotRestored(t *testing.T) {
 		s.sh("meshnode store backup bad.backup")
 		s.populate()
 		s.sh("meshnode store backup good.backup")
-		s.want(s.call("doc/0&idempotency-key=k/Check", "null"), "true") // A forced restore skips the day for which this is kept.
+		s.sh("meshnode call doc.Fill 1000 --key 0 --id k") // A forced restore skips the day for which this is kept.
 		s.sh("meshnode store restore bad.backup --force")
 		awaitBackup()
 
@@ -95,7 +95,7 @@ func withPostgres(t *testing.T, test func(s *site, db *pgtest.Server)) {
 		s.sh("echo old >db.password")
 		s.onPostgres(db)
 		s.sh("meshnode store init")
-		s.await("meshnode call counter.Add --key c", `^\d`)
+		s.await("meshnode call counter.Add --key c", "answered by")
 		defer s.startClient()()
 		test(s, db)
 	})

@@ -22,6 +22,7 @@ const maxBlockBytes = 256 << 20
 // newer decision wins.
 type Decisions struct {
 	BlockedUsers int      `json:"blocked_users"`
+	BlocksError  string   `json:"blocks_error,omitempty"` // why some blocks are lost
 	PausedKinds  []string `json:"paused_kinds,omitempty"` // those whose pause comes from the backup
 }
 
@@ -89,7 +90,7 @@ func (re *restorer) restoreDecisions(ctx context.Context) error {
 		return nil
 	}
 	if err := re.registers.Import(ctx, policy.BlockKind, d.blocks); err != nil {
-		return fmt.Errorf("cannot restore the blocks of users: %w", err)
+		result.BlocksError = err.Error() // A repeat would fail too, and the store would stay unusable.
 	}
 	result.BlockedUsers = len(re.registers.Values(policy.BlockKind))
 	re.report.Decisions = &result

@@ -129,7 +129,7 @@ func (t *Table) Adopt(backup, own *Table, now time.Time) (kinds []string) {
 	before := &Table{Entries: maps.Clone(t.Entries)}
 	for _, kind := range slices.Sorted(maps.Keys(backup.Entries)) {
 		saved := backup.Entries[kind]
-		if saved.Active(now) && !own.Of(kind).supersedes(saved, now) {
+		if saved.Active(now) && !own.supersedes(kind, saved) {
 			t.Pause(kind, Entry{Since: now, Until: saved.Until, Calls: saved.Calls, By: saved.By}.atLeast(before.Of(kind)))
 			kinds = append(kinds, kind)
 		}
@@ -142,7 +142,9 @@ func (t *Table) Adopt(backup, own *Table, now time.Time) (kinds []string) {
 	return kinds
 }
 
-// supersedes reports whether e is the same pause as saved, or a later decision.
-func (e Entry) supersedes(saved Entry, now time.Time) bool {
-	return e.Active(now) && e.Since.Equal(saved.Since) || e.Until.After(saved.Since)
+// supersedes reports whether t has the saved pause of a kind itself, or a later decision. A later pause of All is none.
+func (t *Table) supersedes(kind string, saved Entry) bool {
+	e := t.Of(kind)
+	_, isNamed := t.Entries[kind]
+	return isNamed && !e.Since.Before(saved.Since) || e.Resumed && e.Until.After(saved.Since)
 }

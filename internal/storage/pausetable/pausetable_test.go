@@ -45,3 +45,14 @@ func TestNewerDecisionWinsInARestore(t *testing.T) {
 		}
 	}
 }
+
+func TestLaterPauseOfAllNeitherEndsNorRevivesAPause(t *testing.T) {
+	now := time.Unix(1000, 0)
+	for decisions, want := range map[string]int{"": 1, "+a -a": 0} {
+		own := decide(decisions, 100)
+		own.Pause(All, Entry{Since: now, Until: now.Add(time.Second)})
+		if got := own.Adopt(decide("+a", 100), own, now); len(got) != want {
+			t.Errorf("after %q, the restore adopts %q", decisions, got)
+		}
+	}
+}

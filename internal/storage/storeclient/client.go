@@ -143,7 +143,7 @@ func flatten(err error) error {
 		return errors.New(panics.UnboundedText(err))
 	}
 	cause := causes[causeOf(err)].err
-	for _, detail := range []error{store.ErrNoQuorum, store.ErrIncompatible, store.ErrNotInitialized, clusterversion.ErrTooOld} {
+	for _, detail := range []error{store.ErrNoQuorum, store.ErrIncompatible, store.ErrNotInitialized, store.ErrUnauthenticated, clusterversion.ErrTooOld} {
 		if errors.Is(err, detail) {
 			cause = errors.Join(cause, detail)
 		}
