@@ -42,6 +42,9 @@ func newGateway(n *node.Node, cfg Config, users usertoken.Issuers) *Gateway {
 		catalog: extension.Attach(n, func() *entityrpc.Catalog { return entityrpc.NewCatalog(n) }),
 		sinks:   extension.Attach(n, func() *chunks.Sinks { return chunks.NewSinks(n) }),
 	}
+	if len(users) > 0 {
+		ext.ReportUsers()
+	}
 	g := &Gateway{stats: new(stats)}
 	w := wiring{node: n, inside: inside, limits: cfg.Limits.withDefaults(ext.Memory.Limit()), logger: cfg.Logger, stats: g.stats}
 	g.private = w.privateListener(cfg.Access, users, g.scraper(n, users, cfg.Logger))

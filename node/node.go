@@ -117,7 +117,8 @@ func New(cfg Config) (*Node, error) {
 		SetConcurrency: n.server.SetConcurrency, LimitsOf: n.server.LimitsOf,
 		Policy: n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, ReportTransactions: n.stats.ReportTransactions,
 		ReportBacklog: n.stats.ReportBacklog, ReportShards: n.stats.ReportShards, Guard: n.guard.Run, Fail: n.fail,
-		MaxPause: gossip.Profile(cfg.Profile).MaxPause(), RunTask: n.handoffs.RunTask,
+		ReportUsers: n.stats.ReportUsers,
+		MaxPause:    gossip.Profile(cfg.Profile).MaxPause(), RunTask: n.handoffs.RunTask,
 	}
 	builtin.Register(n.ctx, builtin.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,

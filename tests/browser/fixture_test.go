@@ -29,6 +29,9 @@ func manyMembers(n int) *overview.Mesh {
 			Zone: fmt.Sprintf("eu-%d", i%4+1), Weight: 1, Share: 1 / float64(n), Boot: fmt.Sprint(i), AgeSeconds: 86_400 * float64(i+1) / 9,
 		}}
 		one.App = &admin.AppStatus{Healthy: true, Processes: i % 3}
+		if i == 2 {
+			one.LossPercent = 35
+		}
 		if i%67 == 66 {
 			one.State, one.Answered, one.Calls = "suspect", false, 0
 			m.Silent, m.Agree = append(m.Silent, overview.Silent{Node: one.Name, Error: "no answer"}), false
@@ -46,6 +49,7 @@ func manyMembers(n int) *overview.Mesh {
 		m.Methods = append(m.Methods, overview.Method{Name: name, Traffic: part})
 	}
 	m.Services = []overview.Service{{Name: "cart", Members: n}, {Name: "order", Members: n}}
+	m.Uses = overview.Features{Store: true, Entities: true, Workflows: true, Users: true}
 	m.BacklogKnown = true
 	m.Loads = []overview.Load{
 		{Service: "cart", Waiting: 1200, WaitP99: 1900, Shed: 310},

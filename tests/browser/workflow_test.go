@@ -53,6 +53,7 @@ func TestRunsCanBeRetriedSignaledAndCanceled(t *testing.T) {
 	})
 	b := newTab(t, url)
 	b.open("runs?status=paused", 1280, 860, "light")
+	b.hasTabs(meshTabs + ",Runs,Messages,Store")
 	b.shows("[data-runs]", "No run matches")
 	b.shows(".statuses", "failed 1")
 	b.shows(".statuses", "paused 0")

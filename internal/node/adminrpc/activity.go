@@ -48,6 +48,7 @@ type (
 		// Loads has the kinds and services whose work has waited, was shed, or runs in the background. It is sorted by name.
 		Loads    []ServiceLoad `json:"loads,omitempty"`
 		HasStore bool          `json:"has_store,omitempty"`
+		HasUsers bool          `json:"has_users,omitempty"` // a gateway of the node accepts the tokens of end users
 		// Backlog is nil unless it was requested, and the node's store has answered recently.
 		Backlog *Backlog `json:"backlog,omitempty"`
 		admin.Versions

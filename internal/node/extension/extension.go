@@ -88,6 +88,8 @@ type Node struct {
 	ReportBacklog func(read func() *adminrpc.Backlog)
 	// ReportShards makes add the source of adminrpc.ActivityReply.Shards, and of their warnings.
 	ReportShards func(add func(*adminrpc.ActivityReply))
+	// ReportUsers sets adminrpc.ActivityReply.HasUsers.
+	ReportUsers func()
 	// RunTask runs long-lived work in a partition of a service, given by its wire.ServiceID. If the service has a handoff, the
 	// task starts once the state is here, and is canceled before the state moves. It does not run if ctx is done first.
 	RunTask func(ctx context.Context, service uint64, partition uint32, task func(context.Context))

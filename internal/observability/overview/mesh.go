@@ -38,6 +38,11 @@ type (
 		BacklogKnown bool `json:"backlog_known"`
 		// Shards has the keys of each shard group on all members, sorted by name.
 		Shards []adminrpc.ShardActivity `json:"shards,omitempty"`
+		// Uses has the features that the cluster uses. Views hide the others.
+		Uses Features `json:"uses"`
+		// Tables groups the services by routing table, sorted by first service. Member.Share describes the
+		// cluster-wide table instead, which includes the members that serve nothing.
+		Tables []Table `json:"tables,omitempty"`
 		// Services lists the services that members serve, sorted by name.
 		Services []Service         `json:"services"`
 		HotKeys  []adminrpc.HotKey `json:"hot_keys"`         // by service, then by calls

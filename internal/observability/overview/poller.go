@@ -39,6 +39,8 @@ type Poller struct {
 	byMember map[string]history
 	events   timeline
 	backlog  backlogSource
+	seen     Features            // in any poll so far
+	listed   map[string][]string // the services that each host had when it listed its kinds
 }
 
 type history struct {
@@ -98,6 +100,10 @@ func (p *Poller) Poll(ctx context.Context) (*Mesh, error) {
 	if err := p.addPlacement(ctx, m, contact, served); err != nil {
 		return nil, err
 	}
+	if err := p.addTables(ctx, m, contact); err != nil {
+		return nil, err
+	}
+	m.Uses = p.features(ctx, m, results, contact)
 	p.events.addJoins(m)
 	m.Events = p.events.sorted()
 	return m, ctx.Err()
@@ -131,19 +137,26 @@ func (p *Poller) queryAll(ctx context.Context, m *Mesh) []result {
 
 // forEachLive calls query concurrently with the index of each live member, and waits for all calls.
 func forEachLive(m *Mesh, query func(i int)) {
+	forEach(len(m.Members), func(i int) {
+		if m.Members[i].Live() {
+			query(i)
+		}
+	})
+}
+
+// forEach calls query concurrently with each index below n, and waits for all calls.
+func forEach(n int, query func(i int)) {
 	next := make(chan int)
 	var workers sync.WaitGroup
-	for range min(maxConcurrent, len(m.Members)) {
+	for range min(maxConcurrent, n) {
 		workers.Go(func() {
 			for i := range next {
 				query(i)
 			}
 		})
 	}
-	for i := range m.Members {
-		if m.Members[i].Live() {
-			next <- i
-		}
+	for i := range n {
+		next <- i
 	}
 	close(next)
 	workers.Wait()

@@ -191,6 +191,7 @@ func (s *service) activity(ctx context.Context, req *adminrpc.ActivityRequest) (
 	reply.Warnings = s.Warnings()
 	s.Stats.AddShards(reply)
 	reply.HasStore = s.Stats.HasStore()
+	reply.HasUsers = s.Stats.HasUsers()
 	if req.Backlog { // last, so that its wait does not skew the rates
 		reply.Backlog = s.Stats.Backlog()
 	}

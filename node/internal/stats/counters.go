@@ -105,6 +105,7 @@ type Stats struct {
 	transactions atomic.Pointer[transactionMetrics]
 	backlog      atomic.Pointer[func() *adminrpc.Backlog]      // nil without a store
 	shards       atomic.Pointer[func(*adminrpc.ActivityReply)] // nil without package shard
+	hasUsers     atomic.Bool
 	counts       [counterCount]atomic.Uint64
 }
 

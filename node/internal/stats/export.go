@@ -107,6 +107,12 @@ func (s *Stats) TransactionActivity() adminrpc.CallCounts {
 	return adminrpc.CallCounts{Calls: t.Runs.Load(), Failed: map[string]uint64{"conflict": t.Conflicts.Load()}, Took: TimesOf(t.Wait)}
 }
 
+// ReportUsers records that a gateway accepts end users.
+func (s *Stats) ReportUsers() { s.hasUsers.Store(true) }
+
+// HasUsers reports whether ReportUsers was called.
+func (s *Stats) HasUsers() bool { return s.hasUsers.Load() }
+
 // ReportBacklog makes Backlog call read.
 func (s *Stats) ReportBacklog(read func() *adminrpc.Backlog) { s.backlog.Store(&read) }
 

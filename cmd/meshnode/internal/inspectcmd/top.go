@@ -25,7 +25,8 @@ method, hot keys, and recent events. It has the same data as the console (docs/h
 It gets the member list from the node at --addr and polls each member. CALLS/S is the
 rate of calls that a member serves, excluding built-in methods. RUNNING is the number of
 its in-flight calls and streams, including built-in ones. Unhealthy members are listed
-first, then the busiest.
+first, then the busiest. SHARE is a member's share of the keys. If services have different
+owners, a table lists the shares by service instead.
 
 A table of kinds and services appears while their work waits, is shed or runs in the
 background (docs/how-to/overload.md). WAITING counts the calls that wait for a slot, and
@@ -125,6 +126,7 @@ const (
 	topMethods = 4
 	topKeys    = 3
 	topLoads   = 3
+	topTables  = 3
 	topEvents  = 5
 )
 
@@ -141,6 +143,10 @@ func topLines(m *overview.Mesh, rows int) []render.Line {
 	}
 	if len(m.Shards) > 0 {
 		tail = slices.Concat([]render.Line{{}}, shardTable(m), tail)
+	}
+	if len(m.Tables) > 1 {
+		tail = slices.Concat([]render.Line{{}}, topOwners(m.Tables, max(topTables, rows/8)), tail)
+		events = max(events-topTables, 1)
 	}
 	if len(m.HotKeys) > 0 {
 		hottest := sortedKeys(m, byCalls)[:min(len(m.HotKeys), topKeys)]
@@ -242,7 +248,7 @@ func topMembers(m *overview.Mesh, limit int) []render.Line {
 			one.Name,
 			memberStatus(one),
 			render.Dash(render.Truncate(render.OneLine(one.Zone), 16)),
-			render.Percent(one.Share),
+			topShare(m, one),
 			fmt.Sprint(one.Running),
 			render.Rate(one.Calls),
 			render.Bar(load, render.BarWidth/4),

@@ -64,8 +64,30 @@ func topText(m *overview.Mesh, rows int) string {
 	return text.String()
 }
 
+func TestTopShowsTheSharesOfEachService(t *testing.T) {
+	m := &overview.Mesh{
+		Members: []overview.Member{{MemberInfo: admin.MemberInfo{Name: "a", Share: 0.25}}},
+		Tables:  []overview.Table{{Services: []string{"cart"}, Shares: map[string]float64{"a": 1}}},
+	}
+	if text := topText(m, defaultRows); !strings.Contains(text, "100") || strings.Contains(text, "OWNERS") {
+		t.Errorf("with one table:\n%s", text)
+	}
+	m.Tables = append(m.Tables, overview.Table{Services: []string{"mail"}, Shares: map[string]float64{"b": 1}})
+	words := strings.Join(strings.Fields(topText(m, defaultRows)), " ")
+	if !strings.Contains(words, "cart a 100") || !strings.Contains(words, "mail b 100") || strings.Contains(words, "25") {
+		t.Errorf("with two tables: %s", words)
+	}
+}
+
+func TestTopHasNoBacklogWithoutAStore(t *testing.T) {
+	m := &overview.Mesh{Loads: []overview.Load{{Service: "cart", Shed: 310}}}
+	if text := topText(m, defaultRows); !strings.Contains(text, "310") || strings.Contains(text, "BACKLOG") {
+		t.Error(text)
+	}
+}
+
 func TestTopShowsKindsOnlyWithLoad(t *testing.T) {
-	m := &overview.Mesh{Cluster: "shop", Agree: true, BacklogKnown: true}
+	m := &overview.Mesh{Cluster: "shop", Agree: true, BacklogKnown: true, Uses: overview.Features{Store: true}}
 	if text := topText(m, defaultRows-1); strings.Contains(text, "KIND") {
 		t.Errorf("without load:\n%s", text)
 	}

@@ -16,7 +16,15 @@ func loadTable(m *overview.Mesh, limit int) []render.Line {
 	if len(shown) > limit {
 		shown = shown[:limit-1]
 	}
-	t := render.NewTable("KIND", ">WAITING", ">WAIT P99", ">SHED/S", ">BACKGROUND", ">BACKLOG", ">AGE")
+	columns := []string{"SERVICE", ">WAITING", ">WAIT P99", ">SHED/S"}
+	if m.Uses.Entities || m.Uses.Store {
+		columns[0] = "KIND"
+		columns = append(columns, ">BACKGROUND")
+	}
+	if m.Uses.Store {
+		columns = append(columns, ">BACKLOG", ">AGE")
+	}
+	t := render.NewTable(columns...)
 	for _, l := range shown {
 		var backlog, age string
 		if m.BacklogKnown {
@@ -25,7 +33,7 @@ func loadTable(m *overview.Mesh, limit int) []render.Line {
 		if l.Backlog > 0 {
 			age = render.Age(l.BacklogAge)
 		}
-		t.Add(
+		row := []string{
 			render.Truncate(render.OneLine(l.Service), 22),
 			render.Thousands(l.Waiting),
 			render.Millis(l.WaitP99),
@@ -33,7 +41,8 @@ func loadTable(m *overview.Mesh, limit int) []render.Line {
 			render.Thousands(l.BackgroundRunning),
 			render.Dash(backlog),
 			render.Dash(age),
-		)
+		}
+		t.Add(row[:len(columns)]...)
 	}
 	lines := t.Colored(func(i int) string { return loadColor(&shown[i]) })
 	if more := len(m.Loads) - len(shown); more > 0 {

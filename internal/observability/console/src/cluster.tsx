@@ -1,29 +1,36 @@
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { Spark } from "./chart";
 import { EventList } from "./events";
-import { age, byName, count, millis, percent, rate } from "./format";
+import { age, byName, count, list, millis, percent, rate } from "./format";
 import { MemberDialog } from "./member";
 import { isLive, lookOf, processesOf, standingOf } from "./members";
 import { Legend, Ring } from "./ring";
 import type { State } from "./state";
+import { ownersDiffer, TableChoice, tableOf, withShares } from "./tables";
 import type { Member, Mesh } from "./types";
 
 const latest = 6;
 const crowd = 12; // from here on, a filter helps
 
 export function Cluster({ mesh, events, points }: State & { mesh: Mesh }) {
+  const [service, setService] = useState("");
   // Events come more often than looks at the mesh. What they do not change is not drawn again.
   const [ring, members] = useMemo(() => {
-    const look = lookOf(mesh.members);
+    const table = tableOf(mesh, service);
+    const owners = withShares(mesh.members, table);
+    const look = lookOf(owners);
+    const title =
+      table && ownersDiffer(mesh) ? `Members (keys of ${list(table.services)})` : "Members";
     return [
       <section class="panel">
         <h2>Who owns the keys</h2>
         <Ring look={look} partitions={mesh.partitions} />
         <Legend look={look} />
+        <TableChoice mesh={mesh} chosen={table} choose={setService} />
       </section>,
-      <Members members={mesh.members} colour={look.colour} />,
+      <Members title={title} members={owners} colour={look.colour} />,
     ];
-  }, [mesh]);
+  }, [mesh, service]);
   const few = mesh.members.length <= crowd / 2;
   const news = (
     <section class="panel">
@@ -122,6 +129,7 @@ const columns: Column[] = [
   {
     name: "state",
     title: "State",
+    kind: "standing",
     order: (a, b) => byName(standingOf(a).text, standingOf(b).text),
   },
   { name: "zone", title: "Zone", kind: "roomy", order: (a, b) => byName(a.zone, b.zone) },
@@ -155,7 +163,13 @@ function useRows(all: number) {
   return { most, end, showAll: () => setMost(Infinity) };
 }
 
-function Members({ members, colour }: { members: Member[]; colour: Map<string, string> }) {
+interface MembersProps {
+  title: string;
+  members: Member[];
+  colour: Map<string, string>;
+}
+
+function Members({ title, members, colour }: MembersProps) {
   const [by, setBy] = useState("name");
   const [filter, setFilter] = useState("");
   const [opened, open] = useState(""); // the name of the member whose dialog is open
@@ -178,7 +192,7 @@ function Members({ members, colour }: { members: Member[]; colour: Map<string, s
   return (
     <section class="panel members">
       <header>
-        <h2>Members</h2>
+        <h2>{title}</h2>
         {members.length >= crowd && (
           <input
             type="search"
@@ -272,7 +286,7 @@ function Row({
         </div>
       </th>
       <td>
-        <span class={`state ${standing.tone}`} title={m.why ?? m.app?.reason}>
+        <span class={`state ${standing.tone}`} title={standing.detail ?? m.why ?? m.app?.reason}>
           {standing.text}
         </span>
       </td>
@@ -292,7 +306,7 @@ function Row({
             app {m.app_version}
           </small>
         )}
-        {processesOf(m) && <small class="cut">{processesOf(m)}</small>}
+        {processesOf(m) && <small>{processesOf(m)}</small>}
       </td>
       <td class="number wide">{live ? m.weight : "–"}</td>
       <td class="number">

@@ -3,8 +3,10 @@ import { get, query } from "./api";
 import { Name } from "./cluster";
 import { age, count, list, plural } from "./format";
 import { lookOf } from "./members";
+import { useGet } from "./request";
 import { Ring } from "./ring";
-import type { Change, Explanation, KeyOwners, Mesh } from "./types";
+import { ownersDiffer, TableChoice, tableOf, withShares } from "./tables";
+import type { Change, Explanation, KeyOwners, Mesh, Table } from "./types";
 
 const pause = 150; // after a keystroke, in milliseconds
 
@@ -47,15 +49,9 @@ function useAnswer(key: string, service: string, table: string): [Answer | undef
 export function Keys({ mesh, words }: { mesh: Mesh; words: URLSearchParams }) {
   const [key, setKey] = useState(words.get("key") ?? "");
   const [service, setService] = useState(words.get("service") ?? "");
-  const [answer, problem] = useAnswer(
-    key,
-    service,
-    JSON.stringify([
-      mesh.fingerprint,
-      mesh.plans,
-      mesh.rollouts?.map((r) => [r.version, r.percent]),
-    ]),
-  );
+  const table = tableOf(mesh, service);
+  const shown = service || (table?.services[0] ?? "");
+  const [answer, problem] = useAnswer(key, shown, table?.fingerprint ?? mesh.fingerprint);
   useEffect(() => {
     const asked = { ...(key && { key }), ...(service && { service }) };
     history.replaceState(null, "", `#keys${key || service ? query(asked) : ""}`);
@@ -66,10 +62,11 @@ export function Keys({ mesh, words }: { mesh: Mesh; words: URLSearchParams }) {
         <section class="panel">
           <h2>Who owns the keys</h2>
           <Ring
-            look={lookOf(mesh.members)}
+            look={lookOf(withShares(mesh.members, table))}
             partitions={mesh.partitions}
             marked={key ? answer?.owners.owners : undefined}
           />
+          <TableChoice mesh={mesh} chosen={table} choose={setService} />
         </section>
       </div>
       <div>
@@ -86,19 +83,11 @@ export function Keys({ mesh, words }: { mesh: Mesh; words: URLSearchParams }) {
               onInput={(e) => setKey(e.currentTarget.value)}
             />
           </label>
-          {mesh.services.length > 0 && (
-            <label class="of">
-              Service{" "}
-              <select value={service} onChange={(e) => setService(e.currentTarget.value)}>
-                <option value="">any (all members)</option>
-                {mesh.services.map((s) => (
-                  <option key={s.name} value={s.name}>
-                    {s.name} ({plural(s.members, "member")})
-                  </option>
-                ))}
-              </select>
-            </label>
-          )}
+          <ServiceChoice
+            mesh={mesh}
+            service={ownersDiffer(mesh) ? shown : service}
+            choose={setService}
+          />
           {problem && (
             <p class="problem" role="alert">
               {problem}
@@ -113,9 +102,59 @@ export function Keys({ mesh, words }: { mesh: Mesh; words: URLSearchParams }) {
             {key && answer && <Owners mesh={mesh} owners={answer.owners} />}
           </div>
         </section>
+        {key && answer && <OwnersByService mesh={mesh} id={answer.owners.key} />}
         {key && answer && !problem && <Views explanation={answer.explanation} />}
       </div>
     </div>
+  );
+}
+
+interface ChoiceProps {
+  mesh: Mesh;
+  service: string;
+  choose: (service: string) => void;
+}
+
+function ServiceChoice({ mesh, service, choose }: ChoiceProps) {
+  if (mesh.services.length === 0) return null;
+  return (
+    <label class="of">
+      Service{" "}
+      <select value={service} onChange={(e) => choose(e.currentTarget.value)}>
+        {!ownersDiffer(mesh) && <option value="">All services</option>}
+        {mesh.services.map((s) => (
+          <option key={s.name} value={s.name}>
+            {s.name} ({plural(s.members, "member")})
+          </option>
+        ))}
+      </select>
+    </label>
+  );
+}
+
+function OwnersByService({ mesh, id }: { mesh: Mesh; id: string }) {
+  if (!ownersDiffer(mesh)) return null;
+  return (
+    <section class="panel">
+      <h2>The owner in each service</h2>
+      <ul class="views">
+        {mesh.tables?.map((t) => (
+          <OwnerInTable key={`${t.fingerprint} ${id}`} table={t} id={id} />
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+const parseOwner = (text: string): string => JSON.parse(text)[0].owners?.[0] ?? "no owner";
+
+function OwnerInTable({ table, id }: { table: Table; id: string }) {
+  const service = table.services[0]!;
+  const { value, error } = useGet(`v1/owner${query({ key: id, service })}`, parseOwner);
+  return (
+    <li data-owner-in={service}>
+      {list(table.services)}: <b>{error?.message ?? value}</b>
+    </li>
   );
 }
 
@@ -129,7 +168,7 @@ function Owners({ mesh, owners }: { mesh: Mesh; owners: KeyOwners }) {
       <ol class="owners">
         {owners.owners.map((name, i) => (
           <li key={name} data-rank={i}>
-            <small>{i === 0 ? "Owner" : `Replica ${i}`}</small>
+            <small>{i === 0 ? "Owner" : `Fallback owner ${i}`}</small>
             <b>
               <i class={`swatch ${colour.get(name) ?? ""}`} />
               <Name of={name} />
@@ -140,7 +179,7 @@ function Owners({ mesh, owners }: { mesh: Mesh; owners: KeyOwners }) {
       </ol>
       <p>
         <q>{owners.key}</q> is in partition {count(owners.partition)} of {count(mesh.partitions)}.
-        Every call for it goes to <b>{owner}</b>.
+        Every call for it{ownersDiffer(mesh) && " in this service"} goes to <b>{owner}</b>.
         {replicas.length > 0 && (
           <>
             {" "}

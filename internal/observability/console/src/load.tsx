@@ -7,6 +7,7 @@ const maxBacklog = 10_000; // where the store stops counting
 
 const isShedding = (load: Load) => load.shed_s > 0;
 const isLate = (load: Load) => load.backlog_age_s > lateAfter;
+const hasBackground = ({ uses }: Mesh) => uses.store || uses.entities;
 
 // Overload names the kinds and services that shed calls, or whose messages are late.
 export function Overload({ loads }: { loads: Load[] }) {
@@ -27,11 +28,11 @@ export function Loads({ mesh }: { mesh: Mesh }) {
   if (!mesh.loads?.length) return null;
   return (
     <section class="panel">
-      <h2>Load by kind or service</h2>
+      <h2>Load by {mesh.uses.entities && "kind or "}service</h2>
       <table>
         <thead>
           <tr>
-            <th scope="col">Kind</th>
+            <th scope="col">{mesh.uses.entities ? "Kind" : "Service"}</th>
             <th scope="col" class="number roomy">
               Calls waiting
             </th>
@@ -41,29 +42,35 @@ export function Loads({ mesh }: { mesh: Mesh }) {
             <th scope="col" class="number">
               Shed/s
             </th>
-            <th scope="col" class="number roomy">
-              Background
-            </th>
-            <th scope="col" class="number">
-              Backlog
-            </th>
+            {hasBackground(mesh) && (
+              <th scope="col" class="number roomy">
+                Background
+              </th>
+            )}
+            {mesh.uses.store && (
+              <th scope="col" class="number">
+                Backlog
+              </th>
+            )}
           </tr>
         </thead>
         <tbody>
           {mesh.loads.map((load) => (
-            <LoadRow key={load.service} load={load} backlogKnown={mesh.backlog_known} />
+            <LoadRow key={load.service} load={load} mesh={mesh} />
           ))}
         </tbody>
       </table>
       <p class="hint">
-        A call is shed if it could not finish in time. Background: the messages and timers that are
-        running. Backlog: the due ones that wait in the store, and the age of the oldest.
+        A call is shed if it could not finish in time.
+        {hasBackground(mesh) && " Background: the messages and timers that are running."}
+        {mesh.uses.store &&
+          " Backlog: the due ones that wait in the store, and the age of the oldest."}
       </p>
     </section>
   );
 }
 
-function LoadRow({ load, backlogKnown }: { load: Load; backlogKnown: boolean }) {
+function LoadRow({ load, mesh }: { load: Load; mesh: Mesh }) {
   const backlog = count(load.backlog) + (load.backlog >= maxBacklog ? "+" : "");
   return (
     <tr data-load={load.service}>
@@ -75,14 +82,18 @@ function LoadRow({ load, backlogKnown }: { load: Load; backlogKnown: boolean }) 
       <td class="number roomy">{count(load.waiting)}</td>
       <td class="number">{millis(load.wait_p99_ms)}</td>
       <td class={`number${isShedding(load) ? " bad" : ""}`}>{rate(load.shed_s)}</td>
-      <td class="number roomy">
-        {count(load.background_running)}
-        {load.background_waiting > 0 && <small>{count(load.background_waiting)} waiting</small>}
-      </td>
-      <td class={`number${isLate(load) ? " bad" : ""}`}>
-        {backlogKnown ? backlog : "–"}
-        {load.backlog > 0 && <small>{age(load.backlog_age_s)} old</small>}
-      </td>
+      {hasBackground(mesh) && (
+        <td class="number roomy">
+          {count(load.background_running)}
+          {load.background_waiting > 0 && <small>{count(load.background_waiting)} waiting</small>}
+        </td>
+      )}
+      {mesh.uses.store && (
+        <td class={`number${isLate(load) ? " bad" : ""}`}>
+          {mesh.backlog_known ? backlog : "–"}
+          {load.backlog > 0 && <small>{age(load.backlog_age_s)} old</small>}
+        </td>
+      )}
     </tr>
   );
 }

@@ -12,10 +12,10 @@ import { Pauses } from "./pauses";
 import { retry, start, state } from "./state";
 import { Store } from "./store";
 import { Traffic } from "./traffic";
-import type { Member } from "./types";
+import type { Features, Member } from "./types";
 import "./style.css";
 
-const views: { name: string; title: string; icon: string }[] = [
+const views: { name: string; title: string; icon: string; needs?: keyof Features }[] = [
   {
     name: "cluster",
     title: "Cluster",
@@ -35,21 +35,29 @@ const views: { name: string; title: string; icon: string }[] = [
   {
     name: "entities",
     title: "Entities",
+    needs: "entities",
     icon: "M3 3h8v8H3zm10 0h8v8h-8zM3 13h8v8H3zm10 0h8v8h-8z",
   },
-  { name: "runs", title: "Runs", icon: "M6 3l15 9-15 9z" },
+  { name: "runs", title: "Runs", needs: "workflows", icon: "M6 3l15 9-15 9z" },
   {
     name: "messages",
     title: "Messages",
+    needs: "store",
     icon: "M4 4h16v11h-5l-1.500 3h-3L9 15H4zm2 2v7h12V6zM4 19h16v2H4z",
   },
-  { name: "store", title: "Store", icon: "M4 3h16v5H4zm0 6.500h16v5H4zM4 16h16v5H4z" },
+  {
+    name: "store",
+    title: "Store",
+    needs: "store",
+    icon: "M4 3h16v5H4zm0 6.500h16v5H4zM4 16h16v5H4z",
+  },
 ];
 
 function App() {
   const [name = "", words] = location.hash.slice(1).split("?");
   const view = views.find((v) => v.name === name) ?? views[0]!;
   const { mesh, link } = state;
+  const tabs = views.filter((v) => v === view || !v.needs || mesh?.uses[v.needs]);
   document.title = `${view.title} · ${mesh?.cluster ?? "meshnode"}`;
   return (
     <>
@@ -73,7 +81,7 @@ function App() {
           </div>
         </div>
         <nav aria-label="Views">
-          {views.map((v) => (
+          {tabs.map((v) => (
             <a key={v.name} href={`#${v.name}`} aria-current={v === view ? "page" : undefined}>
               <svg viewBox="0 0 24 24" aria-hidden="true">
                 <path d={v.icon} />

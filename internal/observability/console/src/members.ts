@@ -6,13 +6,17 @@ export const isLive = (m: Member) => m.state === "alive" || m.state === "suspect
 // Standing is how a member fares, in a word and a tone.
 export interface Standing {
   text: string;
+  detail?: string;
   tone: "good" | "warn" | "bad" | "calm";
 }
 
 export function standingOf(m: Member): Standing {
   if (m.state === "dead") return { text: "dead", tone: "bad" };
   if (m.state === "left") return { text: "left", tone: "calm" };
-  if (m.loss_percent) return { text: `${m.loss_percent}% loss`, tone: "bad" };
+  if (m.loss_percent) {
+    const detail = `Packet loss: ${m.loss_percent}% of this member’s probes get no answer`;
+    return { text: `${m.loss_percent}% loss`, detail, tone: "bad" };
+  }
   if (m.state === "suspect") return { text: "suspect", tone: "warn" };
   if (!m.answered) return { text: "no answer", tone: "warn" };
   if (m.serving === "serving" && m.app_unhealthy) return { text: "app down", tone: "bad" };

@@ -142,9 +142,11 @@ function Form({ mesh, ask }: { mesh: Mesh; ask: (change: Change) => void }) {
         min="0"
         max="100"
       />
-      <label class="check">
-        <input type="checkbox" name="migrate" value="true" /> migrate
-      </label>
+      {(mesh.uses.entities || mesh.uses.workflows) && (
+        <label class="check">
+          <input type="checkbox" name="migrate" value="true" /> migrate
+        </label>
+      )}
       <button type="submit">Set rollout</button>
       {(mesh.rollouts?.length ?? 0) > 1 && (
         <button type="button" onClick={() => ask(clearing(""))}>

@@ -119,7 +119,7 @@ export function Traffic({ mesh, points }: State & { mesh: Mesh }) {
       <Rollouts mesh={mesh} />
       <HotKeys keys={mesh.hot_keys ?? []} />
       <Balancing mesh={mesh} />
-      <Users />
+      {(mesh.uses.users || mesh.uses.entities) && <Users uses={mesh.uses} />}
     </>
   );
 }

@@ -110,7 +110,23 @@ export interface Load {
   backlog_age_s: number;
 }
 
+export interface Features {
+  store: boolean;
+  entities: boolean;
+  workflows: boolean;
+  users: boolean;
+}
+
+// Table is the routing table of one or more services.
+export interface Table {
+  services: string[];
+  fingerprint: string;
+  shares: Record<string, number>; // by member
+}
+
 export interface Mesh {
+  uses: Features;
+  tables?: Table[];
   loads?: Load[]; // the worst first
   backlog_known: boolean;
   shards?: Shard[];

@@ -3,6 +3,7 @@ import { get, post } from "./api";
 import { Confirm } from "./confirm";
 import { list, percent, plural, size } from "./format";
 import { Failure, useGet } from "./request";
+import type { Features } from "./types";
 
 interface User {
   user: string;
@@ -19,7 +20,8 @@ interface UserList {
 const verbOf = (u: User) => (u.blocked ? "Unblock" : "Block");
 
 // Users lists the heaviest end users. It loads them on request, because the nodes read the store.
-export function Users() {
+export function Users({ uses }: { uses: Features }) {
+  const hasData = uses.store || uses.entities;
   const [top, setTop] = useState<UserList>();
   const [asked, ask] = useState<User>();
   const [error, setError] = useState<Error>();
@@ -33,12 +35,12 @@ export function Users() {
     <section class="panel users">
       <h2>End users</h2>
       <OpenCounts />
-      {top && <UserTable users={top.users} ask={ask} />}
+      {top && <UserTable users={top.users} hasData={hasData} ask={ask} />}
       {top?.unreachable && <p class="problem">No answer from {list(top.unreachable)}.</p>}
       {error && <Failure error={error} action="Managing users" needs="admin" />}
       <div class="buttons">
         <button type="button" onClick={load}>
-          Show the heaviest
+          {hasData ? "Show the heaviest" : "Show blocked users"}
         </button>
       </div>
       {asked && (
@@ -81,8 +83,14 @@ function OpenCounts() {
 // A cluster may block many more users than a page can show.
 const maxRows = 500;
 
-function UserTable({ users, ask }: { users: User[]; ask: (user: User) => void }) {
-  if (users.length === 0) return <p>Nothing is stored for any user, and none is blocked.</p>;
+interface TableProps {
+  users: User[];
+  hasData: boolean;
+  ask: (user: User) => void;
+}
+
+function UserTable({ users, hasData, ask }: TableProps) {
+  if (users.length === 0) return <p>No user {hasData && "has data or "}is blocked.</p>;
   return (
     <table>
       {users.length > maxRows && (
@@ -93,7 +101,7 @@ function UserTable({ users, ask }: { users: User[]; ask: (user: User) => void })
       <thead>
         <tr>
           <th scope="col">User</th>
-          {["Stored", "Quota", "Access"].map((title) => (
+          {(hasData ? ["Stored", "Quota", "Access"] : ["Access"]).map((title) => (
             <th key={title} scope="col" class="number">
               {title}
             </th>
@@ -106,8 +114,8 @@ function UserTable({ users, ask }: { users: User[]; ask: (user: User) => void })
             <th scope="row">
               <b class="cut">{u.user}</b>
             </th>
-            <td class="number">{size(u.bytes)}</td>
-            <td class="number">{percent(u.quota_share)}</td>
+            {hasData && <td class="number">{size(u.bytes)}</td>}
+            {hasData && <td class="number">{percent(u.quota_share)}</td>}
             <td class="number">
               <button type="button" onClick={() => ask(u)}>
                 {verbOf(u)}
