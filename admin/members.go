@@ -38,7 +38,7 @@ type (
 		// proven, pending, refused or expired (its certificate is no longer valid). Only proven
 		// members own keys. For the asked node itself it is empty or expired.
 		Identity string `json:"identity,omitempty"`
-		// Doubt is the reason why the member is not proven.
+		// Doubt is the verification error: why the member's identity is not proven.
 		Doubt string `json:"doubt,omitempty"`
 		// Reach says how the asked node can reach the member: "ok", "tcp only" (its UDP packets do
 		// not arrive, so gossip is slow), "udp only" (its calls do not arrive, so others relay

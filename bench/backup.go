@@ -119,7 +119,7 @@ func (r *backupComparison) latencyDuring(ctx context.Context, s *counterService,
 	latencies := new(histogram)
 	var g errgroup.Group
 	g.Go(func() error {
-		for due := time.Now(); pause.For(ctx, time.Until(due)); due = due.Add(time.Second / modestRate) {
+		for due := time.Now(); pause.Sleep(ctx, time.Until(due)); due = due.Add(time.Second / modestRate) {
 			g.Go(func() error {
 				err := s.increment(randomIndex(counterKeys))
 				mu.Lock()

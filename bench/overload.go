@@ -24,20 +24,20 @@ func overloadLanguages() []string { return []string{"go", "typescript", "python"
 // overloadBench holds the flags of the comparison "overload".
 type overloadBench struct {
 	options
-	scenarios   *selection
-	languages   *selection
-	shapes      *selection
-	handlers    []time.Duration
-	loads       []float64
-	slots       int
-	concurrency string
-	recovery    time.Duration
-	patience    time.Duration
-	seed        uint64
-	tree        string
-	binary      string
-	plot        string
-	output      string
+	scenarios    *selection
+	languages    *selection
+	shapes       *selection
+	handlers     []time.Duration
+	loads        []float64
+	slots        int
+	concurrency  string
+	recovery     time.Duration
+	queueTimeout time.Duration
+	seed         uint64
+	tree         string
+	binary       string
+	plot         string
+	output       string
 }
 
 // overloadCell is one scenario, which gets a new cluster.
@@ -73,7 +73,7 @@ func overloadCommand() *cobra.Command {
 	flags.IntVar(&b.slots, "slots", 2, "sweep: the size of each node's pool")
 	flags.StringVar(&b.concurrency, "concurrency", "", "declare this concurrency for the method under load: a number, or auto")
 	flags.DurationVar(&b.recovery, "recovery", 12*time.Second, "spike: how long to watch after the spike")
-	flags.DurationVar(&b.patience, "patience", 2*time.Minute, "how long to wait for messages and timers")
+	flags.DurationVar(&b.queueTimeout, "queue-timeout", 2*time.Minute, "how long to wait for messages and timers")
 	flags.Uint64Var(&b.seed, "seed", 1, "the seed of the arrivals and their keys")
 	flags.StringVar(&b.tree, "tree", "..", "build the daemon, the SDKs and the Go app from the checkout in this `directory`")
 	addBinaryFlag(cmd, &b.binary)

@@ -77,7 +77,7 @@ func (b *overloadBench) deliver(ctx context.Context, c *overloadCluster, message
 		_, err := c.call(key, callPath("busy.Work", key)+"&durable&delay=1ms", jsonOf(w))
 		return err
 	})
-	status := c.awaitEmptyQueue(ctx, began.Add(b.patience))
+	status := c.awaitEmptyQueue(ctx, began.Add(b.queueTimeout))
 	findings := []finding{atMost("time, s", time.Since(began).Seconds(), target.Seconds())}
 	findings = append(findings, c.workFindings(status, messages)...)
 	return overloadReport{Findings: append(findings, c.healthFindings(ctx)...)}
@@ -114,8 +114,8 @@ func (b *overloadBench) timers(ctx context.Context, c *overloadCluster) overload
 	loading, stop := context.WithCancel(ctx)
 	defer stop()
 	results := make(chan []callResult, 1)
-	go func() { results <- c.load("other.Add", "").run(loading, []phase{{otherRate, b.patience}}) }()
-	status := c.awaitEmptyQueue(ctx, due.Add(b.patience))
+	go func() { results <- c.load("other.Add", "").run(loading, []phase{{otherRate, b.queueTimeout}}) }()
+	status := c.awaitEmptyQueue(ctx, due.Add(b.queueTimeout))
 	findings := []finding{observed("time, s", time.Since(due).Seconds())}
 	stop()
 	other := tallyOf(<-results, 0, forever)

@@ -74,7 +74,7 @@ func TestParticipantAddressesEventsAndReadsPresence(t *testing.T) {
 	})
 }
 
-func TestRelayedCallsAuthorizeAddressAndReadPresence(t *testing.T) {
+func TestForwardedCallsAuthorizeAddressAndReadPresence(t *testing.T) {
 	runDeploy(t, func(t *testing.T, h *deploy) {
 		allowUsers(h.a, h.b, h.c)
 		h.actions["whisper"] = h.whisper

@@ -155,7 +155,7 @@ func Merge[S any](fn func(key string, newer, older *S) *S) Option {
 // that it had then. It runs for every call until the entity's next change stores the result, or
 // "meshnode entity migrate" does. If migrate is nil, an old state is decoded as it is, and loses the fields that S lacks.
 //
-// A node never damages a state that it does not fully understand. It relays a call that meets a durable state
+// A node never damages a state that it does not fully understand. It forwards a call that meets a durable state
 // with a higher version to a member that knows that version, and otherwise rejects it.
 // It also rejects changes to a state with the same version that has a
 // field which S lacks. Both errors are Unavailable, because an upgrade resolves them.

@@ -28,7 +28,7 @@ func repeatFor(t *testing.T, d, limit time.Duration, f func()) {
 }
 
 func (h *teller) defineSleep(name string, d time.Duration) {
-	h.define(name, func(ctx *entity.Context) error { pause.For(ctx, d); return nil })
+	h.define(name, func(ctx *entity.Context) error { pause.Sleep(ctx, d); return nil })
 }
 
 // keepBusy writes to a key for d, with a commit always in flight, and without changing its balance.

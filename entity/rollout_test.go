@@ -117,7 +117,7 @@ func TestFailoverStaysOnItsVersion(t *testing.T) {
 		}
 		c.join("abcd")
 		c.rollOut("a", "v2", 50)
-		for _, crashed := range []string{"b", "c"} { // in this order, because a needs a witness to take over
+		for _, crashed := range []string{"b", "c"} { // in this order, because a needs a second node to take over
 			want := map[string]string{"b": "a", "c": "d"}[crashed]
 			keys := c.keysOf(crashed)
 			c.Crash(crashed)

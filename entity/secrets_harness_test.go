@@ -95,7 +95,7 @@ func (b *blog) must(err error) {
 // repeat calls f in the background until stop, with random pauses.
 func (b *blog) repeat(maxPause time.Duration, f func()) {
 	b.loops.Go(func() {
-		for pause.For(b.ctx, 1+b.upTo(maxPause)) {
+		for pause.Sleep(b.ctx, 1+b.upTo(maxPause)) {
 			f()
 		}
 	})
@@ -149,8 +149,8 @@ func (b *blog) servePosts(n *node.Node) {
 		return nil, errors.Join(b.comments.Set(ctx, "first", p.Title), b.news.Publish(ctx, &p.Title))
 	})
 	b.authorize.Handle(b.host, func(ctx *entity.Context, p *post, a *entity.Access) (*bool, error) {
-		pause.For(ctx, b.delay())
-		defer pause.For(ctx, b.delay())
+		pause.Sleep(ctx, b.delay())
+		defer pause.Sleep(ctx, b.delay())
 		if !strings.HasPrefix(ctx.Key(), "team") {
 			return new(p.Open || !a.Exists), nil
 		}
@@ -184,14 +184,14 @@ func (b *blog) query(ctx *entity.Context, n *node.Node, name string, p *post) (*
 	case "Error":
 		return nil, rpc.Errorf(rpc.FailedPrecondition, "the title is %s", p.Title)
 	case "Nested":
-		pause.For(ctx, b.delay())
+		pause.Sleep(ctx, b.delay())
 		return title.Call(ctx, n, ctx.Key(), nil)
 	case "Independent":
 		return title.Call(ctx, n, ctx.Key(), nil, rpc.Independent())
 	case "AsCaller":
 		return title.Call(ctx, n, ctx.Key(), nil, ctx.AsCaller())
 	case "Attachment":
-		pause.For(ctx, b.delay())
+		pause.Sleep(ctx, b.delay())
 		attachment, err := b.getAttachment.Call(ctx, n, ctx.Key(), nil)
 		if err != nil {
 			return nil, err
@@ -201,7 +201,7 @@ func (b *blog) query(ctx *entity.Context, n *node.Node, name string, p *post) (*
 		if _, err := b.getAttachment.Call(ctx, n, ctx.Key(), nil); err != nil {
 			return nil, err
 		}
-		pause.For(ctx, 400*time.Millisecond)
+		pause.Sleep(ctx, 400*time.Millisecond)
 		return title.Call(ctx, n, ctx.Key(), nil, ctx.AsCaller())
 	}
 	return &p.Title, nil

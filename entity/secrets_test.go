@@ -58,7 +58,7 @@ func (b *blog) changeSecrets() {
 	const maxPause = 30 * time.Millisecond
 	step := func(m entity.Method[post, post, none], key string, p post) {
 		b.set(m, key, p)
-		pause.For(b.ctx, b.upTo(maxPause))
+		pause.Sleep(b.ctx, b.upTo(maxPause))
 	}
 	secret := post{Title: "secret"}
 	for _, key := range changingPosts {
@@ -165,7 +165,7 @@ func (b *blog) readEvents(got *received) {
 				got.add("a subscription", notice, err)
 			}
 		})
-		pause.For(b.ctx, b.upTo(200*time.Millisecond))
+		pause.Sleep(b.ctx, b.upTo(200*time.Millisecond))
 		b.set(b.setPost, key, post{Title: "secret"})
 	})
 }

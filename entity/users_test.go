@@ -56,7 +56,7 @@ func (u endUser) callIDIn(t *testing.T, reply *string, err error) string {
 	return id
 }
 
-// Two of the users have the names of a node and of its app. Calls to h.key are relayed.
+// Two of the users have the names of a node and of its app. Calls to h.key are forwarded.
 func TestEachUserHasTheirOwnIDs(t *testing.T) {
 	runDeploy(t, func(t *testing.T, h *deploy) {
 		h.admitUsers()
@@ -95,7 +95,7 @@ func TestEachUserHasTheirOwnIDs(t *testing.T) {
 		if _, err := h.do.Call(ctx, endUser{h.b, "alice"}, h.key, req, rpc.IdempotencyKey("same")); err != nil {
 			t.Error(err)
 		}
-		h.wantBalance(t, h.b, h.key, 3*4) // the id is the same without the relay
+		h.wantBalance(t, h.b, h.key, 3*4) // the id is the same without forwarding
 	})
 }
 

@@ -45,24 +45,24 @@ func TestCallerReturnsAtDeadline(t *testing.T) {
 		l := newHarness(t)
 		release := make(chan struct{})
 		defer close(release)
-		l.do["deaf"] = func(context.Context, *Node, *job) (*report, error) { <-release; return nil, nil }
+		l.do["stuck"] = func(context.Context, *Node, *job) (*report, error) { <-release; return nil, nil }
 		slow := rpc.NewMethod[job, report](work.Name(), rpc.MethodTimeout(40*time.Millisecond))
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			const d = 40 * time.Millisecond
 			wantWithin(t, d, func() {
-				_, err := work.Call(t.Context(), from, &job{Do: "deaf"}, to, rpc.Timeout(d))
+				_, err := work.Call(t.Context(), from, &job{Do: "stuck"}, to, rpc.Timeout(d))
 				wantCode(t, err, rpc.DeadlineExceeded)
 			})
 			wantWithin(t, d, func() {
 				ctx, cancel := context.WithTimeout(t.Context(), d)
 				defer cancel()
-				_, err := work.Call(ctx, from, &job{Do: "deaf"}, to, rpc.Timeout(time.Hour))
+				_, err := work.Call(ctx, from, &job{Do: "stuck"}, to, rpc.Timeout(time.Hour))
 				if wantCode(t, err, rpc.DeadlineExceeded); !errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("%v is no context.DeadlineExceeded", err)
 				}
 			})
 			wantWithin(t, d, func() {
-				_, err := slow.Call(t.Context(), from, &job{Do: "deaf"}, to)
+				_, err := slow.Call(t.Context(), from, &job{Do: "stuck"}, to)
 				wantCode(t, err, rpc.DeadlineExceeded)
 			})
 		})

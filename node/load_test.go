@@ -104,7 +104,7 @@ func TestJoinAndLeaveUnderLoad(t *testing.T) {
 		l := newHarness(t)
 		l.slowLinks(2 * time.Millisecond)
 		l.do["slow"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
-			pause.For(ctx, 5*time.Second) // longer than a leave waits for the other tables
+			pause.Sleep(ctx, 5*time.Second) // longer than a leave waits for the other tables
 			return &report{}, ctx.Err()
 		}
 		nodes := l.cluster("a", "b", "c")

@@ -79,14 +79,14 @@ func (n *core) problem() string {
 	return cmp.Or(n.router.Isolation.Problem(), n.announcer.Problem())
 }
 
-// yieldKeys implements routing.Config.OnUncallable.
-func (n *core) yieldKeys(uncallable bool, withdrawn []string) {
+// yieldKeys implements routing.Config.OnUnreachableInbound.
+func (n *core) yieldKeys(unreachableInbound bool, withdrawn []string) {
 	for _, service := range withdrawn {
 		if d := n.handoffs.Of(wire.ServiceID(service)); d != nil {
 			d.Resumed() // The other members open its partitions as if this node were dead.
 		}
 	}
-	n.announcer.SetUncallable(uncallable, withdrawn)
+	n.announcer.SetUnreachableInbound(unreachableInbound, withdrawn)
 }
 
 func (n *core) warnings() []adminrpc.MeshWarning {

@@ -307,7 +307,7 @@ func (n *core) awaitUnrouted(ctx context.Context) {
 		return
 	}
 	for !n.othersAgree(ctx) {
-		if !pause.For(ctx, agreePoll) {
+		if !pause.Sleep(ctx, agreePoll) {
 			n.log.Warn().Msg("some members may still route to this node")
 			return
 		}

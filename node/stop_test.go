@@ -117,7 +117,7 @@ func startStuckHandlers(t *testing.T) (a, b *Node, l *harness, failed chan error
 	t.Helper()
 	l = newHarness(t)
 	began, release := make(chan struct{}, 2), make(chan struct{})
-	l.do["deaf"] = func(context.Context, *Node, *job) (*report, error) {
+	l.do["stuck"] = func(context.Context, *Node, *job) (*report, error) {
 		began <- struct{}{}
 		<-release
 		return nil, nil
@@ -126,7 +126,7 @@ func startStuckHandlers(t *testing.T) (a, b *Node, l *harness, failed chan error
 	failed = make(chan error, 2)
 	for _, n := range nodes {
 		go func() {
-			_, err := work.Call(context.Background(), n, &job{Do: "deaf"}, rpc.Peer("b"), rpc.Timeout(time.Hour))
+			_, err := work.Call(context.Background(), n, &job{Do: "stuck"}, rpc.Peer("b"), rpc.Timeout(time.Hour))
 			failed <- err
 		}()
 		await(t, "the handler's begin", began)

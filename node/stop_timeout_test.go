@@ -54,8 +54,8 @@ func (l *stopHarness) node(name string) *Node {
 }
 
 var (
-	stuck       = rpc.NewMethod[int, int]("stop.Deaf")
-	stuckInline = rpc.NewMethod[int, int]("stop.DeafInline", rpc.Inline())
+	stuck       = rpc.NewMethod[int, int]("stop.Stuck")
+	stuckInline = rpc.NewMethod[int, int]("stop.StuckInline", rpc.Inline())
 	idle        = rpc.NewStream[int, int]("stop.Idle")
 )
 
@@ -135,11 +135,11 @@ func TestStopHonorsDrainTimeout(t *testing.T) {
 			open: func(l *stopHarness) { l.open(l.b, "b") }, least: drainTime, most: late,
 			ends: []string{"caller: " + here, "handler: " + here + ", context canceled"},
 		},
-		"a deaf handler":              {open: func(l *stopHarness) { l.call(l.a, stuck) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
-		"a deaf local handler":        {open: func(l *stopHarness) { l.call(l.b, stuck) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
-		"a deaf inline handler":       {open: func(l *stopHarness) { l.call(l.a, stuckInline) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
-		"a deaf local inline handler": {open: func(l *stopHarness) { l.call(l.b, stuckInline) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
-		"a MessagePack-RPC client":    {open: func(l *stopHarness) { l.client(nil) }, most: 5 * time.Second, ends: []string{"end of input"}},
+		"a stuck handler":              {open: func(l *stopHarness) { l.call(l.a, stuck) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
+		"a stuck local handler":        {open: func(l *stopHarness) { l.call(l.b, stuck) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
+		"a stuck inline handler":       {open: func(l *stopHarness) { l.call(l.a, stuckInline) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
+		"a stuck local inline handler": {open: func(l *stopHarness) { l.call(l.b, stuckInline) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
+		"a MessagePack-RPC client":     {open: func(l *stopHarness) { l.client(nil) }, most: 5 * time.Second, ends: []string{"end of input"}},
 		"a MessagePack-RPC client that waits": {
 			open: func(l *stopHarness) { l.client([]any{0, 1, stuck.Name(), []any{0}}) }, least: drainTime, most: late, ends: []string{"end of input"},
 		},
@@ -167,7 +167,7 @@ func TestStopHonorsDrainTimeout(t *testing.T) {
 			l.stuck.Store(true)
 		}, most: late},
 		"a memory": {edit: func(l *stopHarness, cfg *Config) { cfg.Join.PeerStore = blockedStore{l.release} }, least: drainTime, most: late},
-		"a memory and a deaf handler": {
+		"a memory and a stuck handler": {
 			edit: func(l *stopHarness, cfg *Config) { cfg.Join.PeerStore = blockedStore{l.release} },
 			open: func(l *stopHarness) { l.call(l.a, stuck) }, least: drainTime, most: late, ends: []string{"Unavailable"},
 		},

@@ -179,7 +179,7 @@ func TestImpostorOwnsNothing(t *testing.T) {
 				go func() { _ = impostor.Start(t.Context()) }()
 				for _, n := range nodes {
 					l.log(n.Name()).wait(t, "warn", "identity verification failed", `"member":"c"`)
-					testkit.EventuallyNoError(t, waitTimeout, "the impostor is seen to serve, and doubted", func() error {
+					testkit.EventuallyNoError(t, waitTimeout, "the impostor is seen to serve, and fails verification", func() error {
 						m, _ := n.Members().Find("c")
 						p := coreOf(n).router.View().Peers["c"]
 						if m.State != membership.StateServing || p == nil || identityAt(t, n, "c") != "refused" {

@@ -181,7 +181,7 @@ func awaitMessage(ctx context.Context, c Caller, id string) (reply []byte, err e
 		default:
 			return nil, e.withNotExecuted(false)
 		}
-		if !pause.For(ctx, delay) {
+		if !pause.Sleep(ctx, delay) {
 			return nil, Errorf(CodeOf(ctx.Err()), "the message %.128q has not completed: %s", id, cmp.Or(reason, "no node has answered"))
 		}
 	}

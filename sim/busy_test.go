@@ -43,12 +43,12 @@ func TestBusyOwnerIsNotTakenOver(t *testing.T) {
 
 // Signs of life delay a takeover, but do not prevent it.
 func TestOwnerThatOnlySendsIsTakenOver(t *testing.T) {
-	const deaf = 1
+	const sendOnly = 1
 	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: serveMeshCalls}, func(t *testing.T, c *sim.Cluster) {
-		defer keepSending(t.Context(), c, deaf)()
-		key := ownedBy(c, 1, deaf, 2)[0]
+		defer keepSending(t.Context(), c, sendOnly)()
+		key := ownedBy(c, 1, sendOnly, 2)[0]
 		time.Sleep(5 * time.Second)
-		c.Change(nil, []int{deaf}, func(l *sim.Link) { l.Latency = sim.Constant(time.Minute) })
+		c.Change(nil, []int{sendOnly}, func(l *sim.Link) { l.Latency = sim.Constant(time.Minute) })
 		for _, limit := range []time.Duration{3 * time.Second, 200 * time.Millisecond} {
 			takeover, err := idempotentCall.Call(t.Context(), c.Node(0), &struct{}{}, rpc.Key(key), rpc.Timeout(limit))
 			if err != nil || !*takeover {

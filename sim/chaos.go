@@ -212,7 +212,7 @@ func (x *chaos) play(events []scenario.Event) (returned bool) {
 		}
 		return undo
 	})
-	pause.For(loopCtx, time.Until(deadline))
+	pause.Sleep(loopCtx, time.Until(deadline))
 	stop()
 
 	defer time.AfterFunc(operationGrace, cancelOperations).Stop()
@@ -233,7 +233,7 @@ func (x *chaos) play(events []scenario.Event) (returned bool) {
 func (x *chaos) loop(loopCtx, opCtx context.Context, i int) {
 	c := x.cluster
 	rnd := rand.New(rand.NewPCG(c.cfg.Seed, uint64(i)))
-	for pause.For(loopCtx, 1+time.Duration(rnd.ExpFloat64()*float64(x.interval))) && !x.t.Failed() {
+	for pause.Sleep(loopCtx, 1+time.Duration(rnd.ExpFloat64()*float64(x.interval))) && !x.t.Failed() {
 		ready, _ := Control{c}.Ready(i)
 		if n := c.Node(i); ready && n != nil && x.op != nil && !c.Member(i).Paused() {
 			x.operate(opCtx, n)

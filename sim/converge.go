@@ -25,7 +25,7 @@ func (c *Cluster) WaitConverged(ctx context.Context) (time.Duration, error) {
 		if reason == "" {
 			return time.Since(start), nil
 		}
-		if !pause.For(ctx, convergePoll) {
+		if !pause.Sleep(ctx, convergePoll) {
 			return time.Since(start), fmt.Errorf("sim: not converged after %v: %s", time.Since(start), reason)
 		}
 	}

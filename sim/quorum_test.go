@@ -36,7 +36,7 @@ func replicas(t *testing.T, serve func(ctx context.Context, i int, body []byte) 
 func TestThirdCallGoesOnAfterTheQuorum(t *testing.T) {
 	var late atomic.Int64
 	serve := func(ctx context.Context, i int, body []byte) error {
-		if i == 2 && pause.For(ctx, time.Second) && string(body) == "tea" {
+		if i == 2 && pause.Sleep(ctx, time.Second) && string(body) == "tea" {
 			late.Add(1)
 		}
 		return nil

@@ -86,7 +86,7 @@ func (c *Cluster) startRecorder(mode record.Mode, failed func() bool) (stop func
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.tasks.Go(func() {
-		for pause.For(ctx, max(100*time.Millisecond, c.Now()/1000)) { // A test may skip days.
+		for pause.Sleep(ctx, max(100*time.Millisecond, c.Now()/1000)) { // A test may skip days.
 			tick()
 		}
 	})

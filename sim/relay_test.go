@@ -199,7 +199,7 @@ func TestMemberWithOnlyGossipIsNotWaitedFor(t *testing.T) {
 	})
 }
 
-func TestUncallableLastServersKeepTheirKeys(t *testing.T) {
+func TestLastServersUnreachableInboundKeepTheirKeys(t *testing.T) {
 	sim.Test(t, sim.Config{Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
 		values.SetAll(t, c.Node(0), 1)
 		c.Change(nil, nil, noTCP)

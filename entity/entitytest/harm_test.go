@@ -92,7 +92,7 @@ func (w workload) check(t *testing.T) {
 		if !mayWait && time.Since(began)-w.jobs[i].at > w.maxDelay() {
 			delayed.Add(1)
 		}
-		if pause.For(ctx, w.jobs[i].takes) {
+		if pause.Sleep(ctx, w.jobs[i].takes) {
 			done.Add(1)
 		}
 		return true

@@ -18,7 +18,7 @@ func (c *Cluster) bridgeLoop() {
 			return
 		case <-c.probeFailed:
 		}
-		for c.exchangeWithBridge() && pause.For(c.ctx, c.tune.ProbeInterval/2) {
+		for c.exchangeWithBridge() && pause.Sleep(c.ctx, c.tune.ProbeInterval/2) {
 		}
 	}
 }

@@ -86,7 +86,7 @@ func (c *Cluster) offerRefutation(members []member.Info) {
 			// The member learns of the report in the first push/pull. If UDP is blocked, its
 			// refutation arrives in a later one.
 			for i := range discovery.MaxPushPullTries {
-				if !c.pushPullNode(m) || !pause.For(c.ctx, c.tune.SettleDelay(i)) {
+				if !c.pushPullNode(m) || !pause.Sleep(c.ctx, c.tune.SettleDelay(i)) {
 					return
 				}
 				if _, live := c.roster.Get(m.Name); live {

@@ -74,7 +74,7 @@ func (c *Cluster) measureLoss(rnd *rand.Rand) (goesOn bool) {
 		if isDue {
 			c.sendLossMessage(probe, peers...)
 		}
-		if !pause.For(c.ctx, loss.TickInterval) || c.hasLeft() {
+		if !pause.Sleep(c.ctx, loss.TickInterval) || c.hasLeft() {
 			return false
 		}
 		elapsed = time.Since(began)

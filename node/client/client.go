@@ -227,7 +227,7 @@ func (c *core) callContact(ctx context.Context, call *rpc.Call, deadline time.Ti
 		return err
 	}
 	if inner, forwards := call.Req.(*forward.Request); rpcstate.OfCall(call).ID.Sent() || forwards && inner.ID != "" {
-		req.Watch = mux.Abortable // it is retried through another contact node
+		req.Failover = mux.Abortable // it is retried through another contact node
 	}
 	conn, reply, err := c.exchange(ctx, call, &req)
 	if c.shouldResend(ctx, conn, err) {

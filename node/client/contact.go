@@ -229,7 +229,7 @@ func (c *core) watchLoop() {
 				return // the contact node forwards all calls from now on
 			}
 		}
-		pause.For(ctx, wait)
+		pause.Sleep(ctx, wait)
 	}
 }
 

@@ -35,7 +35,7 @@ type idleKey struct {
 // turn, and those that lacked keys in the previous round. The cost does not grow with a healthy cluster.
 func (g *Group) audit(ctx context.Context) {
 	byOwner := map[string]unknownKeys{} // of the latest answers; no entry is empty
-	for round := 0; pause.For(ctx, auditInterval); round++ {
+	for round := 0; pause.Sleep(ctx, auditInterval); round++ {
 		v, _ := g.currentView(false)
 		successor, _ := slices.BinarySearch(v.peers, g.node.Name())
 		for i, peer := range v.peers {

@@ -52,7 +52,7 @@ func TestKeysThatKeepFailingAreReported(t *testing.T) {
 	var isRepaired atomic.Bool
 	l.work = func(ctx context.Context, key string) error {
 		// The first two fail for good. The third works for a while each time, and the last finishes.
-		pause.For(ctx, map[string]time.Duration{"1": 30 * time.Second, "2": 65 * time.Second}[key])
+		pause.Sleep(ctx, map[string]time.Duration{"1": 30 * time.Second, "2": 65 * time.Second}[key])
 		if key == "3" || isRepaired.Load() {
 			return nil
 		}

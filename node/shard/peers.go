@@ -126,7 +126,7 @@ func (g *Group) ask(ctx context.Context, peer string, view uint64) {
 				}
 			})
 		}
-		pause.For(ctx, askPause)
+		pause.Sleep(ctx, askPause)
 	}
 }
 

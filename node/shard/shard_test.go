@@ -296,10 +296,10 @@ func TestKeySetsMayDiffer(t *testing.T) {
 
 func TestLiveNodeWithoutQuorumGivesUpItsKeys(t *testing.T) {
 	l := newLedger(60, shard.Quorum(2))
-	var isDeaf atomic.Bool
+	var callsFail atomic.Bool
 	configure := func(i int, cfg *node.Config) {
 		cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-			if i == 2 && isDeaf.Load() {
+			if i == 2 && callsFail.Load() {
 				return rpc.Unavailable
 			}
 			return next(ctx, call)
@@ -307,9 +307,9 @@ func TestLiveNodeWithoutQuorumGivesUpItsKeys(t *testing.T) {
 	}
 	l.test(t, sim.Config{Setup: l.setup, Node: configure}, func(t *testing.T, _ *sim.Cluster) {
 		l.awaitRunning(t, 2*time.Second, 60, 0, 1, 2)
-		isDeaf.Store(true)
+		callsFail.Store(true)
 		l.awaitRunning(t, 6*time.Second, 60, 0, 1)
-		isDeaf.Store(false)
+		callsFail.Store(false)
 		l.awaitRunning(t, 3*time.Second, 60, 0, 1, 2)
 	})
 }

@@ -121,7 +121,7 @@ func (g *Group) supervise(ctx context.Context, w *worker) {
 			failure := rpc.AsError(err)
 			g.log.Warn().Str("key", w.key).Str("error", failure.Message).Msg("a shard function has failed; starting it again")
 			g.setState(w, failing, failure)
-			pause.For(ctx, backoff.Jitter(delay, jitter.Uint64()))
+			pause.Sleep(ctx, backoff.Jitter(delay, jitter.Uint64()))
 		}
 	}
 }

@@ -54,7 +54,7 @@ func OutcomeOf(err error) Outcome {
 func Retry(ctx context.Context, f func() error) error {
 	for retries := 0; ; retries++ {
 		delay := backoff.Delay(retries, 10*time.Millisecond, time.Second)
-		if err := f(); err == nil || !pause.For(ctx, delay) {
+		if err := f(); err == nil || !pause.Sleep(ctx, delay) {
 			return err
 		}
 	}

@@ -41,7 +41,7 @@ func (e *entities) openStore(i int, n *node.Node) *entity.Host {
 // operate retries an operator's command through any node until it succeeds, and reports whether it has.
 func (r *run) operate(name string, command func(n *node.Node, here rpc.CallOption) error) bool {
 	var err error
-	for end := time.Now().Add(storeTimeout); time.Now().Before(end); pause.For(context.Background(), 500*time.Millisecond) {
+	for end := time.Now().Add(storeTimeout); time.Now().Before(end); pause.Sleep(context.Background(), 500*time.Millisecond) {
 		for i := range r.cluster.Len() {
 			if n := r.cluster.Node(i); n != nil && !r.cluster.Member(i).Paused() {
 				if err = command(n, rpc.Peer(n.Name())); err == nil {

@@ -174,7 +174,7 @@ func (e *entities) audit(ctx context.Context) {
 			e.run.check.check(invCopies, copies == existing, "the nodes hold %d copies of %d entities", copies, existing)
 			return
 		}
-		if !pause.For(ctx, e.run.convergeTimeout()/4) {
+		if !pause.Sleep(ctx, e.run.convergeTimeout()/4) {
 			return
 		}
 	}

@@ -47,7 +47,7 @@ func (r *run) begin(ctx context.Context, ev *scenario.Event) (end func()) {
 	}
 	return func() {
 		if ev.Do == "half-open" {
-			pause.For(ctx, halfOpenTimeout)
+			pause.Sleep(ctx, halfOpenTimeout)
 		}
 		r.checkBlocked(ctx, ev, others)
 		if undo != nil {

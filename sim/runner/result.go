@@ -25,7 +25,7 @@ func (r *run) settle(ctx context.Context) {
 		if !quiet || over || r.sampler.convergedSince(since) && len(r.truth.undetected()) == 0 {
 			return
 		}
-		if !pause.For(ctx, r.sampler.step) {
+		if !pause.Sleep(ctx, r.sampler.step) {
 			return
 		}
 	}

@@ -197,7 +197,7 @@ func (r *run) play(ctx context.Context) error {
 		callers.Go(func() { r.promises.Run(calling) })
 	}
 	inject.Play(ctx, r.plan.Events, func(ev *scenario.Event) func() { return r.begin(ctx, ev) })
-	_ = pause.For(ctx, time.Until(r.start.Add(r.scenario.Duration.D())))
+	_ = pause.Sleep(ctx, time.Until(r.start.Add(r.scenario.Duration.D())))
 	r.faultTasks.Wait()
 	if r.shop != nil {
 		r.shop.Audit(ctx)

@@ -318,11 +318,11 @@ func (w *workload) await() int {
 	return w.inFlight
 }
 
-// sleep is pause.For, except that cancellation does not interrupt a sleep of up to 25 ms. That
+// sleep is pause.Sleep, except that cancellation does not interrupt a sleep of up to 25 ms. That
 // saves two timers and a channel per call.
 func sleep(ctx context.Context, d time.Duration) bool {
 	if d > 25*time.Millisecond {
-		return pause.For(ctx, d)
+		return pause.Sleep(ctx, d)
 	}
 	time.Sleep(d)
 	return ctx.Err() == nil

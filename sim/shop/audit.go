@@ -27,7 +27,7 @@ const (
 // and checks the outcome. All faults and events must be over.
 func (s *Shop) Audit(ctx context.Context) {
 	defer s.stopViewers()
-	pause.For(ctx, healthyPeriod)
+	pause.Sleep(ctx, healthyPeriod)
 	s.await(ctx, invRecovery, "serve all requests", recoveryTimeout, func() error { return s.history.failureSince(time.Now().Add(-healthyPeriod)) })
 	s.stopLoad()
 

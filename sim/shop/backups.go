@@ -87,7 +87,7 @@ func (s *Shop) checkBackups(ctx context.Context, _ *rand.Rand, d time.Duration) 
 		for tenant, count := range missing {
 			s.cfg.Check(invStock, count == 0 || tenant == s.archive(), "in a backup, %s lacks %d items", tenant, count)
 		}
-		pause.For(ctx, d/backups)
+		pause.Sleep(ctx, d/backups)
 	}
 }
 
@@ -97,7 +97,7 @@ func (s *Shop) restore(ctx context.Context, _ *rand.Rand, d time.Duration) {
 	if !ok {
 		return
 	}
-	pause.For(ctx, d/2)
+	pause.Sleep(ctx, d/2)
 	s.history.begin(&s.history.discarded, period{from: b.began})
 	defer s.history.end(&s.history.discarded)
 	s.command(ctx, "restore the backup", func(c rpc.Caller) error {
@@ -114,7 +114,7 @@ func (s *Shop) importTenant(ctx context.Context, _ *rand.Rand, d time.Duration) 
 		return
 	}
 	for i := range 2 {
-		pause.For(ctx, d/2)
+		pause.Sleep(ctx, d/2)
 		file, lines := s.export(ctx, b, "wallet", s.tenant(i)+"/u")
 		if len(lines) == 0 {
 			continue

@@ -29,7 +29,7 @@ const (
 func (s *Shop) load(ctx context.Context, rnd *rand.Rand, rate float64) {
 	var requests sync.WaitGroup
 	defer requests.Wait()
-	for next := time.Now(); ctx.Err() == nil && pause.For(ctx, time.Until(next)); {
+	for next := time.Now(); ctx.Err() == nil && pause.Sleep(ctx, time.Until(next)); {
 		next = next.Add(time.Duration(rnd.ExpFloat64() / rate * float64(time.Second)))
 		own := s.random(rnd.Uint64())
 		requests.Go(func() {
@@ -60,7 +60,7 @@ func (s *Shop) fanOut(ctx context.Context, rnd *rand.Rand, d time.Duration) {
 	for i := range fanOutGifts {
 		gifts.Go(func() { _, _ = s.book(ctx, s.api.give, user(tenant, i), gift) }) // The history has the outcome.
 	}
-	pause.For(ctx, d)
+	pause.Sleep(ctx, d)
 	gifts.Wait()
 }
 
@@ -123,7 +123,7 @@ func (s *Shop) placeOrder(ctx context.Context, rnd *rand.Rand, me string, r requ
 	switch rnd.IntN(4) {
 	case 0:
 	case 1:
-		pause.For(ctx, time.Duration(rnd.Int64N(int64(3*effectTime))))
+		pause.Sleep(ctx, time.Duration(rnd.Int64N(int64(3*effectTime))))
 		_ = s.api.orders.Cancel(ctx, s.gateway(), runID(me, id))
 	default:
 		_ = s.api.orders.Signal(ctx, s.gateway(), runID(me, id), "confirm", true)

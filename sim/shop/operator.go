@@ -27,7 +27,7 @@ const (
 func (s *Shop) await(ctx context.Context, invariant, goal string, within time.Duration, try func() error) bool {
 	giveUp := time.Now().Add(within)
 	err := try()
-	for err != nil && time.Now().Before(giveUp) && pause.For(ctx, retryInterval) {
+	for err != nil && time.Now().Before(giveUp) && pause.Sleep(ctx, retryInterval) {
 		err = try()
 	}
 	if ctx.Err() == nil {
@@ -117,12 +117,12 @@ func (s *Shop) upgrade(ctx context.Context, names []string) {
 	}
 }
 
-// upgradeAll restarts the nodes in random order, with rests that add up to d.
+// upgradeAll restarts the nodes in random order, with cooldowns that add up to d.
 func (s *Shop) upgradeAll(ctx context.Context, rnd *rand.Rand, d time.Duration) {
 	names := s.cfg.Cluster.Servers()
 	for _, i := range rnd.Perm(len(names)) {
 		s.upgrade(ctx, names[i:i+1])
-		pause.For(ctx, d/time.Duration(len(names)))
+		pause.Sleep(ctx, d/time.Duration(len(names)))
 	}
 }
 
@@ -175,13 +175,13 @@ func (s *Shop) canary(ctx context.Context, rnd *rand.Rand, d time.Duration, fina
 	})
 	defer done()
 	s.upgrade(ctx, []string{s.anyServer(rnd)})
-	pause.For(ctx, d/3)
+	pause.Sleep(ctx, d/3)
 	s.history.end(&s.history.held)
 	for _, percent := range []int{30, final} {
 		if s.setRollout(ctx, admin.Rollout{Version: release.Version(), Percent: percent, Migrate: percent > 0}) && percent == 0 {
 			s.expectHeld(release)
 		}
-		pause.For(ctx, d/3)
+		pause.Sleep(ctx, d/3)
 	}
 	s.history.end(&s.history.held)
 	s.upgradeAll(ctx, rnd, 0)
@@ -234,7 +234,7 @@ func (s *Shop) changeWeight(ctx context.Context, rnd *rand.Rand, d time.Duration
 		})
 	}
 	setWeight([]float64{0.25, 4}[rnd.IntN(2)])
-	pause.For(ctx, d)
+	pause.Sleep(ctx, d)
 	setWeight(1)
 }
 
@@ -243,7 +243,7 @@ func (s *Shop) scale(ctx context.Context, _ *rand.Rand, d time.Duration) {
 	var name string
 	var remove func()
 	s.withRestartLock(func() { name, remove = s.cfg.Cluster.Add(s.Release()) })
-	pause.For(ctx, d)
+	pause.Sleep(ctx, d)
 	s.command(ctx, "drain "+name, func(c rpc.Caller) error {
 		if _, err := admin.Drain.Call(ctx, c, nil, rpc.Peer(name)); err != nil {
 			return err
@@ -277,7 +277,7 @@ func (s *Shop) pauseKind(ctx context.Context, rnd *rand.Rand, d time.Duration) {
 		}
 		return err
 	})
-	pause.For(ctx, d)
+	pause.Sleep(ctx, d)
 	s.history.end(&s.history.paused)
 	s.command(ctx, "resume "+req.Kind, func(c rpc.Caller) error {
 		_, err := admin.Resume.Call(ctx, c, &admin.PauseRequest{Kind: req.Kind})

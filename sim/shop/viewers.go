@@ -93,7 +93,7 @@ func (s *Shop) rankingViewer(me string) *viewer {
 
 // watchAll serves the viewers as a gateway does, and moves them to another one when that stops.
 func (s *Shop) watchAll(ctx context.Context) {
-	for ; ctx.Err() == nil; pause.For(ctx, time.Second) {
+	for ; ctx.Err() == nil; pause.Sleep(ctx, time.Second) {
 		gateway := s.gateway()
 		hub := live.NewHub(gateway)
 		stop := spawn(ctx, func(ctx context.Context) {

@@ -37,7 +37,7 @@ func (s *Stack) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		if err != nil {
 			return fail(err)
 		}
-		if !pause.For(ctx, a.wait) {
+		if !pause.Sleep(ctx, a.wait) {
 			return fail(dialError(ctx.Err()))
 		}
 		if a.answered {
@@ -50,7 +50,7 @@ func (s *Stack) Dial(ctx context.Context, addr string) (net.Conn, error) {
 				return c, nil
 			}
 		}
-		if !pause.For(ctx, retry) {
+		if !pause.Sleep(ctx, retry) {
 			return fail(dialError(ctx.Err()))
 		}
 		retry *= 2
@@ -159,7 +159,7 @@ func (s *Stack) Resolve(ctx context.Context, host string) ([]netip.Addr, error) 
 	switch {
 	case dead:
 		return nil, opError("lookup", "udp", nil, nil, net.ErrClosed)
-	case !pause.For(ctx, answer.delay):
+	case !pause.Sleep(ctx, answer.delay):
 		err := dialError(ctx.Err())
 		return nil, &net.DNSError{UnwrapErr: err, Err: err.Error(), Name: host, IsTimeout: err == timeoutError{}}
 	case !ok:

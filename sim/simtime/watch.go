@@ -108,7 +108,7 @@ func (w *Watchdog) Pulse() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var pulsing sync.WaitGroup
 	pulsing.Go(func() {
-		for pause.For(ctx, max(minPulsePeriod, w.At()/pulsesPerDoubling)) {
+		for pause.Sleep(ctx, max(minPulsePeriod, w.At()/pulsesPerDoubling)) {
 			w.at.Store(int64(time.Since(start)))
 		}
 	})

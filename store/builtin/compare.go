@@ -94,7 +94,7 @@ func (s *Store) loadComparison(ctx context.Context) (*comparison, error) {
 
 // compareDaily compares the replicas whenever this node leads, and that is due.
 func (s *Store) compareDaily() {
-	for pause.For(s.ctx, s.scrubInterval/comparisonTries) {
+	for pause.Sleep(s.ctx, s.scrubInterval/comparisonTries) {
 		r := s.dir.current()
 		if r == nil || !r.Status().Leads() {
 			continue
@@ -106,7 +106,7 @@ func (s *Store) compareDaily() {
 }
 
 // compare makes a pass, and saves its result in c and in the store.
-func (s *Store) compare(ctx context.Context, c *comparison, rest func()) {
+func (s *Store) compare(ctx context.Context, c *comparison, cooldown func()) {
 	p := &pass{store: s}
 	for _, m := range s.survey(ctx).config.Members {
 		if m.Votes() {
@@ -117,7 +117,7 @@ func (s *Store) compare(ctx context.Context, c *comparison, rest func()) {
 		p.missing = []string{"no voter has answered"}
 	}
 	for from := p.step(ctx, ""); from != ""; from = p.step(ctx, from) {
-		rest()
+		cooldown()
 	}
 	c.Missing = p.missing
 	if len(p.missing) == 0 {

@@ -119,7 +119,7 @@ func (d *directory) supervise(ctx context.Context, fail func(error)) {
 			retry = minRetry
 		}
 		if d.recordExit(status, err) == failing {
-			pause.For(attempt, retry)
+			pause.Sleep(attempt, retry)
 			retry = backoff.Next(retry, minRetry, maxRetry)
 		} else {
 			<-attempt.Done()
@@ -338,7 +338,7 @@ func (d *directory) bootstrap(ctx context.Context, group replica.Group, source u
 
 // awaitOpen returns why the replica does not run, once that is known.
 func (d *directory) awaitOpen(ctx context.Context) error {
-	for pause.For(ctx, 5*time.Millisecond) {
+	for pause.Sleep(ctx, 5*time.Millisecond) {
 		d.mu.Lock()
 		current := d.condition
 		problem := d.problem

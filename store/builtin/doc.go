@@ -16,7 +16,7 @@
 //
 //  1. client.go sends the batch to the leader that locator.go knows.
 //  2. The leader's replica validates it, stamps it with store time and proposes it (replica/calls.go). Reads request a
-//     read index instead, unless the reading node's voter completes the majority (replica/witness.go).
+//     read index instead, unless the reading node's voter completes the majority (replica/termproof.go).
 //  3. Each voter writes the entry over the padding of its redo log, and syncs. With a majority, each applies it to its
 //     memtable, and the leader replies. The slower followers get their entries in batches (replica/lag.go).
 //  4. A checkpoint saves the memtable and the applied index in one bbolt transaction. The replicas start large ones at

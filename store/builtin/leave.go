@@ -46,7 +46,7 @@ func (s *Store) leave(ctx context.Context) error {
 		}
 		mayBeSlow := func(m membership.Member) bool { return v.reports[m.Name] == nil && m.State != membership.StateDraining }
 		outageConfirmed := v.outage() != nil && !slices.ContainsFunc(s.node.Members().Members, mayBeSlow)
-		expired := !pause.For(ctx, 2*minRound)
+		expired := !pause.Sleep(ctx, 2*minRound)
 		if v.leader() != nil {
 			leaderSeen = time.Now()
 		} else if outageConfirmed || expired || time.Since(leaderSeen) > leaveElections*s.cfg.ElectionTimeout {
@@ -94,7 +94,7 @@ func (s *Store) giveUpCopy(ctx context.Context) error {
 		default:
 			why = "a spare is still copying the data"
 		}
-		if !pause.For(ctx, busyRound) {
+		if !pause.Sleep(ctx, busyRound) {
 			return rpc.Errorf(rpc.DeadlineExceeded, "%s has handed off its keys, but not yet its copy of the store: %s; drain it again to wait longer", name, why)
 		}
 	}

@@ -79,9 +79,9 @@ func (l *locator) run(ctx context.Context) {
 		}
 		before := l.current()
 		if l.record(before, l.search(ctx)) {
-			pause.For(ctx, l.grace/3)
+			pause.Sleep(ctx, l.grace/3)
 		} else {
-			pause.For(ctx, searchGap)
+			pause.Sleep(ctx, searchGap)
 		}
 	}
 }

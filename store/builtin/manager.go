@@ -44,7 +44,7 @@ func (s *Store) manage() {
 				pause.Wake(s.locator.wanted) // the replica may have been removed or superseded
 			}
 		}
-		if !pause.For(s.ctx, minRound) {
+		if !pause.Sleep(s.ctx, minRound) {
 			return
 		}
 		select {

@@ -38,13 +38,13 @@ func (s *Store) Init(ctx context.Context) error { return s.create(ctx, false) }
 // create is Init. With forRestore, the store serves nothing until a backup is restored into it.
 func (s *Store) create(ctx context.Context, forRestore bool) error {
 	for ready, why := s.node.Ready(); !ready; ready, why = s.node.Ready() {
-		if s.isLeaving() || !pause.For(ctx, 10*time.Millisecond) {
+		if s.isLeaving() || !pause.Sleep(ctx, 10*time.Millisecond) {
 			return rpc.Errorf(rpc.Unavailable, "the node is not ready: %s", why)
 		}
 	}
 	for began := time.Now(); ; { // the jitter separates concurrent attempts
 		again, err := s.tryInit(ctx, forRestore)
-		if !again || time.Since(began) > initTimeout || !pause.For(ctx, 10*time.Millisecond+time.Duration(newID()%uint64(200*time.Millisecond))) {
+		if !again || time.Since(began) > initTimeout || !pause.Sleep(ctx, 10*time.Millisecond+time.Duration(newID()%uint64(200*time.Millisecond))) {
 			return err
 		}
 	}

@@ -112,12 +112,12 @@ func TestFrozenLeaderServesNoStaleRead(t *testing.T) {
 		if time.Sleep(100 * time.Millisecond); c.metric(old, "leader") != 1 {
 			t.Fatal("the old leader has stepped down too early for this test")
 		}
-		witness := c.store(voters[1]).Replica().Witness()
+		termProof := c.store(voters[1]).Replica().TermProof()
 		read := state.Request{Op: state.Load, Reads: []store.Read{{Entity: entityID("new")}}}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		if _, err := c.store(old).Replica().Execute(ctx, read.Encode(), replica.Sender{Witness: witness}); err == nil {
-			t.Error("the old leader has answered a read with a witness of a later term")
+		if _, err := c.store(old).Replica().Execute(ctx, read.Encode(), replica.Sender{TermProof: termProof}); err == nil {
+			t.Error("the old leader has answered a read with a term proof of a later term")
 		}
 		if values, err := c.load(old, "new"); err == nil {
 			t.Errorf("the old leader has answered a read: %+v", values)
@@ -127,19 +127,19 @@ func TestFrozenLeaderServesNoStaleRead(t *testing.T) {
 	})
 }
 
-func TestOnlyAMajorityWithItsWitnessSavesTheLeaderItsHeartbeats(t *testing.T) {
+func TestOnlyAMajorityWithItsTermProofSavesTheLeaderItsHeartbeats(t *testing.T) {
 	scenario(t, func(t *testing.T, c *cluster) {
 		voters := c.create("a", "b", "c")
 		leader := c.store(voters[0]).Replica()
-		follower := c.store(voters[1]).Replica().Witness()
+		follower := c.store(voters[1]).Replica().TermProof()
 		stranger := follower
 		stranger.ID++
 		c.Cut(voters[0], "")
 		read := state.Request{Op: state.Load, Reads: []store.Read{{Entity: entityID("key1")}}}
-		for _, witness := range []replica.Witness{follower, leader.Witness(), stranger, {}} {
+		for _, termProof := range []replica.TermProof{follower, leader.TermProof(), stranger, {}} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-			if _, err := leader.Execute(ctx, read.Encode(), replica.Sender{Witness: witness}); (err == nil) != (witness == follower) {
-				t.Errorf("with %+v: %v", witness, err)
+			if _, err := leader.Execute(ctx, read.Encode(), replica.Sender{TermProof: termProof}); (err == nil) != (termProof == follower) {
+				t.Errorf("with %+v: %v", termProof, err)
 			}
 			cancel()
 		}

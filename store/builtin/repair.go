@@ -82,7 +82,7 @@ func (s *Store) containDamage(leader *replica.Replica, v *survey) {
 		err := s.release(s.ctx, v.config.Members[i])
 		if pause.Wake(s.wake); err != nil && s.ctx.Err() == nil {
 			s.log.Warn().Err(err).Str("member", v.config.Members[i].Node).Msg("cannot rebuild a copy of the store")
-			pause.For(s.ctx, settledInterval)
+			pause.Sleep(s.ctx, settledInterval)
 		}
 	})
 }
@@ -209,7 +209,7 @@ func (s *Store) awaitSettled(ctx context.Context) *survey {
 	for {
 		v := s.survey(ctx)
 		rebuilding := len(v.config.Members) > v.config.Voters() || v.any(func(r *report) bool { return r.Released || r.Joining != 0 })
-		if !rebuilding || v.outage() != nil || !pause.For(ctx, busyRound) {
+		if !rebuilding || v.outage() != nil || !pause.Sleep(ctx, busyRound) {
 			return v
 		}
 	}

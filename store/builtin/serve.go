@@ -12,15 +12,15 @@ import (
 )
 
 // The frame of a call is: u64 store, u64 epoch, a byte that is 1 if the receiver should relay the
-// call to the leader (only release 0.4 asks for that), u64 replica.Clock.Stamp, u64 id and u64 term of a replica.Witness, a byte with
+// call to the leader (only release 0.4 asks for that), u64 replica.Clock.Stamp, u64 id and u64 term of a replica.TermProof, a byte with
 // replica.Sender.Format, and the state.Request.
 const (
-	epochOffset   = 8
-	relayOffset   = 16
-	stampOffset   = 17
-	witnessOffset = 25
-	formatOffset  = 41
-	frameHeader   = 42
+	epochOffset     = 8
+	relayOffset     = 16
+	stampOffset     = 17
+	termProofOffset = 25
+	formatOffset    = 41
+	frameHeader     = 42
 )
 
 func (s *Store) newFrame(to route, request []byte) []byte {
@@ -29,16 +29,16 @@ func (s *Store) newFrame(to route, request []byte) []byte {
 	binary.LittleEndian.PutUint64(frame[epochOffset:], to.Epoch)
 	binary.LittleEndian.PutUint64(frame[stampOffset:], s.clock.Stamp())
 	if r := s.dir.current(); r != nil && r.Status().Group == to.Group {
-		w := r.Witness()
-		binary.LittleEndian.PutUint64(frame[witnessOffset:], w.ID)
-		binary.LittleEndian.PutUint64(frame[witnessOffset+8:], w.Term)
+		proof := r.TermProof()
+		binary.LittleEndian.PutUint64(frame[termProofOffset:], proof.ID)
+		binary.LittleEndian.PutUint64(frame[termProofOffset+8:], proof.Term)
 	}
 	return append(frame, request...)
 }
 
-// witnessOf returns the witness in a frame that acceptFrame has accepted.
-func witnessOf(frame []byte) replica.Witness {
-	return replica.Witness{ID: binary.LittleEndian.Uint64(frame[witnessOffset:]), Term: binary.LittleEndian.Uint64(frame[witnessOffset+8:])}
+// termProofOf returns the term proof in a frame that acceptFrame has accepted.
+func termProofOf(frame []byte) replica.TermProof {
+	return replica.TermProof{ID: binary.LittleEndian.Uint64(frame[termProofOffset:]), Term: binary.LittleEndian.Uint64(frame[termProofOffset+8:])}
 }
 
 // acceptFrame parses a frame, and merges its sender's clock. So a node that has kept running restores
@@ -156,7 +156,7 @@ func (s *Store) executeFrame(ctx context.Context, frame []byte) ([]byte, error) 
 		return nil, state.ErrMalformed
 	}
 	if !relay {
-		return encodeReply(s.execute(ctx, group, request, replica.Sender{Witness: witnessOf(frame), Format: int(frame[formatOffset])}))
+		return encodeReply(s.execute(ctx, group, request, replica.Sender{TermProof: termProofOf(frame), Format: int(frame[formatOffset])}))
 	}
 	to := s.locator.current()
 	if to.Group != group || to.Leader == "" {

@@ -28,7 +28,7 @@ const (
 func (s *Store) repeat(interval, timeout time.Duration, task string, f func(context.Context) error) {
 	s.workers.Go(func() {
 		failing := false
-		for pause.For(s.closed, interval) {
+		for pause.Sleep(s.closed, interval) {
 			ctx, cancel := context.WithTimeout(s.closed, timeout)
 			err := f(ctx)
 			cancel()

@@ -65,7 +65,7 @@ const (
 // backOff waits for a random time before a retry. It returns false if ctx is done.
 func backOff(ctx context.Context, attempt int) bool {
 	longest := backoff.Delay(attempt, minBackoff, maxBackoff)
-	return pause.For(ctx, time.Duration(random(int64(longest))))
+	return pause.Sleep(ctx, time.Duration(random(int64(longest))))
 }
 
 // run calls f with a context that Close cancels, and wraps its error in the named error for the cause.

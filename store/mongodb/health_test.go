@@ -150,7 +150,7 @@ func TestShardOutageSparesOtherShards(t *testing.T) {
 		var callers sync.WaitGroup
 		for _, key := range append(warm, affected...) {
 			callers.Go(func() {
-				for pause.For(ctx, 50*time.Millisecond) {
+				for pause.Sleep(ctx, 50*time.Millisecond) {
 					_, _ = c.add(ctx, key, 0)
 				}
 			})

@@ -29,7 +29,7 @@ func (s *Store) Finalize(ctx context.Context, version int) error {
 		if _, err := s.meta.UpdateByID(ctx, metaID, bson.M{"$max": bson.M{"format": formatOf(version)}}); err != nil {
 			return err
 		}
-		pause.For(ctx, pruneDelay)
+		pause.Sleep(ctx, pruneDelay)
 		_, err := s.meta.UpdateByID(ctx, metaID, bson.M{"$max": bson.M{"active": version}})
 		return err
 	})

@@ -137,7 +137,7 @@ func (s *Store) writeClock(ctx context.Context, r *clock.Reading, next clock.Row
 
 // confirmLoop confirms store time until the store is closed. Calls report its errors.
 func (s *Store) confirmLoop() {
-	for pause.For(s.closed, clock.ConfirmInterval) {
+	for pause.Sleep(s.closed, clock.ConfirmInterval) {
 		ctx, cancel := context.WithTimeout(s.closed, syncTimeout)
 		_, err := s.syncClock(ctx, time.Time{})
 		timedOut := err != nil && ctx.Err() != nil

@@ -28,7 +28,7 @@ func (p polling) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome,
 	outcomes, err := p.Store.Commit(ctx, txns)
 	for i := range outcomes {
 		for errors.Is(outcomes[i].Err, store.ErrBusy) {
-			pause.For(ctx, time.Millisecond)
+			pause.Sleep(ctx, time.Millisecond)
 			again, err := p.Store.Commit(ctx, txns[i:i+1])
 			if err != nil {
 				return nil, err

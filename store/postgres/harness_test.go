@@ -169,9 +169,9 @@ type proxy struct {
 	// withhold is the number of bytes that the proxy removes from the end of the next request that
 	// ends with a Sync message. It then forwards nothing more of that connection's requests.
 	withhold atomic.Int64
-	// deaf makes the proxy stop reading a connection's replies when the next one arrives.
-	deaf atomic.Bool
-	cut  context.CancelFunc // closes the listener and all connections
+	// sendOnly makes the proxy stop reading a connection's replies when the next one arrives.
+	sendOnly atomic.Bool
+	cut      context.CancelFunc // closes the listener and all connections
 }
 
 func startProxy(t *testing.T, db *pgtest.Server) *proxy {
@@ -229,7 +229,7 @@ func (p *proxy) forwardReplies(client net.Conn, server io.Reader) {
 			_ = client.Close()
 			return
 		}
-		if p.deaf.Load() {
+		if p.sendOnly.Load() {
 			return
 		}
 		_, _ = client.Write(buf[:n])

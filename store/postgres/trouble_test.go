@@ -135,13 +135,13 @@ func testFull(t *testing.T, db *pgtest.Server) {
 func testTimeoutAfterSuccess(t *testing.T, db *pgtest.Server) {
 	p := startProxy(t, db)
 	s := openWithoutPruner(t, p.url+"&pool_max_conns=1", "")
-	p.deaf.Store(true)
+	p.sendOnly.Store(true)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := commitAsync(ctx, s, put("a", 0, "1", "call"))
 	db.Await("SELECT count(*) = 1 FROM meshnode.results")
 	cancel()
 	wantError(t, <-done, store.ErrUnavailable)
-	p.deaf.Store(false)
+	p.sendOnly.Store(false)
 	wantConflict(t, s, put("a", 0, "1", "call"))
 	wantConflict(t, s, put("a", wantState(t, s, "a", "1"), "2", "call"))
 }
@@ -185,7 +185,7 @@ func testStalledReceiver(t *testing.T, db *pgtest.Server) {
 	p, other := startProxy(t, db), openWithoutPruner(t, db.URL(), "")
 	commit(t, other, send("m", make([]byte, 15<<20))) // more than the socket buffers hold
 	s := openWithoutPruner(t, p.url, "")
-	p.deaf.Store(true)
+	p.sendOnly.Store(true)
 	var wg sync.WaitGroup
 	wg.Go(func() { _, _ = s.Claim(t.Context(), store.ClaimRequest{Limit: 1, DefaultKindLimit: 1, Lease: 0}) })
 	db.Await("SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'ClientWrite'")

@@ -135,7 +135,7 @@ func (b *s3Bank) startTransfers() (stop func()) {
 	ctx, wg, stop := fixture.Background(b.T)
 	for from := range s3Accounts {
 		wg.Go(func() {
-			for pause.For(ctx, 50*time.Millisecond) {
+			for pause.Sleep(ctx, 50*time.Millisecond) {
 				b.call("Transfer", from, fmt.Sprintf(`{"to": "%d", "amount": %d}`, (from+1)%s3Accounts, rand.IntN(100)))
 			}
 		})

@@ -68,7 +68,7 @@ func TestPartitionSplit(t *testing.T) {
 // through the next owner, and no node may take over the keys.
 func TestPartitionAsymmetric(t *testing.T) {
 	fixture.InNetwork(t, func(network *fixture.Network) {
-		c := startMembers(t, network, "-probe-timeout", fixture.PatientProbeTimeout.String())
+		c := startMembers(t, network, "-probe-timeout", fixture.LongProbeTimeout.String())
 		before, err := c.Node(0).Ping()
 		if err != nil {
 			t.Fatal(err)
@@ -100,8 +100,8 @@ func TestPartitionSingleLink(t *testing.T) {
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		c := startMembers(t, network)
 		// If a client bypassed one of the two because it is slow, the other would take over the key.
-		patient := []string{"-probe-timeout", fixture.PatientProbeTimeout.String(), "-hedge", "0"}
-		clients := []*loader{c.load(c.Node(0), nil, patient...), c.load(c.Node(0), nil, patient...)}
+		longTimeout := []string{"-probe-timeout", fixture.LongProbeTimeout.String(), "-hedge", "0"}
+		clients := []*loader{c.load(c.Node(0), nil, longTimeout...), c.load(c.Node(0), nil, longTimeout...)}
 		time.Sleep(time.Second)
 		heal := fault.CutLink.Inject(fault.Target{Victim: c.Node(0), Peer: c.Node(1)})
 		first, second := c.Node(0), c.Node(1)

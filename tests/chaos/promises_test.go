@@ -33,7 +33,7 @@ func startValues(t *testing.T, network *fixture.Network, size int, flags ...stri
 func TestShortCutUndoesNoWrite(t *testing.T) {
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		// With a short probe timeout, a fallback owner would take over from one that waits for a CPU.
-		c := startValues(t, network, 3, "-values", "plain", "-probe-timeout", fixture.PatientProbeTimeout.String())
+		c := startValues(t, network, 3, "-values", "plain", "-probe-timeout", fixture.LongProbeTimeout.String())
 		values.SetAll(t, c.Local, 0, 0, 1)
 		repair := c.Node(1).Host.Drop("INPUT -s " + fixture.TestIP)
 		values.SetAll(t, c.Local, 2, 3)

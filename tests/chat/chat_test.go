@@ -80,7 +80,7 @@ func startChatLoad(c *balancer) *chatLoad {
 				if client >= 2*longSessions {
 					key, think = fmt.Sprintf("short-%d-%d", client, turn/2), 0
 				}
-				if !pause.For(ctx, think) || ctx.Err() != nil {
+				if !pause.Sleep(ctx, think) || ctx.Err() != nil {
 					return
 				}
 				call := c.say(key, fmt.Sprintf("%d/%d", client, turn))

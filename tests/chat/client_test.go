@@ -62,7 +62,7 @@ func (c *balancer) say(key, text string) *chatCall {
 			c.rejected.Do(func() { c.T.Errorf("the node rejected the request of %v", call) })
 			return call
 		}
-		if !pause.For(ctx, 50*time.Millisecond) {
+		if !pause.Sleep(ctx, 50*time.Millisecond) {
 			return call
 		}
 	}

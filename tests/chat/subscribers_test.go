@@ -186,7 +186,7 @@ func (s *subscriber) String() string {
 // follow keeps s subscribed until ctx is done. It may fail to open, but once open, it may drop only
 // if its node departs.
 func (a *audience) follow(ctx context.Context, s *subscriber) {
-	for ; ctx.Err() == nil; pause.For(ctx, 50*time.Millisecond) {
+	for ; ctx.Err() == nil; pause.Sleep(ctx, 50*time.Millisecond) {
 		a.send(s.node.Store)
 		read, opened := a.readEvents, false
 		if s.socket {

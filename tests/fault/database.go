@@ -66,7 +66,7 @@ func moveChunk(t Target) func() {
 			if err == nil {
 				return
 			}
-			if !pause.For(ctx, time.Second) {
+			if !pause.Sleep(ctx, time.Second) {
 				t.T.Errorf("the chunk does not move: %v", err)
 				return
 			}

@@ -178,7 +178,7 @@ func (o *operated) load(rate int) (stop func()) {
 	interval := time.Duration(callers) * spacing // between the calls of one caller
 	for i := range callers {
 		wg.Go(func() {
-			for next := time.Now().Add(time.Duration(i) * spacing); pause.For(running, time.Until(next)) && running.Err() == nil; next = next.Add(interval) {
+			for next := time.Now().Add(time.Duration(i) * spacing); pause.Sleep(running, time.Until(next)) && running.Err() == nil; next = next.Add(interval) {
 				var err error
 				n := o.calls.Add(1)
 				switch key := rpc.Key(keys[n%(operatedKeys-1)]); {

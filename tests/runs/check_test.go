@@ -63,7 +63,7 @@ func startSleepingRuns(t *testing.T, c rpc.Caller, runs int) {
 			key := rpc.Key(fmt.Sprint("run-", i))
 			s, err := signup.Start.Call(ctx, c, new([]byte), key)
 			for began := time.Now(); err != nil || !strings.Contains(s.Detail, "sleep:trial"); {
-				if time.Since(began) > time.Minute || !pause.For(ctx, 50*time.Millisecond) {
+				if time.Since(began) > time.Minute || !pause.Sleep(ctx, 50*time.Millisecond) {
 					return fmt.Errorf("run-%d does not sleep: %+v, %w", i, s, err)
 				}
 				s, err = signup.Start.Call(ctx, c, new([]byte), key) // For an existing run, it returns the status.

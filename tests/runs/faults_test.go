@@ -53,7 +53,7 @@ func (c *orderLoad) approve(run string) {
 	m, signal := methodsOf(run), &workflowrpc.Signal{Name: "approved", Value: packed(run)}
 	for {
 		_, err := m.Signal.Call(c.T.Context(), c.Local, signal, rpc.Key(run))
-		if err == nil || rpc.CodeOf(err) == rpc.FailedPrecondition || c.T.Failed() || !pause.For(c.T.Context(), 200*time.Millisecond) {
+		if err == nil || rpc.CodeOf(err) == rpc.FailedPrecondition || c.T.Failed() || !pause.Sleep(c.T.Context(), 200*time.Millisecond) {
 			return
 		}
 	}
@@ -69,7 +69,7 @@ func (c *orderLoad) loadOrders() (finish func()) {
 				run := fmt.Sprintf("order-%d-%d", i, len(runs[i]))
 				runs[i] = append(runs[i], run)
 				c.startRun(run, 7)
-				pause.For(ctx, rand.N(2500*time.Millisecond)) // the signal is early or late
+				pause.Sleep(ctx, rand.N(2500*time.Millisecond)) // the signal is early or late
 				c.approve(run)
 			}
 		})

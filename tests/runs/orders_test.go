@@ -51,7 +51,7 @@ func (s *stepService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	earlier := s.requests[req.Run][req.Step]
 	s.requests[req.Run][req.Step] = append(earlier, req)
 	s.mu.Unlock()
-	for pause.For(r.Context(), rand.N(200*time.Millisecond)) { // so that faults meet running steps
+	for pause.Sleep(r.Context(), rand.N(200*time.Millisecond)) { // so that faults meet running steps
 		if _, released := s.released.Load(req.Run); released || req.Step != "hold" {
 			break
 		}
@@ -116,7 +116,7 @@ func callRun[Req, Reply any](c *orderLoad, m rpc.Method[Req, Reply], run string,
 		reply, err := m.Call(ctx, c.Local, req, rpc.Key(run))
 		if err == nil {
 			return reply
-		} else if !pause.For(ctx, 200*time.Millisecond) {
+		} else if !pause.Sleep(ctx, 200*time.Millisecond) {
 			c.T.Errorf("%s of %s: %v", m.Name(), run, err)
 			return new(Reply)
 		}

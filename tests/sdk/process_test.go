@@ -70,7 +70,7 @@ func (n *sdkNode) load(t *testing.T, keys ...string) (stop func()) {
 	ctx, wg, stop := fixture.Background(t)
 	for _, key := range keys {
 		wg.Go(func() {
-			for count := 1; !t.Failed() && pause.For(ctx, 5*time.Millisecond); count++ {
+			for count := 1; !t.Failed() && pause.Sleep(ctx, 5*time.Millisecond); count++ {
 				n.expectCount(t, key, count)
 			}
 		})

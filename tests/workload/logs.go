@@ -127,7 +127,7 @@ func (l *Logs) backOffWhileFailing(ctx context.Context) {
 	)
 	for l.currentPeriod() < maxPeriod {
 		calls, acked := l.calls.Load(), l.acked.Load()
-		if !pause.For(ctx, window) {
+		if !pause.Sleep(ctx, window) {
 			return
 		}
 		if l.acked.Load()-acked < (l.calls.Load()-calls)/4 {

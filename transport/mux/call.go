@@ -24,8 +24,8 @@ type Request struct {
 	// AcceptTimeout limits how long Open waits for the peer to accept the stream. If it is 0, only
 	// the stream's deadline applies.
 	AcceptTimeout time.Duration
-	// Watch selects how Call and Open react to an unresponsive peer.
-	Watch Watch
+	// Failover selects how Call and Open react to an unresponsive peer.
+	Failover FailoverPolicy
 	// Retriable says that the caller may abandon this attempt and send another; see CallError.Abandoned.
 	Retriable bool
 }
@@ -97,9 +97,9 @@ func (c *Conn) queueCall(ctx context.Context, r *Reply, req *Request, shape call
 	}
 	r.deadline = 0
 	r.end = notQueued
-	r.watch = Unwatched
+	r.failover = NoProbe
 	if c.outCalls.probe.timeouts != nil {
-		r.watch = req.Watch
+		r.failover = req.Failover
 	}
 	if left > 0 && left < forever {
 		r.deadline = int64(req.Deadline.Sub(c.outCalls.start))

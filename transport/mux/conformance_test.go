@@ -176,7 +176,7 @@ func TestConcurrentCallers(t *testing.T) {
 		wg.Wait()
 		same(l, "calls received", h.stats.get(callsReceived), uint64(callers*calls))
 		same(l, "waiting", c.outCalls.count(), 0)
-		testkit.Eventually(l, waitTimeout, "rest", h.far(l).inCalls.empty)
+		testkit.Eventually(l, waitTimeout, "no calls in flight", h.far(l).inCalls.empty)
 	})
 }
 

@@ -287,7 +287,7 @@ func (c *Conn) sendGoAway(reason error) {
 // drain sends a goaway, so that no new calls start, and waits until the peer closes the connection
 // after the in-flight calls. If ctx is done first, drain aborts them and closes it itself.
 func (c *Conn) drain(ctx context.Context) {
-	c.abortIf(ErrStopped, func(r *Reply) bool { return r.watch == resumableStream }) // They may never end by themselves.
+	c.abortIf(ErrStopped, func(r *Reply) bool { return r.failover == resumableStream }) // They may never end by themselves.
 	c.sendGoAway(connerr.ErrShutdown)
 	stop := context.AfterFunc(ctx, func() { c.abort(ErrStopped) })
 	defer stop()

@@ -56,7 +56,7 @@ func TestDeadlinePropagation(t *testing.T) {
 		same(l, "calls canceled", c.ep.stats.get(callsCanceled), 1)
 		same(l, "waiting", c.outCalls.count(), 0)
 		testkit.Eventually(l, waitTimeout, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })
-		testkit.Eventually(l, waitTimeout, "rest at the server", h.far(l).inCalls.empty)
+		testkit.Eventually(l, waitTimeout, "no calls in flight at the server", h.far(l).inCalls.empty)
 	})
 }
 
@@ -206,10 +206,10 @@ func TestMisbehavingHandlers(t *testing.T) {
 		same(l, "code without a reply", receive(l, "answer", goCall(context.Background(), c, &Request{Method: "silent"})).code, codeInternal)
 		same(l, "first of two replies", string(call(l, c, "twice", nil)), "1")
 		ctx, cancel := context.WithCancel(context.Background())
-		deaf := goCall(ctx, c, &Request{Method: "blocked"})
+		stuck := goCall(ctx, c, &Request{Method: "blocked"})
 		testkit.Eventually(l, waitTimeout, "call", func() bool { return h.stats.get(callsReceived) == 3 })
 		cancel()
-		is(l, "caller of the deaf", receive(l, "end", deaf).err, context.Canceled, false)
+		is(l, "caller of the stuck handler", receive(l, "end", stuck).err, context.Canceled, false)
 		same(l, "meanwhile", string(call(l, c, "echo", []byte("e"))), "e")
 		close(release)
 		testkit.Eventually(l, waitTimeout, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })

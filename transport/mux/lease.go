@@ -36,8 +36,8 @@ const (
 	maxRenewal = 30 * time.Second
 	// A peer's clock may run faster by one part in 2^driftShift, which is twice the largest correction of ntpd.
 	driftShift = 10
-	// renewalPatience limits the wait for a renewal, in lease lengths, because a waiting attempt holds memory.
-	renewalPatience = 20
+	// renewalTimeoutLeases limits the wait for a renewal, in lease lengths, because a waiting attempt holds memory.
+	renewalTimeoutLeases = 20
 )
 
 // ErrLeaseExpired means that an attempt was not started, because its caller may have abandoned it.
@@ -232,7 +232,7 @@ func (ep *Endpoint) AwaitReplaced(ctx context.Context, replaces []byte) error {
 		call := binary.BigEndian.Uint64(ids[attemptIDBytes/2:])
 		// Polling costs the other calls nothing.
 		for polls := 0; c.inCalls.abandon(call); polls++ {
-			if !pause.For(ctx, backoff.Delay(polls, time.Millisecond, minLease)) {
+			if !pause.Sleep(ctx, backoff.Delay(polls, time.Millisecond, minLease)) {
 				return ctx.Err()
 			}
 		}

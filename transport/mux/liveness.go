@@ -16,7 +16,7 @@ import (
 // are. Without a response, Peer stops handing out the connection until a frame arrives on it, and
 // Yielding calls fail with ErrUnresponsive and an unknown outcome if Yield allows it.
 type Liveness struct {
-	// After is how long a peer may send nothing while watched calls are pending before it is
+	// After is how long a peer may send nothing while probing calls are pending before it is
 	// pinged. It is also the timeout of that ping. A distant or busy peer gets its Latency.Reply
 	// instead, if that is longer. 0 disables detection.
 	After time.Duration
@@ -25,17 +25,17 @@ type Liveness struct {
 	Yield func() bool
 }
 
-// Watch selects how a call reacts to an unresponsive peer.
-type Watch uint8
+// FailoverPolicy selects how a call reacts to an unresponsive peer.
+type FailoverPolicy uint8
 
-// The reactions.
+// The failover policies. A call with any policy but NoProbe is a probing call.
 const (
-	Unwatched       Watch = iota // the call keeps waiting
-	Watched                      // the peer is probed, but the call keeps waiting
-	Yielding                     // the call is Abortable if Liveness.Yield allows it, and otherwise Reroutable
-	Abortable                    // the call fails with ErrUnresponsive
-	Reroutable                   // the call fails with ErrUnresponsive once the peer answers on another connection
-	resumableStream              // like Reroutable, after twice streamSilence
+	NoProbe         FailoverPolicy = iota // the call keeps waiting
+	ProbeOnly                             // the peer is probed, but the call keeps waiting
+	Yielding                              // the call is Abortable if Liveness.Yield allows it, and otherwise Reroutable
+	Abortable                             // the call fails with ErrUnresponsive
+	Reroutable                            // the call fails with ErrUnresponsive once the peer answers on another connection
+	resumableStream                       // like Reroutable, after twice streamSilence
 )
 
 // maxProbeBackoff caps the interval between probes of a peer that answers pings but not its pending
@@ -46,14 +46,14 @@ const maxProbeBackoff = 256
 // Liveness.After. An idle stream is normal, unlike an unanswered call.
 const streamSilence = 20
 
-// measureInterval is how often a connection that carries watched calls may measure its round trip.
+// measureInterval is how often a connection that carries probing calls may measure its round trip.
 const measureInterval = time.Second
 
 // livenessProbe detects an unresponsive peer. A call that is answered in time costs it only a
-// counter update. It shares the deadline timer of outCalls, and checks only while watched calls are
+// counter update. It shares the deadline timer of outCalls, and checks only while probing calls are
 // pending.
 //
-// Invariant: while watched calls are pending, next is not 0, and the timer fires at next or
+// Invariant: while probing calls are pending, next is not 0, and the timer fires at next or
 // earlier. Times are in ns since the endpoint's start.
 type livenessProbe struct {
 	timeouts     func() (after, lease int64) // Conn.timeouts; nil: detection is disabled
@@ -61,7 +61,7 @@ type livenessProbe struct {
 	minAfter     int64                       // Liveness.After
 	lastRead     *atomic.Int64               // points to connActivity.lastRead
 
-	calls     int   // pending watched calls
+	calls     int   // pending probing calls
 	streams   int   // open resumable streams, which keep the checks going like calls
 	from      int64 // when calls last became non-zero; earlier silence does not count
 	next      int64 // time of the next check; 0: none
@@ -81,7 +81,7 @@ const (
 	probeTimedOut             // the ping timed out
 )
 
-// addLocked counts a watched call that is sent at now, and schedules a check of the peer.
+// addLocked counts a probing call that is sent at now, and schedules a check of the peer.
 func (q *livenessProbe) addLocked(now int64) {
 	if q.calls == 0 {
 		q.from = now
@@ -99,10 +99,10 @@ func (q *livenessProbe) addLocked(now int64) {
 	}
 }
 
-func (q *livenessProbe) removeLocked(w Watch) {
+func (q *livenessProbe) removeLocked(w FailoverPolicy) {
 	if w == resumableStream {
 		q.streams--
-	} else if w != Unwatched {
+	} else if w != NoProbe {
 		q.calls--
 	}
 }
@@ -181,14 +181,14 @@ func (c *Conn) timeouts() (liveness, lease int64) {
 }
 
 // applyProbe sends a ping. If the ping has timed out, it marks the peer unresponsive, and fails
-// calls with ErrUnresponsive according to their Watch mode.
+// calls with ErrUnresponsive according to their failover policy.
 func (c *Conn) applyProbe(v probeAction) {
 	switch v {
 	case probePing:
 		c.sendTimedPing()
 	case probeTimedOut:
 		c.MarkUnresponsive(c.LastActivity())
-		c.abortWatched()
+		c.abortForFailover()
 	}
 }
 
@@ -200,17 +200,17 @@ func (c *Conn) abortIf(cause error, match func(*Reply) bool) {
 	}
 }
 
-// abortWatched fails those calls of an unresponsive connection that should continue elsewhere.
-func (c *Conn) abortWatched() {
+// abortForFailover fails those calls of an unresponsive connection that should continue elsewhere.
+func (c *Conn) abortForFailover() {
 	silence := time.Since(c.ep.start) - time.Duration(c.LastActivity())
 	streamsAreStuck := silence >= 2*max(streamSilence*c.ep.cfg.Liveness.After, 2*c.livenessTimeout())
 	isReroutable := func(r *Reply) bool {
-		return r.watch == Reroutable || r.watch == Yielding || r.watch == resumableStream && streamsAreStuck
+		return r.failover == Reroutable || r.failover == Yielding || r.failover == resumableStream && streamsAreStuck
 	}
 	yield := c.ep.cfg.Liveness.Yield
 	wantsReroute := false
 	c.abortIf(ErrUnresponsive, func(r *Reply) bool {
-		failsOver := r.watch == Abortable || r.watch == Yielding && yield != nil && yield()
+		failsOver := r.failover == Abortable || r.failover == Yielding && yield != nil && yield()
 		wantsReroute = wantsReroute || !failsOver && isReroutable(r)
 		return failsOver
 	})

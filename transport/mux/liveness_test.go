@@ -21,10 +21,10 @@ func TestUnresponsivePeer(t *testing.T) {
 		allowed.Store(1)
 		c, pings := silentPeer(t, Config{Liveness: Liveness{After: after, Yield: func() bool { return allowed.Add(-1) >= 0 }}}, false)
 		start := time.Now()
-		ask := func(w Watch) <-chan answer {
-			return goCall(context.Background(), c, &Request{Method: "m", Watch: w, Deadline: start.Add(time.Second)})
+		ask := func(w FailoverPolicy) <-chan answer {
+			return goCall(context.Background(), c, &Request{Method: "m", Failover: w, Deadline: start.Add(time.Second)})
 		}
-		others := []<-chan answer{ask(Unwatched), ask(Watched)}
+		others := []<-chan answer{ask(NoProbe), ask(ProbeOnly)}
 		first := ask(Yielding)
 		synctest.Wait()
 		same(t, "takes calls", c.usable(), true)
@@ -53,7 +53,7 @@ func TestSlowPeerIsResponsive(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		c, pings := silentPeer(t, Config{Liveness: Liveness{After: after, Yield: func() bool { return true }}}, true)
 		ctx, cancel := context.WithCancel(context.Background())
-		first := goCall(ctx, c, &Request{Method: "m", Watch: Yielding})
+		first := goCall(ctx, c, &Request{Method: "m", Failover: Yielding})
 		time.Sleep(2 * time.Second)
 		if n := pings.Load(); n < 3 || n > 6 {
 			t.Errorf("%d pings in two seconds", n)
@@ -63,7 +63,7 @@ func TestSlowPeerIsResponsive(t *testing.T) {
 			t.Errorf("%d pings in an hour, want at most %d", n, limit)
 		}
 		before := pings.Load()
-		second := goCall(ctx, c, &Request{Method: "m", Watch: Watched})
+		second := goCall(ctx, c, &Request{Method: "m", Failover: ProbeOnly})
 		time.Sleep(2*after + time.Millisecond)
 		if n := pings.Load() - before; n < 1 || n > 2 {
 			t.Errorf("%d pings for a new call", n)

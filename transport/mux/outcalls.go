@@ -19,7 +19,7 @@ type Reply struct {
 	id       uint64
 	end      uint64 // offset of the end of the request in the outgoing byte stream
 	deadline int64  // deadline in ns since the endpoint's start; 0: none
-	watch    Watch
+	failover FailoverPolicy
 	frame    []byte  // the whole frame, or only its header if body is set
 	body     []byte  // a large body, copied to the buffer of Request.Into
 	into     *[]byte // Request.Into
@@ -131,7 +131,7 @@ func (t *outCalls) addLocked(r *Reply, left time.Duration) {
 	if r.deadline != 0 && (t.earliest == 0 || r.deadline < t.earliest) {
 		t.earliest = r.deadline
 	}
-	if r.watch != Unwatched {
+	if r.failover != NoProbe {
 		t.probe.addLocked(t.sentAt(r, left))
 	}
 	t.rearmLocked()
@@ -146,17 +146,17 @@ func (t *outCalls) sentAt(r *Reply, left time.Duration) int64 {
 	return r.deadline - int64(left)
 }
 
-// watchAccepted stops watching a stream that the peer has accepted, unless it is resumable.
-func (t *outCalls) watchAccepted(r *Reply, resumable bool) {
+// streamAccepted stops probing for a stream that the peer has accepted, unless it is resumable.
+func (t *outCalls) streamAccepted(r *Reply, resumable bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if slot, _ := t.slotLocked(r.id); slot == nil || r.watch == Unwatched {
+	if slot, _ := t.slotLocked(r.id); slot == nil || r.failover == NoProbe {
 		return
 	}
-	t.probe.removeLocked(r.watch)
-	r.watch = Unwatched
+	t.probe.removeLocked(r.failover)
+	r.failover = NoProbe
 	if resumable {
-		r.watch = resumableStream
+		r.failover = resumableStream
 		t.probe.streams++
 	}
 }
@@ -195,7 +195,7 @@ func (t *outCalls) take(id uint64) (r *Reply, known bool) {
 	r = *slot
 	*slot = nil
 	t.n--
-	t.probe.removeLocked(r.watch)
+	t.probe.removeLocked(r.failover)
 	return r, true
 }
 
@@ -255,7 +255,7 @@ func (t *outCalls) takeIfLocked(match func(*Reply) bool) (taken []*Reply) {
 		if r != nil && match(r) {
 			t.slots[i] = nil
 			t.n--
-			t.probe.removeLocked(r.watch)
+			t.probe.removeLocked(r.failover)
 			taken = append(taken, r)
 		}
 	}

@@ -52,7 +52,7 @@ func TestCancelRacesWithReply(t *testing.T) {
 		}
 		wg.Wait()
 		same(l, "waiting", c.outCalls.count(), 0)
-		testkit.Eventually(l, waitTimeout, "rest", h.far(l).inCalls.empty)
+		testkit.Eventually(l, waitTimeout, "no calls in flight", h.far(l).inCalls.empty)
 		same(l, "protocol errors", c.ep.stats.get(protocolErrors)+h.stats.get(protocolErrors), 0)
 	})
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// Effort says how hard Peer.Reach tries.
-type Effort uint8
+// DialPolicy selects which paths Peer.Reach tries, and for how long.
+type DialPolicy uint8
 
-// The efforts. Each includes the previous one.
+// The dial policies. Each includes the previous one.
 const (
-	DialBriefly Effort = iota // wait for a direct dial as long as a live peer should need
-	TryRelays                 // then look for a relay
-	Persist                   // repeat both until the dial has failed, and no open connection can recover
+	DialBriefly DialPolicy = iota // wait for a direct dial as long as a live peer should need
+	TryRelays                     // then look for a relay
+	Persist                       // repeat both until the dial has failed, and no open connection can recover
 )
 
 // errSlowDial means that a dial has not completed in time. It continues, so a later call may use its connection.
@@ -24,18 +24,18 @@ var errSlowDial = errors.New("no response within the probe timeout")
 
 // Reach is like Conn, but returns a relayed connection while there is no direct one. Without Config.Relays or
 // Config.Liveness, it is the same as Conn. Its errors describe the direct dial.
-func (p *Peer) Reach(ctx context.Context, effort Effort) (*Conn, error) {
+func (p *Peer) Reach(ctx context.Context, policy DialPolicy) (*Conn, error) {
 	if !p.ep.usesRelays() {
 		return p.Conn(ctx)
 	}
-	patience := max(p.ep.cfg.Liveness.After, p.LikelyLatency().Dial)
+	timeout := max(p.ep.cfg.Liveness.After, p.LikelyLatency().Dial)
 	earlierErr := p.dialError()
 	for {
 		if c := p.best(); c != nil {
 			return c, nil
 		}
-		c, err := p.connWithin(ctx, patience)
-		if err == nil || effort == DialBriefly || ctx.Err() != nil || !relayMayHelp(err) {
+		c, err := p.connWithin(ctx, timeout)
+		if err == nil || policy == DialBriefly || ctx.Err() != nil || !relayMayHelp(err) {
 			return c, err
 		}
 		_, _ = p.relayedPeer().Conn(ctx)
@@ -50,10 +50,10 @@ func (p *Peer) Reach(ctx context.Context, effort Effort) (*Conn, error) {
 		}
 		last := p.conn.Load()
 		mayRecover := last != nil && !last.isClosed() && !last.goaway.Load()
-		if effort != Persist || !isDialing && !mayRecover {
+		if policy != Persist || !isDialing && !mayRecover {
 			return nil, err
 		}
-		if !isDialing && !pause.For(ctx, patience) {
+		if !isDialing && !pause.Sleep(ctx, timeout) {
 			return nil, err
 		}
 	}

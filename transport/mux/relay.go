@@ -106,7 +106,7 @@ func (p *Peer) openTunnel(ctx context.Context, via []*Peer, hops int) (*Stream, 
 	try := func(carrier *Conn) {
 		var s *Stream
 		if carrier != nil {
-			req := Request{Method: tunnelMethod, Meta: wire.Meta{Partition: wire.NoPartition}, Body: []byte(p.name), AcceptTimeout: timeout, Watch: Watched}
+			req := Request{Method: tunnelMethod, Meta: wire.Meta{Partition: wire.NoPartition}, Body: []byte(p.name), AcceptTimeout: timeout, Failover: ProbeOnly}
 			s, _, _ = carrier.Open(context.Background(), &req)
 		}
 		select {

@@ -56,7 +56,7 @@ func (l *Lease) Valid() bool { return l.now() < l.lease.until.Load() }
 // Await asks for renewals until the lease is valid. It fails if ctx is done, or with ErrLeaseExpired.
 func (l *Lease) Await(ctx context.Context) error {
 	c := (*Conn)(l)
-	timeout := time.After(renewalPatience * c.leaseLength())
+	timeout := time.After(renewalTimeoutLeases * c.leaseLength())
 	for !l.Valid() {
 		select {
 		case <-c.renewLease(c.leaseLength()):

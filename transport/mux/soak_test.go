@@ -201,7 +201,7 @@ func (s *soak) settle() {
 	eps := []*Endpoint{s.hosts[0].Endpoint, s.hosts[1].Endpoint, s.peers[0].ep}
 	for _, ep := range eps {
 		for _, c := range ep.openConns() {
-			testkit.Eventually(s, waitTimeout, "rest", c.isIdle)
+			testkit.Eventually(s, waitTimeout, "no calls in flight", c.isIdle)
 			c.out.mu.Lock()
 			same(s, "senders", len(c.flow.senders)+len(c.flow.waiting), 0)
 			c.out.mu.Unlock()

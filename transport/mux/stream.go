@@ -63,7 +63,7 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 	}
 	select {
 	case <-s.accepted:
-		c.outCalls.watchAccepted(r, req.Meta.Resumable)
+		c.outCalls.streamAccepted(r, req.Meta.Resumable)
 		return s, nil, nil
 	case <-late:
 		s.abort(context.DeadlineExceeded)

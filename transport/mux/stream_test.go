@@ -157,7 +157,7 @@ func checkStreamsReleased(l *harness, c *Conn, h *host) {
 	l.Helper()
 	far := h.far(l)
 	for _, side := range []*Conn{c, far} {
-		testkit.Eventually(l, waitTimeout, "rest", side.isIdle)
+		testkit.Eventually(l, waitTimeout, "no calls in flight", side.isIdle)
 		testkit.Eventually(l, waitTimeout, "no sender", func() bool {
 			side.out.mu.Lock()
 			defer side.out.mu.Unlock()

@@ -23,14 +23,14 @@ func TestCanceledWaiterPassesItsTurn(t *testing.T) {
 	go func() { <-hold; far.inCalls.mu.Unlock() }()
 	const callers = 40
 	body := make([]byte, 60<<10)
-	var patient, hasty []<-chan answer
+	var waiting, hasty []<-chan answer
 	for i := range callers {
 		req := &Request{Method: "echo", Body: body}
 		if i%2 == 0 {
 			req.Deadline = time.Now().Add(50 * time.Millisecond)
 			hasty = append(hasty, goCall(context.Background(), c, req))
 		} else {
-			patient = append(patient, goCall(context.Background(), c, req))
+			waiting = append(waiting, goCall(context.Background(), c, req))
 		}
 	}
 	for _, ch := range hasty {
@@ -39,7 +39,7 @@ func TestCanceledWaiterPassesItsTurn(t *testing.T) {
 		}
 	}
 	close(hold)
-	for _, ch := range patient {
+	for _, ch := range waiting {
 		same(t, "answer", receive(t, "answer", ch), answer{})
 	}
 	c.out.mu.Lock()

@@ -65,7 +65,7 @@ const (
 	Ordinary   Origin = 0
 	Background Origin = 1 // it delivers a message or a timer, so ordinary calls go first
 	Nested     Origin = 2 // a handler that holds a slot waits for it, so it needs none
-	Follower   Origin = 3 // like Background, but it shares the slot of the message before it
+	Batched    Origin = 3 // like Background, but it shares the slot of the message before it
 )
 
 // Caller is a bit set that marks a call as forwarded by a member and describes the original caller.

@@ -134,12 +134,12 @@ func (s *Server) shutdown(server *http.Server) {
 			case <-grace.Done():
 			}
 		}
-		pause.For(grace, shutdownTimeout)
+		pause.Sleep(grace, shutdownTimeout)
 	}()
 	var hijacked sync.WaitGroup
 	defer hijacked.Wait()
 	hijacked.Go(func() { s.DrainHijacked(grace) })
-	pause.For(grace, shutdownDelay) // Shutdown drops requests whose handler has not started
+	pause.Sleep(grace, shutdownDelay) // Shutdown drops requests whose handler has not started
 	if server.Shutdown(grace) != nil {
 		_ = server.Close()
 	}

@@ -96,7 +96,7 @@ func (p *poller) run(ctx context.Context, s *overview.Poller) {
 		close(p.next)
 		p.next = make(chan struct{})
 		p.mu.Unlock()
-		if !pause.For(ctx, time.Until(began.Add(wait))) {
+		if !pause.Sleep(ctx, time.Until(began.Add(wait))) {
 			return
 		}
 	}

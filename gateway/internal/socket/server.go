@@ -166,7 +166,7 @@ func (srv *Server) Drain(ctx context.Context) {
 				s.closeUnlessCalling()
 			}
 		}
-		pause.For(ctx, movePollInterval)
+		pause.Sleep(ctx, movePollInterval)
 	}
 	for _, s := range srv.all() {
 		s.abort(nil)

@@ -26,7 +26,7 @@ const (
 	Store     Consumer = "store"     // the built-in store's memtables and Raft entries
 	Calls     Consumer = "calls"     // the requests of calls that wait for admission
 	Commits   Consumer = "commits"   // the effects of calls that wait for the store
-	Messages  Consumer = "messages"  // claimed messages, including the followers in their batches
+	Messages  Consumer = "messages"  // claimed messages, including the successors in their batches
 	Workflows Consumer = "workflows" // the journals that are being replayed
 )
 

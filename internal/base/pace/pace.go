@@ -9,20 +9,20 @@ import (
 )
 
 const (
-	// Beside calls, a job rests for restFactor times as long as it has worked, but at most for maxRest.
-	restFactor = 2
-	maxRest    = 250 * time.Millisecond
-	idleBatch  = 128
-	busyBatch  = 32
+	// Beside calls, a job sleeps for cooldownFactor times as long as it has worked, but at most for maxCooldown.
+	cooldownFactor = 2
+	maxCooldown    = 250 * time.Millisecond
+	idleBatch      = 128
+	busyBatch      = 32
 	// entityBytes is the size that counts as one more entity, so a batch beside calls has about 1 MiB.
 	entityBytes = 32 << 10
 	// intervalFactor gives periodic work at most a hundredth of the time.
 	intervalFactor = 100
 )
 
-// Pacer paces one job, which calls Rest after each batch. It is not safe for concurrent use.
+// Pacer paces one job, which calls Cooldown after each batch. It is not safe for concurrent use.
 //
-// Invariant: with a rate, the job is never more than one batch ahead of it. Without one, it rests only after a batch that
+// Invariant: with a rate, the job is never more than one batch ahead of it. Without one, it sleeps only after a batch that
 // has run beside calls.
 type Pacer struct {
 	rate  int       // items per second, or 0
@@ -47,17 +47,17 @@ func (p *Pacer) Batch() int {
 // Weight returns how many of a Batch's entities one with this many bytes counts as.
 func Weight(bytes int) int { return 1 + bytes/entityBytes }
 
-// Rest follows a batch of items. busy says whether calls have arrived since the previous one. It returns false once ctx is done.
-func (p *Pacer) Rest(ctx context.Context, items int, busy bool) bool {
-	var rest time.Duration
+// Cooldown sleeps after a batch of items. busy says whether calls have arrived since the previous one. It returns false once ctx is done.
+func (p *Pacer) Cooldown(ctx context.Context, items int, busy bool) bool {
+	var cooldown time.Duration
 	if worked := time.Since(p.began); p.rate > 0 {
-		rest = time.Duration(items)*time.Second/time.Duration(p.rate) - worked
+		cooldown = time.Duration(items)*time.Second/time.Duration(p.rate) - worked
 	} else if busy {
-		rest = min(restFactor*worked, maxRest)
+		cooldown = min(cooldownFactor*worked, maxCooldown)
 	}
 	p.busy = busy
-	p.began = time.Now().Add(max(rest, 0)) // A timer's delay does not lower the rate.
-	return pause.For(ctx, rest)
+	p.began = time.Now().Add(max(cooldown, 0)) // A timer's delay does not lower the rate.
+	return pause.Sleep(ctx, cooldown)
 }
 
 // Interval returns the time until periodic work is due again, given when it has begun.

@@ -16,7 +16,7 @@ func TestOnlyCallsAndARateSlowAJob(t *testing.T) {
 			p, began := New(c.rate), time.Now()
 			for range 100 {
 				time.Sleep(10 * time.Millisecond)
-				p.Rest(t.Context(), 10, c.busy)
+				p.Cooldown(t.Context(), 10, c.busy)
 			}
 			if took := time.Since(began); took != c.want || Remaining(2000, 1000, began) != 2*c.want {
 				t.Errorf("%+v takes %v", c, took)

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// For sleeps for d. It returns false if ctx is done first.
-func For(ctx context.Context, d time.Duration) bool {
+// Sleep waits for d. It returns false if ctx is done first.
+func Sleep(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return ctx.Err() == nil
 	}

@@ -52,7 +52,7 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 			}
 			crashed = lost
 		}
-		if wait := max(e.RetryAfter, 0) + jittered(delay, deadline); again && wait < time.Until(deadline) && pause.For(ctx, wait) {
+		if wait := max(e.RetryAfter, 0) + jittered(delay, deadline); again && wait < time.Until(deadline) && pause.Sleep(ctx, wait) {
 			continue
 		}
 		if rpcstate.OfCall(call).Reached() && (call.Peer == "" || rpcstate.OfError(e).NotExecuted || again) {

@@ -53,8 +53,8 @@ func Of(info *rpc.Info) Call { return Call{rpcstate.OfInfo(info)} }
 // Refused reports whether Info.SetRefused was called.
 func (c Call) Refused() bool { return c.state.Refused() }
 
-// Relayed reports whether this node serves the call for its key's owner; see outbound.Relay.
-func (c Call) Relayed() bool { return c.state.Relayed }
+// SchemaForwarded reports whether this node serves the call for its key's owner; see outbound.SchemaForward.
+func (c Call) SchemaForwarded() bool { return c.state.SchemaForwarded }
 
 // Sender returns the value for admission.Work.Sender.
 func (c Call) Sender() uint64 { return c.state.Sender }
@@ -84,7 +84,7 @@ func (c Call) Shed() bool { return c.state.Shed }
 // Lane returns where the call waits for a resource that it shares with others.
 func (c Call) Lane(priority rpc.Priority) admission.Lane {
 	switch c.state.Origin {
-	case wire.Background, wire.Follower:
+	case wire.Background, wire.Batched:
 		return admission.BackgroundLane
 	case wire.Nested:
 		return admission.NestedLane
@@ -134,7 +134,7 @@ func OutlastRetry(ctx context.Context) (context.Context, context.CancelFunc) {
 	lasting, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
 	stop := context.AfterFunc(ctx, func() {
 		if call.Abandoned() {
-			pause.For(lasting, maxAbandonedWait)
+			pause.Sleep(lasting, maxAbandonedWait)
 		}
 		cancel()
 	})

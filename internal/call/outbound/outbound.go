@@ -62,12 +62,12 @@ func ReportLoss(call *rpc.Call, loss *calltrace.Loss) { rpcstate.OfCall(call).Lo
 // the call has not used. Without a slot, it fails with ResourceExhausted and a retry delay, as not executed.
 func Background(call *rpc.Call) { rpcstate.OfCall(call).Origin = wire.Background }
 
-// Follower marks a call that delivers a message behind that of a Background call, and so shares its slot.
-func Follower(call *rpc.Call) { rpcstate.OfCall(call).Origin = wire.Follower }
+// Batched marks a call that delivers a message in the batch of a Background call, and so shares that call's slot.
+func Batched(call *rpc.Call) { rpcstate.OfCall(call).Origin = wire.Batched }
 
-// Relay marks a call that this node makes to itself, to serve Dest.Key for that key's owner. peer
+// SchemaForward marks a call that this node makes to itself, to serve Dest.Key for that key's owner. peer
 // is the handler's Info.Peer. The call skips the client interceptors, which have run at its origin.
-func Relay(call *rpc.Call, peer string) { rpcstate.OfCall(call).RelayedPeer = &peer }
+func SchemaForward(call *rpc.Call, peer string) { rpcstate.OfCall(call).SchemaForwardPeer = &peer }
 
 // Reached reports whether an attempt of the call may have been executed.
 func Reached(call *rpc.Call) bool { return rpcstate.OfCall(call).Reached() }

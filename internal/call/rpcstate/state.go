@@ -31,9 +31,9 @@ type CallState struct {
 	// Loss is set by the delivery of a message, which counts crashes in the store. The call is then not
 	// retried after its connection broke, even if the method is idempotent.
 	Loss *calltrace.Loss
-	// RelayedPeer is set if the node calls itself to serve Dest.Key for that key's owner (package relay). It is the
+	// SchemaForwardPeer is set if the node calls itself to serve Dest.Key for that key's owner (package schemaforward). It is the
 	// handler's Info.Peer. The call skips the client interceptors, which have run at its origin.
-	RelayedPeer *string
+	SchemaForwardPeer *string
 	// Replaces is the wire.Meta.Replaces of the next attempt.
 	Replaces []byte
 	// DetachableBytes is set for a call of a quorum, and estimates its memory. See ErrDetached.
@@ -129,8 +129,8 @@ type InfoState struct {
 	// Counted means that the handler itself adds the call to the hot keys.
 	Counted bool
 	// Consumed means that the handler has completed the stored message that the call delivers.
-	Consumed bool
-	Relayed  bool // see CallState.RelayedPeer
+	Consumed        bool
+	SchemaForwarded bool // see CallState.SchemaForwardPeer
 	// Origin is why the call was made.
 	Origin wire.Origin
 	// HoldsSlot means that the call has a slot of an admission queue, or runs on behalf of one that has.

@@ -86,7 +86,7 @@ func timedOut(ctx context.Context) error {
 func (s *Store) delay(ctx context.Context) error {
 	f, _ := s.current()
 	d := f.Latency + s.upTo(f.Jitter)
-	if d > 0 && !pause.For(ctx, d) {
+	if d > 0 && !pause.Sleep(ctx, d) {
 		return timedOut(ctx)
 	}
 	return nil

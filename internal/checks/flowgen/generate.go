@@ -87,8 +87,8 @@ type scope struct {
 	depth int
 	// endless means that a cancellation is certain to arrive here.
 	endless bool
-	// deaf means that nothing may take a signal.
-	deaf bool
+	// noSignals means that nothing may take a signal.
+	noSignals bool
 	// root means outside any branch. A branch that is left open there outlasts the report.
 	root bool
 	// continues means that the run continues as new, which deletes the entries that follow the report.
@@ -188,7 +188,7 @@ func (g *generator) node(s scope) Node {
 		return g.branch(s)
 	case Child:
 		shield := g.chance(15)
-		n := g.program(scope{depth: s.depth + 1, endless: s.endless && !shield, deaf: true})
+		n := g.program(scope{depth: s.depth + 1, endless: s.endless && !shield, noSignals: true})
 		n.Shield = shield
 		return n
 	default:
@@ -225,7 +225,7 @@ func (g *generator) branch(s scope) Node {
 	}
 	inner := s
 	inner.root = false
-	inner.deaf = s.deaf || s.root && n.Then == ThenLeave
+	inner.noSignals = s.noSignals || s.root && n.Then == ThenLeave
 	inner.endless = n.Then == ThenCancel || !n.Shield && (s.endless || n.Then == ThenLeave)
 	n.Body = []Node{g.node(inner), g.named(Catch, g.node(s))}
 	return n
@@ -233,7 +233,7 @@ func (g *generator) branch(s scope) Node {
 
 func (g *generator) leaf(s scope) Node {
 	kind := g.oneOf(Step, Step, Step, Call, Sleep, Patch, Patch)
-	if !s.deaf && g.chance(30) {
+	if !s.noSignals && g.chance(30) {
 		kind = g.oneOf(Signal, Signal, Signal, Kept, Kept, Kept, Drain)
 	}
 	return g.leafOf(kind, s)

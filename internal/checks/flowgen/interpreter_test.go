@@ -119,7 +119,7 @@ func (x *execution) step(n Node, key string) error {
 		if n.Stubborn {
 			ctx = context.WithoutCancel(ctx)
 		}
-		if !pause.For(ctx, millis(n.Millis)) || a.Number <= n.Failures {
+		if !pause.Sleep(ctx, millis(n.Millis)) || a.Number <= n.Failures {
 			return false, errors.New(StepFailure)
 		}
 		return true, nil

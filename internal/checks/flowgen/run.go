@@ -80,7 +80,7 @@ func (w *World) runWave(t *testing.T, wave Wave, inject func(Fault)) (all []*his
 		})
 	}
 	for _, fault := range wave.Faults {
-		pause.For(ctx, fault.Delay)
+		pause.Sleep(ctx, fault.Delay)
 		inject(fault)
 	}
 	clients.Wait()
@@ -88,7 +88,7 @@ func (w *World) runWave(t *testing.T, wave Wave, inject func(Fault)) (all []*his
 }
 
 func (w *World) runCase(ctx context.Context, h *history) error {
-	pause.For(ctx, h.Start)
+	pause.Sleep(ctx, h.Start)
 	program, _ := json.Marshal(h.Program) // Both have only plain values.
 	input, _ := rpc.Encode(nil, &Input{Path: h.Run, Program: string(program)})
 	if _, err := call(ctx, w, methods.Start, h.Run, &input); err != nil {
@@ -99,7 +99,7 @@ func (w *World) runCase(ctx context.Context, h *history) error {
 	var cancelErr, floodErr error
 	if h.Cancel != 0 {
 		clients.Go(func() {
-			pause.For(ctx, h.Cancel)
+			pause.Sleep(ctx, h.Cancel)
 			_, cancelErr = call(ctx, w, methods.Cancel, h.Run, nil)
 			h.canceledAt = w.now()
 		})
@@ -110,7 +110,7 @@ func (w *World) runCase(ctx context.Context, h *history) error {
 		}
 	})
 	for i, s := range h.Signals {
-		pause.For(ctx, s.Delay)
+		pause.Sleep(ctx, s.Delay)
 		value := fmt.Sprint("s", i)
 		once, cancel := context.WithTimeout(ctx, 5*time.Second)
 		h.sent[value] = Interpreter.Signal(once, w.caller(), h.Run, s.Name, value)
@@ -125,7 +125,7 @@ func (w *World) runCase(ctx context.Context, h *history) error {
 
 // awaitEnd also waits for a paused run, which may have met the previous version during a deploy.
 func (w *World) awaitEnd(ctx context.Context, of *wf.Methods, run string) error {
-	for latest := new(wf.Status); ; pause.For(ctx, time.Second) {
+	for latest := new(wf.Status); ; pause.Sleep(ctx, time.Second) {
 		status, err := call(ctx, w, of.Status, run, nil)
 		if err != nil {
 			return fmt.Errorf("the run does not end: %+v: %w", *latest, err)

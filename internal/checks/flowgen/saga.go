@@ -150,7 +150,7 @@ func (w *World) setSaga(s Saga) {
 // runSaga returns a violation. After an outage it retries the run, which must then release the rest.
 func (w *World) runSaga(ctx context.Context, s Saga) error {
 	w.setSaga(s)
-	pause.For(ctx, s.Start)
+	pause.Sleep(ctx, s.Start)
 	program, _ := json.Marshal(s.Program) // Both have only plain values.
 	input, _ := rpc.Encode(nil, new(string(program)))
 	if _, err := call(ctx, w, sagaMethods.Start, s.Run, &input); err != nil {

@@ -71,7 +71,7 @@ func (s *sagaRun) book(run *workflow.Run, n Node) error {
 		if n.Stubborn {
 			ctx = context.WithoutCancel(ctx)
 		}
-		if err := s.world.Serve(ctx, Booking{run.ID(), Book, a.ID}); err != nil || !pause.For(ctx, millis(n.Millis)) {
+		if err := s.world.Serve(ctx, Booking{run.ID(), Book, a.ID}); err != nil || !pause.Sleep(ctx, millis(n.Millis)) {
 			return "", errors.New(StepFailure)
 		}
 		return a.ID, s.world.Serve(ctx, Booking{run.ID(), Confirm, a.ID})

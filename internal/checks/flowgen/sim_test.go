@@ -84,7 +84,7 @@ func (s *simulation) inject(t *testing.T, f Fault) {
 	switch f.Type {
 	case Crash:
 		c.PowerOff(f.Victim)
-		pause.For(t.Context(), f.Delay)
+		pause.Sleep(t.Context(), f.Delay)
 		restart(f.Victim)
 	case AbruptDeploy:
 		restart(0, 1, 2)

@@ -133,7 +133,7 @@ func call[Req, Reply any](ctx context.Context, w *World, m rpc.Method[Req, Reply
 		if err == nil {
 			return reply, nil
 		}
-		if !pause.For(ctx, 300*time.Millisecond) {
+		if !pause.Sleep(ctx, 300*time.Millisecond) {
 			return nil, fmt.Errorf("%s of %s: %w", m.Name(), key, err)
 		}
 	}

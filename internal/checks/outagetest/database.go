@@ -101,7 +101,7 @@ func (p *proxy) forward(ctx context.Context, to, from net.Conn) {
 			return
 		}
 		if p.slow.Load() {
-			pause.For(ctx, slowDelay)
+			pause.Sleep(ctx, slowDelay)
 		}
 		if _, err := to.Write(buf[:n]); err != nil {
 			return

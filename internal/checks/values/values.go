@@ -62,7 +62,7 @@ func newValues(n *node.Node) *values {
 		return &info.Epoch, nil
 	})
 	Watch.Handle(n, func(ctx context.Context, s *rpc.ServerStream[struct{}, string]) error {
-		for s.Send(new(n.Name())) == nil && pause.For(ctx, 200*time.Millisecond) {
+		for s.Send(new(n.Name())) == nil && pause.Sleep(ctx, 200*time.Millisecond) {
 		}
 		return ctx.Err()
 	})

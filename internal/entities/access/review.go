@@ -22,7 +22,7 @@ const reviewInterval = 2 * time.Second
 // errors, because a policy may be deployed before the code.
 func ReviewPolicy(ctx context.Context, n *node.Node, host *runtime.Host, enforcer *policy.Enforcer) {
 	r := &reviewer{node: n, host: host, warned: map[string]string{}}
-	for pause.For(ctx, reviewInterval) {
+	for pause.Sleep(ctx, reviewInterval) {
 		if ready, _ := n.Ready(); ready {
 			r.review(enforcer.Rules())
 		}

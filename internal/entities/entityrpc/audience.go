@@ -24,7 +24,7 @@ type Condition struct {
 }
 
 // envelope starts an event that has an audience; MessagePack never uses this byte. Each condition follows as its selector,
-// and its name after a varint length. A zero precedes the event. So loans and relays carry audiences without knowing them.
+// and its name after a varint length. A zero precedes the event. So loans and forwarded calls carry audiences without knowing them.
 const envelope = 0xc1
 
 // Address returns an event in the form that a feed takes. Every event passes through it once, so that raw bytes cannot

@@ -104,7 +104,7 @@ func (s *presenceStream) Close() {
 }
 
 func (s *presenceStream) renew() {
-	for due := time.Tick(PresenceLease / 3); pause.For(s.ctx, updateInterval); {
+	for due := time.Tick(PresenceLease / 3); pause.Sleep(s.ctx, updateInterval); {
 		select {
 		case <-due:
 		case <-s.presence.changed:

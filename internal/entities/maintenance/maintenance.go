@@ -88,7 +88,7 @@ func (m *Kind) Serve() error {
 	entityrpc.Migrate(name).Handle(k.Registrar(), m.migrate)
 	return errors.Join(
 		k.Register(m.visitMethod()),
-		k.Register(&runtime.Method{Spec: importer.Method(name).Spec(), Maintenance: true, NeverRelayed: true, Handle: runtime.SystemHandler(m.importPart)}),
+		k.Register(&runtime.Method{Spec: importer.Method(name).Spec(), Maintenance: true, NeverForwarded: true, Handle: runtime.SystemHandler(m.importPart)}),
 		k.Register(&runtime.Method{Spec: entityrpc.Edit(name).Spec(), Handle: runtime.SystemHandler(m.edit)}),
 		k.Register(&runtime.Method{Spec: entityrpc.DeleteTimer(name).Spec(), Handle: deleteTimer}),
 	)

@@ -91,12 +91,12 @@ func (m *Kind) visitHere(ctx context.Context, key string, req *entityrpc.VisitRe
 
 func (m *Kind) visitMethod() *runtime.Method {
 	return &runtime.Method{
-		Spec:         entityrpc.Visit(m.kind.Name()).Spec(),
-		Handle:       runtime.SystemHandler(m.visit),
-		Repeatable:   true,
-		Background:   true,
-		Maintenance:  true,
-		NeverRelayed: true,
+		Spec:           entityrpc.Visit(m.kind.Name()).Spec(),
+		Handle:         runtime.SystemHandler(m.visit),
+		Repeatable:     true,
+		Background:     true,
+		Maintenance:    true,
+		NeverForwarded: true,
 	}
 }
 

@@ -162,7 +162,7 @@ func (rt *Kind) ObserveQuery(info *rpc.Info) runtime.QueryObserver {
 type remoteEvaluation struct{}
 
 func (remoteEvaluation) Run(q runtime.Query) (any, error) { return q.Invoke(nil) }
-func (remoteEvaluation) Relayed()                         {}
+func (remoteEvaluation) Forwarded()                       {}
 
 // Run implements runtime.QueryObserver.
 func (e *evaluation) Run(q runtime.Query) (reply any, err error) {
@@ -177,8 +177,8 @@ func (e *evaluation) Run(q runtime.Query) (reply any, err error) {
 	return reply, err
 }
 
-// Relayed implements runtime.QueryObserver.
-func (e *evaluation) Relayed() { e.last.Store(nil) }
+// Forwarded implements runtime.QueryObserver.
+func (e *evaluation) Forwarded() { e.last.Store(nil) }
 
 // runShared decides about each viewer, and then gets the result for all, both on the query's state.
 func (e *evaluation) runShared(q runtime.Query, run *recordedRun, own live.Read) (any, error) {

@@ -30,7 +30,7 @@ func (rt *Kind) watchQuery(ctx context.Context, stream *rpc.ServerStream[live.Ta
 	go func() {
 		defer cancel()
 		if !rt.kind.Owns(partition) {
-			pause.For(serving, takeoverWatch)
+			pause.Sleep(serving, takeoverWatch)
 		}
 		for moved := rt.kind.Node().Changed(); rt.kind.Owns(partition) && serving.Err() == nil; moved = rt.kind.Node().Changed() {
 			select {

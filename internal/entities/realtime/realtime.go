@@ -64,7 +64,7 @@ func NewHost(n *node.Node, env *runtime.Env, hasStore bool) *Host {
 const sweepInterval = time.Minute
 
 func (h *Host) sweep() {
-	for pause.For(h.lifetime, sweepInterval) {
+	for pause.Sleep(h.lifetime, sweepInterval) {
 		h.outcomes.Expire()
 	}
 }

@@ -24,9 +24,9 @@ type MeshWarningType string
 
 // The kinds.
 const (
-	CutLink      MeshWarningType = "cut-link"      // calls from Node to Peer cross a relay
-	Uncallable   MeshWarningType = "uncallable"    // no member can connect to Node
-	StuckHandoff MeshWarningType = "stuck-handoff" // a handoff of Service has made no progress for 10 s
-	FailingCalls MeshWarningType = "failing-calls" // calls from Node to Service keep reaching no handler
-	IdleShard    MeshWarningType = "idle-shard"    // keys of the shard group Service do not run
+	CutLink            MeshWarningType = "cut-link"      // calls from Node to Peer cross a relay
+	UnreachableInbound MeshWarningType = "uncallable"    // no member can connect to Node
+	StuckHandoff       MeshWarningType = "stuck-handoff" // a handoff of Service has made no progress for 10 s
+	FailingCalls       MeshWarningType = "failing-calls" // calls from Node to Service keep reaching no handler
+	IdleShard          MeshWarningType = "idle-shard"    // keys of the shard group Service do not run
 )

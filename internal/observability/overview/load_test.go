@@ -41,7 +41,7 @@ type watchedStore struct {
 func (s *watchedStore) Backlog(ctx context.Context) (store.Backlog, error) {
 	s.queries.Add(1)
 	if s.hangs.Load() {
-		pause.For(ctx, time.Hour)
+		pause.Sleep(ctx, time.Hour)
 	}
 	return s.Store.Backlog(ctx)
 }
@@ -64,7 +64,7 @@ func startLoadCluster(t *testing.T) *loadCluster {
 		}
 	})
 	work := func(ctx *entity.Context, _, req *int) (*int, error) {
-		pause.For(ctx, handlerTime)
+		pause.Sleep(ctx, handlerTime)
 		return req, nil
 	}
 	c.Setup = func(n *node.Node) {
@@ -109,7 +109,7 @@ func TestLoadsShowShedCalls(t *testing.T) {
 		for _, host := range []string{"b", "c"} {
 			key := c.cartOn(host)
 			callers.Go(func() {
-				for pause.For(spike, handlerTime/5) {
+				for pause.Sleep(spike, handlerTime/5) {
 					callers.Go(func() { _, _ = checkOut.Call(spike, c.Node("a"), key, new(1), rpc.Timeout(time.Second)) })
 				}
 			})

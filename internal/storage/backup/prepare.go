@@ -79,7 +79,7 @@ func (re *restorer) planClock(clock storeclient.Clock, now, resultsExpire time.T
 // announceClock waits until the nodes have read the Clock that prepare has changed, and makes them move
 // the restored timers to it.
 func (re *restorer) announceClock(ctx context.Context) error {
-	pause.For(ctx, storeclient.RestoreGrace)
+	pause.Sleep(ctx, storeclient.RestoreGrace)
 	for range maxRounds {
 		values, err := re.load(ctx, []store.Read{sysrecord.Clock.Read()})
 		if err != nil {

@@ -131,7 +131,7 @@ func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report,
 	if err != nil {
 		return Report{}, err
 	}
-	pause.For(ctx, expiryMargin) // until the skipped results have expired
+	pause.Sleep(ctx, expiryMargin) // until the skipped results have expired
 	if err := re.setMarker(ctx, store.Delete); err != nil {
 		return Report{}, fmt.Errorf("the last commit has failed (if a repeat finds the store not empty, the restore is complete): %w", err)
 	}
@@ -165,7 +165,7 @@ func (re *restorer) begin(ctx context.Context) error {
 	if err := re.setMarker(ctx, store.Put, deadline); err != nil {
 		return err
 	}
-	if !pause.For(ctx, storeclient.RestoreGrace) {
+	if !pause.Sleep(ctx, storeclient.RestoreGrace) {
 		err = ctx.Err()
 	} else {
 		err = re.requireEmpty(ctx) // a call may have preceded the marker
@@ -220,7 +220,7 @@ func (re *restorer) commit(ctx context.Context, txns []store.Txn) ([]store.Outco
 	outcomes, err := re.store.Commit(ctx, txns)
 	for i := range outcomes {
 		// The store frees the space of the deleted data in the background.
-		for re.Replace && errors.Is(outcomes[i].Err, store.ErrFull) && pause.For(ctx, time.Second/4) {
+		for re.Replace && errors.Is(outcomes[i].Err, store.ErrFull) && pause.Sleep(ctx, time.Second/4) {
 			again, err := re.store.Commit(ctx, txns[i:i+1])
 			if err != nil {
 				return nil, err

@@ -131,7 +131,7 @@ func (k *timekeeper) run(ctx context.Context) {
 			k.recordTime(ctx, info)
 		}
 		k.job.Report(ctx, err)
-		pause.For(ctx, pollInterval)
+		pause.Sleep(ctx, pollInterval)
 	}
 }
 

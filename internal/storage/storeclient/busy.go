@@ -24,7 +24,7 @@ func (c *Client) retryBusy(to batchQueue[Job], job Job, txn store.Txn, cause err
 		return
 	}
 	c.workers.Go(func() {
-		pause.For(c.ctx, min(max(waited/2, time.Millisecond), timeout/10))
+		pause.Sleep(c.ctx, min(max(waited/2, time.Millisecond), timeout/10))
 		to.add(busy)
 	})
 }

@@ -33,8 +33,8 @@ func (s *slowStore) serve(ctx context.Context, slow bool, size int) {
 	s.inFlight++
 	s.peak, s.largest = max(s.peak, s.inFlight), max(s.largest, size)
 	s.mu.Unlock()
-	if pause.For(ctx, s.latency); slow {
-		pause.For(ctx, time.Second)
+	if pause.Sleep(ctx, s.latency); slow {
+		pause.Sleep(ctx, time.Second)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,16 +12,16 @@ const (
 	maxInitialSlots = 1000
 	// minBackgroundLimit lets work get past a few handlers that hang at any concurrency.
 	minBackgroundLimit = 10
-	// restRounds pass after an increase has been undone, before the next.
-	restRounds = 8
-	minGrowth  = 1.125
+	// cooldownRounds pass after an increase has been undone, before the next.
+	cooldownRounds = 8
+	minGrowth      = 1.125
 )
 
 type throughputState uint8
 
 const (
 	initial throughputState = iota // the limit follows from the timeout; it returns here after one timeout without waiters
-	settled                        // it waits for rest rounds
+	settled                        // it waits for cooldown rounds
 	raised                         // the next round decides whether the increase stays
 )
 
@@ -36,7 +36,7 @@ type byThroughput struct {
 	changedAt time.Duration
 	timeouts  timeouts // of the work since changedAt
 	round     round    // of the work that found most slots taken
-	rest      int      // while settled
+	cooldown  int      // while settled
 	// While raised, these describe the time before the increase.
 	before      round
 	slotsBefore int
@@ -72,9 +72,9 @@ func (b *byThroughput) observe(s sample) {
 	switch {
 	case b.state == raised && !latest.isFasterThan(b.before):
 		b.change(settled, b.slotsBefore, s.ended)
-		b.rest = restRounds
-	case b.state == settled && b.rest > 0:
-		b.rest--
+		b.cooldown = cooldownRounds
+	case b.state == settled && b.cooldown > 0:
+		b.cooldown--
 	default:
 		b.before = latest
 		b.slotsBefore = b.slots
@@ -90,7 +90,7 @@ func (b *byThroughput) change(state throughputState, slots int, now time.Duratio
 	b.changedAt = now
 	b.timeouts = 0
 	b.round = round{}
-	b.rest = 0
+	b.cooldown = 0
 }
 
 // isFasterThan reports whether the throughput has risen by more than the latency.

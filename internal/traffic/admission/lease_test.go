@@ -58,13 +58,13 @@ func TestPassedWaiterExpiresOrFailsWithItsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := NewBackgroundQueue(nil, 1)
 		lease := &manualLease{renewal: make(chan error)}
-		hurried, patient := q.Enqueue(Work{Lease: lease, Deadline: time.Now().Add(time.Second)}), q.Enqueue(Work{Lease: lease})
-		<-hurried.Ready()
+		withDeadline, noDeadline := q.Enqueue(Work{Lease: lease, Deadline: time.Now().Add(time.Second)}), q.Enqueue(Work{Lease: lease})
+		<-withDeadline.Ready()
 		lost := errors.New("lost")
 		lease.renewal <- lost
-		<-patient.Ready()
-		if _, isRejected := hurried.err.(*Rejection); !isRejected || patient.err != lost || q.Stats().Running != 0 {
-			t.Errorf("got %v and %v, with %+v", hurried.err, patient.err, q.Stats())
+		<-noDeadline.Ready()
+		if _, isRejected := withDeadline.err.(*Rejection); !isRejected || noDeadline.err != lost || q.Stats().Running != 0 {
+			t.Errorf("got %v and %v, with %+v", withDeadline.err, noDeadline.err, q.Stats())
 		}
 		q.Enqueue(Work{Lease: lease}).Cancel() // Its goroutine must exit.
 	})

@@ -157,7 +157,7 @@ type Slot struct {
 	began       time.Duration // since the queue was created
 	left        time.Duration // from then until the deadline
 	waited      time.Duration // before that
-	timeout     time.Duration // what it would have had without waits and hurried callers
+	timeout     time.Duration // what it would have had without waits and withDeadline callers
 }
 
 // Waited returns how long the work has waited for the slot.

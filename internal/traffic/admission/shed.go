@@ -42,28 +42,28 @@ func (q *Queue) maxWaitLocked(work Work) time.Duration {
 	return time.Until(work.Deadline) * 9 / 10
 }
 
-// patienceLocked returns how much longer w can wait, and still expect to finish by its deadline.
-func (q *Queue) patienceLocked(w *Waiter, now time.Duration) time.Duration {
-	patience := w.startBy - now
+// remainingWaitLocked returns how much longer w can wait, and still expect to finish by its deadline.
+func (q *Queue) remainingWaitLocked(w *Waiter, now time.Duration) time.Duration {
+	timeout := w.startBy - now
 	if w.work.MaxWait > 0 {
-		return patience
+		return timeout
 	}
 	deadline := w.work.Deadline.Sub(q.created)
 	hold := q.pace.hold(q.stats().Limit)
 	margin := min(hold, deadline-w.startBy)
 	needed := min(hold+margin, w.startBy-w.arrived)
-	return min(patience, deadline-now-needed)
+	return min(timeout, deadline-now-needed)
 }
 
 // reserveLocked counts the memory of a new waiter, or returns why it must not wait.
 func (q *Queue) reserveLocked(w *Waiter) error {
 	stats := q.stats()
-	patience := q.patienceLocked(w, w.arrived)
+	timeout := q.remainingWaitLocked(w, w.arrived)
 	// A queue that stays full would serve all work at the last moment, and any delay would make it late.
 	if q.overload.sustained(w.arrived) {
-		patience /= 2
+		timeout /= 2
 	}
-	if err := q.checkWaitLocked(q.lanes.ahead(w.work), w.arrived, patience); err != nil {
+	if err := q.checkWaitLocked(q.lanes.ahead(w.work), w.arrived, timeout); err != nil {
 		return err
 	}
 	crowded := stats.Waiting >= max(2*stats.Limit, minBackgroundWaiters)
@@ -74,16 +74,16 @@ func (q *Queue) reserveLocked(w *Waiter) error {
 	return q.chargeLocked(w)
 }
 
-// checkWaitLocked returns a *Rejection if work behind that many others would wait for longer than patience.
-func (q *Queue) checkWaitLocked(ahead int, now, patience time.Duration) error {
+// checkWaitLocked returns a *Rejection if work behind that many others would wait for longer than timeout.
+func (q *Queue) checkWaitLocked(ahead int, now, timeout time.Duration) error {
 	if !q.overloadedLocked(now) {
 		return nil
 	}
 	stats := q.stats()
 	releases := ahead + stats.Running - stats.Limit + 1
-	if wait := q.pace.timeFor(releases, stats.Limit); releases > 0 && wait > patience {
+	if wait := q.pace.timeFor(releases, stats.Limit); releases > 0 && wait > timeout {
 		return q.rejectionLocked("it would wait about %v for a slot, but may wait only %v",
-			wait.Round(time.Millisecond), max(patience, 0).Round(time.Millisecond))
+			wait.Round(time.Millisecond), max(timeout, 0).Round(time.Millisecond))
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (q *Queue) shedLocked(now time.Duration) {
 	}
 	for q.waiting.Load() > 0 {
 		first := q.lanes.next()
-		if first.expiry == nil || q.patienceLocked(first, now) >= 0 {
+		if first.expiry == nil || q.remainingWaitLocked(first, now) >= 0 {
 			break
 		}
 		q.removeLocked(first, q.rejectionLocked("it has waited for %v, and has too little time left to run",
@@ -112,7 +112,7 @@ func (q *Queue) shedLocked(now time.Duration) {
 		for w != nil && w.expiry != nil {
 			// The margin keeps the noise of the prediction from rejecting what it has just admitted.
 			others := q.lanes.ahead(w.work) - 1
-			err := q.checkWaitLocked(others, now, q.patienceLocked(w, now)*5/4)
+			err := q.checkWaitLocked(others, now, q.remainingWaitLocked(w, now)*5/4)
 			if err == nil {
 				break
 			}

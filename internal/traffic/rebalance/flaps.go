@@ -16,7 +16,7 @@ type flapDamping struct {
 
 // A weight that rises within flapWindow rounds of its fall is a flap. Flaps are forgotten after an hour without one.
 const (
-	flapWindow = 2 * patience
+	flapWindow = 2 * cooldownRounds
 	flapMemory = int(time.Hour / Interval)
 )
 
@@ -41,7 +41,7 @@ func (f *flapDamping) note(name string, step int) {
 	} else if f.lowered[name] != 0 {
 		clear(f.lowered) // one shift of the load undoes them all
 		if f.count, f.last = f.count+1, f.now; f.count > 1 {
-			f.until = f.now + backoff.Delay(f.count, patience, 16*patience)
+			f.until = f.now + backoff.Delay(f.count, cooldownRounds, 16*cooldownRounds)
 		}
 	}
 }

@@ -28,8 +28,8 @@ const (
 )
 
 const (
-	// patience is how many rounds a partition stays after a move, and an entry after it was last needed.
-	patience = 4
+	// cooldownRounds is how many rounds a partition stays after a move, and an entry after it was last needed.
+	cooldownRounds = 4
 	// minMoveSamples is the number of sampled calls from which a partition's load is known well enough.
 	minMoveSamples = 20
 	// A round moves at most this percentage of the partitions, and this much in-memory state.
@@ -203,7 +203,7 @@ func (r *round) moveBusiest(m *member) {
 		if to := r.destination(p, p == listed[0]); to != nil {
 			r.move(p, to)
 			r.overrides[p.id] = r.overrideOf(p)
-			r.history.cooldown[p.id] = patience
+			r.history.cooldown[p.id] = cooldownRounds
 		}
 	}
 }
@@ -311,7 +311,7 @@ func (r *round) withWeight(m *member, percent int) (placement.Plan, *router.Tabl
 // markUnneeded counts a round in which an entry was not needed, and reports whether there were enough in a row.
 func (r *round) markUnneeded(entry any) bool {
 	r.history.unneeded[entry] = r.in.History.unneeded[entry] + 1
-	return r.history.unneeded[entry] >= patience
+	return r.history.unneeded[entry] >= cooldownRounds
 }
 
 // restoreWeights raises the weights of the members that have room again, and forgets those that are gone.

@@ -139,7 +139,7 @@ func (d *search) listenForCluster(ctx context.Context) {
 		}
 		c.join.setListening(true)
 		d.followHints(ctx, until.Add(c.tune.ProbeTimeout))
-		if !pause.For(ctx, c.tune.SettleDelay(0)) {
+		if !pause.Sleep(ctx, c.tune.SettleDelay(0)) {
 			return
 		}
 	}
@@ -152,7 +152,7 @@ func (c *Controller) drainPackets() {
 	if m, live := c.roster.Get(c.cfg.Name); live {
 		_ = c.list.Ping(m.Name, m.Addr)
 	}
-	pause.For(c.ctx, c.tune.SettleDelay(0)) // for candidateLoop
+	pause.Sleep(c.ctx, c.tune.SettleDelay(0)) // for candidateLoop
 }
 
 // followHints joins the processes at the hints that are not members yet, and drops all hints.

@@ -111,7 +111,7 @@ func (c *Controller) checkCandidate(cand candidate) {
 		pause.Wake(c.join.wake)
 		return
 	}
-	if !pause.For(c.ctx, c.tune.ProbeInterval) {
+	if !pause.Sleep(c.ctx, c.tune.ProbeInterval) {
 		return
 	}
 	if m, live := c.roster.At(cand.addr); !live || cand.boot != 0 && m.Boot != cand.boot {

@@ -101,7 +101,7 @@ func (c *Controller) replaceMember(x conflict) {
 	}
 	// memberlist applies the message asynchronously, and only then accepts the successor.
 	for i := range MaxPushPullTries {
-		if !pause.For(c.ctx, c.tune.SettleDelay(i)) {
+		if !pause.Sleep(c.ctx, c.tune.SettleDelay(i)) {
 			return
 		}
 		if m, ok := c.roster.Get(x.name); ok && m.Boot != old.Boot {

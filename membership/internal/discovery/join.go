@@ -199,7 +199,7 @@ func (c *Controller) joinPeer(ctx context.Context, p peer) error {
 		}
 		// The peer merges the state only after it has replied, and a refutation may still be in
 		// flight, so back off before retrying.
-		if !pause.For(ctx, c.tune.SettleDelay(i)) {
+		if !pause.Sleep(ctx, c.tune.SettleDelay(i)) {
 			return ctx.Err()
 		}
 	}

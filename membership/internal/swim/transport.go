@@ -169,7 +169,7 @@ func (t *netTransport) readPackets() {
 			if t.log.Allow("read", now) {
 				t.log.Warn().Err(err).Msg("cannot read gossip packets")
 			}
-			pause.For(t.ctx, readRetry)
+			pause.Sleep(t.ctx, readRetry)
 		case t.sameCluster(buf[:n], from, now):
 			t.received.Add(1)
 			t.receivedBytes.Add(uint64(n))

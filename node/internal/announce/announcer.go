@@ -60,9 +60,9 @@ type announcement struct {
 	served serviceNames // services with handlers
 	down   serviceNames // services that the application cannot serve now
 
-	uncallable bool         // no member can call the node, so all its services count as down
-	withdrawn  serviceNames // services that it does not announce at all, because it cannot hand off their state
-	retired    serviceNames // likewise, because it is leaving and has nothing left of them
+	unreachableInbound bool         // no member can call the node, so all its services count as down
+	withdrawn          serviceNames // services that it does not announce at all, because it cannot hand off their state
+	retired            serviceNames // likewise, because it is leaving and has nothing left of them
 
 	withheld serviceNames // services that count as down because the node loses packets
 	pinned   serviceNames // services that are never withheld
@@ -95,7 +95,7 @@ func (a *announcement) services() member.Services {
 	omitted := append(a.withdrawn.all(), a.retired.all()...)
 	served = slices.DeleteFunc(served, func(service string) bool { return slices.Contains(omitted, service) })
 	down := served
-	if !a.uncallable {
+	if !a.unreachableInbound {
 		down = slices.DeleteFunc(slices.Clone(served), a.isUp)
 	}
 	return member.NewServices(served...).WithDown(down...).WithDown(a.withheld.all()...)
@@ -190,11 +190,11 @@ func (an *Announcer) SetDamped(damped bool) (changed bool) {
 	return changed
 }
 
-// SetUncallable announces whether no member can call this node. It then owns only the keys of services that no other
+// SetUnreachableInbound announces whether no member can call this node. It then owns only the keys of services that no other
 // member can serve. withdrawn is sorted.
-func (an *Announcer) SetUncallable(uncallable bool, withdrawn []string) {
+func (an *Announcer) SetUnreachableInbound(unreachableInbound bool, withdrawn []string) {
 	_ = an.publish(func(a *announcement) { // fails only after the node has left
-		a.uncallable = uncallable
+		a.unreachableInbound = unreachableInbound
 		a.withdrawn = serviceNames(strings.Join(withdrawn, " "))
 	})
 }
@@ -293,7 +293,7 @@ func (an *Announcer) Offered() []string {
 	return slices.DeleteFunc(a.served.all(), a.layer.Hidden.HasName)
 }
 
-// CanServe reports whether the node is not an observer, on standby or marked down for a service. An uncallable node can
+// CanServe reports whether the node is not an observer, on standby or marked down for a service. A node that is unreachable inbound can
 // still serve its own calls.
 func (an *Announcer) CanServe(service string) bool {
 	a := an.announcement()

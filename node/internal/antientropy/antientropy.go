@@ -123,7 +123,7 @@ func (s *Syncer) Sync(ctx context.Context) {
 			if err := s.exchangeWith(ctx, peer); err != nil {
 				s.log.Debug().Str("member", peer).Err(err).Msg("failed to exchange plans, rollouts and registers")
 			}
-			pause.For(ctx, backoff.Delay(attempt, syncDelay, 4*syncDelay))
+			pause.Sleep(ctx, backoff.Delay(attempt, syncDelay, 4*syncDelay))
 			attempt++
 			continue
 		}
@@ -148,7 +148,7 @@ func (s *Syncer) Fetch(ctx context.Context) error {
 			return nil
 		}
 		s.fetchErr.Store(&err)
-		pause.For(ctx, syncDelay)
+		pause.Sleep(ctx, syncDelay)
 	}
 	return ctx.Err()
 }

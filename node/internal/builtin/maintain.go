@@ -44,7 +44,7 @@ func (s *service) drain(ctx context.Context, _ *struct{}) (*struct{}, error) {
 		if !s.Announcer.Cordoned() {
 			return nil, rpc.Errorf(rpc.Aborted, "%s was uncordoned meanwhile", s.Name)
 		}
-		if !pause.For(ctx, drainPoll) {
+		if !pause.Sleep(ctx, drainPoll) {
 			return nil, rpc.Errorf(rpc.DeadlineExceeded, "%s is cordoned, but is still handing off state; 'meshnode ring' on that node shows why", s.Name)
 		}
 	}

@@ -43,14 +43,14 @@ func (s *service) describeMembers(ctx context.Context, req *admin.MembersRequest
 			Zone: m.Zone, Weight: m.Weight, Incarnation: m.Incarnation, Boot: member.FormatBoot(m.Boot), Reach: reachOf[m.Name],
 			AgeSeconds: time.Since(member.BootTime(m.Boot)).Seconds(),
 		}
-		var doubted bool
-		one.Identity, one.Doubt, doubted = s.Router.Verifier.Describe(v, &m)
+		var excluded bool
+		one.Identity, one.Doubt, excluded = s.Router.Verifier.Describe(v, &m)
 		if m.Health == member.HealthAlive || m.Health == member.HealthSuspect {
 			one.Serving = m.State.String()
 			one.Share = shares[m.Name]
 			one.LossPercent = m.LossPercent
 			one.AppUnhealthy = m.AppUnhealthy
-			if m.State == membership.StateServing && doubted {
+			if m.State == membership.StateServing && excluded {
 				one.Serving = one.Identity
 			}
 		}

@@ -107,7 +107,7 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mux.Reply, err
 	req.Into = cc.call.Into
 	req.Deadline = cc.deadline
 	req.Left = cc.remaining
-	req.Watch = cc.watch(t)
+	req.Failover = cc.failoverPolicy(t)
 	req.Retriable = cc.needsLease()
 	cc.remaining = 0
 	cc.limit = conn.MaxBody()
@@ -138,7 +138,7 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mux.Conn, error
 	if cc.call.Spec == handoff.Push.Spec() {
 		cc.caller.router.Links.AwaitDirect(bounded, t.peer, to)
 	}
-	conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.effort(t))
+	conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.dialPolicy(t))
 	t.connected = cc.caller.router.Now()
 	if t.relayed = err == nil && conn.Relay() != ""; t.relayed {
 		cc.caller.stats.Add(stats.RelayedCalls)
@@ -156,7 +156,7 @@ func (cc *clientCall) needsSpare() bool {
 	return cc.sent > 1 && (spec == handoff.Push.Spec() || spec == handoff.Confirm.Spec())
 }
 
-func (cc *clientCall) effort(t *attempt) mux.Effort {
+func (cc *clientCall) dialPolicy(t *attempt) mux.DialPolicy {
 	switch {
 	case !t.canFailOver:
 		return mux.Persist
@@ -291,7 +291,7 @@ func (cc *clientCall) unknown(err error) error {
 		cc.call.Spec.Name(), err)
 }
 
-// watch returns how the transport treats the attempt if its peer becomes unresponsive.
+// failoverPolicy returns how the transport treats the attempt if its peer becomes unresponsive.
 //
 // When calls on an open connection get no reply for the probe timeout, the transport probes the peer
 // once for all of them. A process with slow handlers still answers the probe. Until the peer
@@ -299,13 +299,13 @@ func (cc *clientCall) unknown(err error) error {
 // be retried are aborted and sent to the fallback owner. Without one, or without
 // retries left, they are aborted once the peer
 // answers on another connection, such as a relayed one. The others keep waiting.
-func (cc *clientCall) watch(t *attempt) mux.Watch {
+func (cc *clientCall) failoverPolicy(t *attempt) mux.FailoverPolicy {
 	hasID := rpcstate.OfCall(cc.call).ID.Sent()
 	switch {
 	case rpcstate.OfCall(cc.call).Resumable:
 		return mux.Reroutable
 	case !hasID && (!cc.call.Spec.Idempotent() || cc.nested || cc.retries() <= 0):
-		return mux.Watched
+		return mux.ProbeOnly
 	case !t.canFailOver, cc.call.Spec.IsStream(), !hasID && cc.route.repeats >= cc.retries():
 		return mux.Reroutable
 	case hasID:

@@ -110,7 +110,7 @@ func (c *Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 	if rpcstate.OfCall(call).DetachableBytes > 0 {
 		return c.invokeDetachable(ctx, call)
 	}
-	if len(c.cfg.Interceptors) > 0 && rpcstate.OfCall(call).RelayedPeer == nil && (c.cfg.Skip == nil || !c.skips(ctx, call)) {
+	if len(c.cfg.Interceptors) > 0 && rpcstate.OfCall(call).SchemaForwardPeer == nil && (c.cfg.Skip == nil || !c.skips(ctx, call)) {
 		return interceptorsError(c.invokeIntercepted(ctx, call))
 	}
 	if c.cfg.Next != nil {

@@ -138,7 +138,7 @@ func (cc *clientCall) setDeadline(ctx context.Context) {
 // record counts a call that has ended, unless it delivers a message or a timer. Those have metrics of their own. They
 // routinely wait for a slot or return to the store, so a backlog would look like slow and failing calls.
 func (cc *clientCall) record(err error) {
-	if cc.origin == wire.Background || cc.origin == wire.Follower {
+	if cc.origin == wire.Background || cc.origin == wire.Batched {
 		return
 	}
 	took := cc.finishedAt - cc.began

@@ -140,7 +140,7 @@ func (cc *clientCall) toNamed(ctx context.Context, v *routing.View) (outcome, er
 	name := cc.call.Dest.Peer
 	if name == cc.caller.cfg.Name && cc.caller.server != nil {
 		var key server.Key
-		if rpcstate.OfCall(cc.call).RelayedPeer != nil {
+		if rpcstate.OfCall(cc.call).SchemaForwardPeer != nil {
 			key = server.Key{Keyed: true, Partition: v.Table.Partition(cc.call.Dest.Key)}
 		}
 		_, err := cc.local(ctx, key)

@@ -61,7 +61,7 @@ func (t *Tracker) deliver(to string, queue *noticeQueue) {
 			delay = 0
 		}
 		delay = backoff.Next(delay, t.cfg.ProbeTimeout/4, maxNoticeDelay)
-		if !pause.For(t.ctx, delay) { // batches notices, and spaces retries
+		if !pause.Sleep(t.ctx, delay) { // batches notices, and spaces retries
 			return
 		}
 		t.mu.Lock()

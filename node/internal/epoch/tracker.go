@@ -285,7 +285,7 @@ func (t *Tracker) stalled(now time.Time) bool {
 // detectStalls ends all epochs when the process was paused long enough to fail a probe.
 // The requests that were queued meanwhile may be read before the fallback owner's notice.
 func (t *Tracker) detectStalls() {
-	for pause.For(t.ctx, t.cfg.ProbeTimeout/4) {
+	for pause.Sleep(t.ctx, t.cfg.ProbeTimeout/4) {
 		now := time.Now()
 		if t.stalled(now) {
 			t.Reset()

@@ -299,7 +299,7 @@ func (d *Driver) pace(n int) {
 	wait := max(time.Until(d.paced), 0)
 	d.paced = time.Now().Add(wait + time.Duration(n)*time.Second/time.Duration(d.cfg.Rate))
 	d.mu.Unlock()
-	pause.For(d.ctx, wait)
+	pause.Sleep(d.ctx, wait)
 }
 
 // queryLocked sends a query, unless it is still in flight.

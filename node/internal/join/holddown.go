@@ -48,7 +48,7 @@ func (j *Joiner) confirmHoldDown(ctx context.Context, cluster *gossip.Cluster, d
 			j.heldUntil.Store(until.UnixNano())
 			return
 		}
-		pause.For(ctx, delay)
+		pause.Sleep(ctx, delay)
 	}
 	if j.mayWithhold(j.router.View()) { // Otherwise it is waived, and further requests for it stay duplicates.
 		cluster.RejectHoldDown(until)

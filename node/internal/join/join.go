@@ -182,7 +182,7 @@ const peakPoll = time.Second
 // adoptPeak asks one joined member after another until ctx is done. If the cluster has had
 // Config.MinMembers owners, this node waits only for the current ones.
 func (j *Joiner) adoptPeak(ctx context.Context) {
-	for round := 0; pause.For(ctx, peakPoll); round++ {
+	for round := 0; pause.Sleep(ctx, peakPoll); round++ {
 		var joined []string
 		for _, m := range j.router.View().Members.Members {
 			if m.Name != j.cfg.Name && (m.State == membership.StateServing || member.OwnsNothing(m.State)) {

@@ -121,7 +121,7 @@ func checkMostAnswer(results []rpc.Result[map[string]rebalance.Report]) error {
 // Balance runs a round at each interval at which this node is the planner, until ctx is done.
 func (p *Planner) Balance(ctx context.Context) {
 	since := p.Router.View()
-	for next := time.Now().Add(rebalance.Interval / 5); pause.For(ctx, time.Until(next)); since = p.Router.View() {
+	for next := time.Now().Add(rebalance.Interval / 5); pause.Sleep(ctx, time.Until(next)); since = p.Router.View() {
 		next = time.Now().Add(rebalance.Interval)
 		if !p.mayPlan() {
 			p.last.Store(nil)
@@ -175,7 +175,7 @@ func (p *Planner) preview(ctx context.Context, _ *struct{}) (*map[string]rebalan
 		since := p.Router.View()
 		end := time.Now().Add(adminrpc.PreviewWindow)
 		p.collect(ctx, req, since) // starts the members' windows
-		if !pause.For(ctx, time.Until(end)) {
+		if !pause.Sleep(ctx, time.Until(end)) {
 			return nil, ctx.Err()
 		}
 		inputs, stale := p.collect(ctx, req, since)

@@ -69,7 +69,7 @@ func (vf *Verifier) Watch() {
 			next = deadline.Earlier(next, due)
 		}
 		attempted = latest
-		if !pause.For(vf.ctx, time.Until(next)) {
+		if !pause.Sleep(vf.ctx, time.Until(next)) {
 			return
 		}
 	}

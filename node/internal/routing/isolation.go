@@ -30,48 +30,48 @@ var pingBack = rpc.NewMethod[struct{}, bool]("mesh.PingBack", rpc.Unlimited(), r
 // neither while UDP works, or while the node can open connections to refute suspicions.
 type Isolation struct {
 	part
-	once       sync.Once
-	why        atomic.Pointer[string] // nil unless the node is cut off from most members
-	uncallable atomic.Bool
+	once               sync.Once
+	why                atomic.Pointer[string] // nil unless the node is cut off from most members
+	unreachableInbound atomic.Bool
 }
 
 // linkCheck is what one check has found out about the direct link to a member.
 type linkCheck uint8
 
 const (
-	linkSilent      linkCheck = iota // the member may have failed, so it is no witness
+	linkSilent      linkCheck = iota // the member may have failed, so its silence proves nothing
 	linkUDPOnly                      // only gossip gets through
 	linkUnconfirmed                  // this node can connect, and the member has not said whether it can
 	linkOutbound                     // only this node can connect
 	linkBothWays
 )
 
-// callability counts the checks in a row that have found that no member can call this node. It is pure.
-type callability struct {
-	uncallableRounds int
-	udpOnlyRounds    int // of those, the latest ones in which this node could not call any member either
+// inboundState counts the checks in a row that have found that no member can call this node. It is pure.
+type inboundState struct {
+	unreachableRounds int
+	udpOnlyRounds     int // of those, the latest ones in which this node could not call any member either
 }
 
 // next applies the results of one check. If all members are silent, gossip removes them or this node, so nothing changes.
-func (c callability) next(links []linkCheck) callability {
+func (c inboundState) next(links []linkCheck) inboundState {
 	switch {
 	case len(links) == 0, slices.Contains(links, linkBothWays):
-		return callability{}
+		return inboundState{}
 	case slices.Contains(links, linkOutbound):
-		return callability{uncallableRounds: c.uncallableRounds + 1}
+		return inboundState{unreachableRounds: c.unreachableRounds + 1}
 	case slices.Contains(links, linkUDPOnly) && !slices.Contains(links, linkUnconfirmed):
-		return callability{uncallableRounds: c.uncallableRounds + 1, udpOnlyRounds: c.udpOnlyRounds + 1}
+		return inboundState{unreachableRounds: c.unreachableRounds + 1, udpOnlyRounds: c.udpOnlyRounds + 1}
 	}
 	return c
 }
 
 // yieldsKeys reports whether the node should leave its keys to other members. It hands off their state through its own
 // connections.
-func (c callability) yieldsKeys() bool { return c.uncallableRounds >= linkRounds }
+func (c inboundState) yieldsKeys() bool { return c.unreachableRounds >= linkRounds }
 
 // withdraws reports whether the others should stop waiting for this node's handoffs. It takes longer than yieldsKeys, so
 // that members with the same fault have yielded their keys first.
-func (c callability) withdraws() bool { return c.udpOnlyRounds >= 2*linkRounds }
+func (c inboundState) withdraws() bool { return c.udpOnlyRounds >= 2*linkRounds }
 
 // Register serves the other members' checks.
 func (is *Isolation) Register(r rpc.Registrar) {
@@ -98,13 +98,13 @@ func (is *Isolation) Problem() string {
 
 // watch checks only one link per round while all is well.
 func (is *Isolation) watch() {
-	var state callability
+	var state inboundState
 	cutRounds := 0
 	began := time.Now()
-	for round := 0; pause.For(is.ctx, linkInterval-time.Since(began)) && !is.router.Stopping(); round++ {
+	for round := 0; pause.Sleep(is.ctx, linkInterval-time.Since(began)) && !is.router.Stopping(); round++ {
 		began = time.Now()
 		peers := is.router.View().successors(is.cfg.Name, maxLinks)
-		isSuspicious := cutRounds > 0 || state.uncallableRounds > 0
+		isSuspicious := cutRounds > 0 || state.unreachableRounds > 0
 		if !isSuspicious && (len(peers) == 0 || is.looksWell(peers[round%min(len(peers), 2)])) {
 			continue
 		}
@@ -116,9 +116,9 @@ func (is *Isolation) watch() {
 		wg.Wait()
 		cutRounds = is.reportCut(peers, links, cutRounds)
 		if state = state.next(links); is.wasCalledAfter(began) { // A busy node is still called.
-			state = callability{}
+			state = inboundState{}
 		}
-		is.reportCallability(state)
+		is.reportInbound(state)
 	}
 }
 
@@ -159,8 +159,8 @@ func (is *Isolation) reportCut(peers []*Peer, links []linkCheck, before int) (ro
 	return before + 1
 }
 
-func (is *Isolation) reportCallability(state callability) {
-	switch was := is.uncallable.Swap(state.yieldsKeys()); {
+func (is *Isolation) reportInbound(state inboundState) {
+	switch was := is.unreachableInbound.Swap(state.yieldsKeys()); {
 	case !was && !state.yieldsKeys():
 		return
 	case !was:
@@ -174,7 +174,7 @@ func (is *Isolation) reportCallability(state callability) {
 			withdrawn = append(withdrawn, service)
 		}
 	}
-	is.cfg.OnUncallable(state.yieldsKeys(), withdrawn)
+	is.cfg.OnUnreachableInbound(state.yieldsKeys(), withdrawn)
 }
 
 func (is *Isolation) check(p *Peer) linkCheck {

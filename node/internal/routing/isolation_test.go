@@ -2,8 +2,8 @@ package routing
 
 import "testing"
 
-func TestCallabilityNeedsRepeatedWitnesses(t *testing.T) {
-	var state callability
+func TestUnreachableInboundNeedsRepeatedReports(t *testing.T) {
+	var state inboundState
 	for i, step := range []struct {
 		links             []linkCheck
 		yields, withdraws bool

@@ -64,5 +64,5 @@ func (ls *Links) dropsLargePackets(ctx context.Context, p *Peer) bool {
 	// A busy peer still answers a ping behind the echo, and on a slow link, the transport reports progress.
 	heard := conn.LastActivity()
 	conn.MeasureRoundTrip()
-	return echoing.Err() != nil && pause.For(ctx, timeout) && conn.LastActivity() == heard
+	return echoing.Err() != nil && pause.Sleep(ctx, timeout) && conn.LastActivity() == heard
 }

@@ -149,7 +149,7 @@ func (pg *pinger) withTimeout(ctx context.Context, latency, grace time.Duration)
 	graceEnd := due.Add(grace)
 	go func() {
 		defer cancel()
-		for ; pause.For(ctx, time.Until(due)); due = time.Now().Add(timeout) {
+		for ; pause.Sleep(ctx, time.Until(due)); due = time.Now().Add(timeout) {
 			wokeLate := time.Since(due) > timeout/4 // so this process may not have read the answer yet
 			peerIsBusy := time.Now().Before(graceEnd) && pg.showsLife()
 			if !wokeLate && !peerIsBusy {

@@ -56,8 +56,8 @@ func (v *View) successors(name string, limit int) (peers []*Peer) {
 }
 
 // Connect returns a direct or relayed connection for handle, which is one of p's.
-func (ls *Links) Connect(ctx context.Context, p *Peer, handle *mux.Peer, effort mux.Effort) (*mux.Conn, error) {
-	conn, err := handle.Reach(ctx, effort)
+func (ls *Links) Connect(ctx context.Context, p *Peer, handle *mux.Peer, policy mux.DialPolicy) (*mux.Conn, error) {
+	conn, err := handle.Reach(ctx, policy)
 	ls.NoteConn(p, conn)
 	if err == nil && conn.Relay() != "" && p.link.relayLog.allow(ls.router.Now()) {
 		ls.repeats.Warn().Str("member", p.Name()).Str("relay", conn.Relay()).Msg("cannot connect to a member; its calls go through a relay")
@@ -65,10 +65,10 @@ func (ls *Links) Connect(ctx context.Context, p *Peer, handle *mux.Peer, effort 
 	return conn, err
 }
 
-// AwaitDirect waits for directPatience, and after a failure not again for directRest.
+// AwaitDirect waits for directTimeout, and after a failure not again for directCooldown.
 const (
-	directPatience = time.Second
-	directRest     = 30 * time.Second
+	directTimeout  = time.Second
+	directCooldown = 30 * time.Second
 )
 
 // AwaitDirect gives a slow link to p time to provide a connection for handle. Call it before a bulk transfer, which would
@@ -79,10 +79,10 @@ func (ls *Links) AwaitDirect(ctx context.Context, p *Peer, handle *mux.Peer) {
 		if _, err := handle.Reach(ctx, mux.DialBriefly); handle.Current() != nil || err != nil && handle.Path().DialFailed {
 			return
 		}
-		if ls.router.Now()-began >= directPatience {
-			p.link.slowUntil.Store(int64(began + directRest))
+		if ls.router.Now()-began >= directTimeout {
+			p.link.slowUntil.Store(int64(began + directCooldown))
 		}
-		pause.For(ctx, directPatience/100)
+		pause.Sleep(ctx, directTimeout/100)
 	}
 }
 
@@ -98,9 +98,9 @@ func (p *Peer) relayedConn() *mux.Conn {
 
 // Warnings returns the cut links that calls have found, and whether no member can call this node.
 func (r *Router) Warnings() (all []adminrpc.MeshWarning) {
-	if r.Isolation.uncallable.Load() {
+	if r.Isolation.unreachableInbound.Load() {
 		text := fmt.Sprintf("no member can connect to %s, so it leaves its keys to the other servers", r.cfg.Name)
-		all = append(all, adminrpc.MeshWarning{Type: adminrpc.Uncallable, Node: r.cfg.Name, Text: text})
+		all = append(all, adminrpc.MeshWarning{Type: adminrpc.UnreachableInbound, Node: r.cfg.Name, Text: text})
 	}
 	v := r.View()
 	for _, p := range v.successors(r.cfg.Name, len(v.Peers)) {

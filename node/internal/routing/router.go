@@ -50,9 +50,9 @@ type Config struct {
 	OnResume   func()             // runs after a long pause of the process, before it serves keys again
 	// OnAnswer runs when a member has answered a probe, before calls return to it. It may be nil.
 	OnAnswer func(name string)
-	// OnUncallable runs after each check of Isolation while no member can call this node, and once after that. withdrawn
+	// OnUnreachableInbound runs after each check of Isolation while no member can call this node, and once after that. withdrawn
 	// are the services whose other servers must not wait for its state.
-	OnUncallable func(uncallable bool, withdrawn []string)
+	OnUnreachableInbound func(unreachableInbound bool, withdrawn []string)
 
 	Seed  uint64
 	Hooks *simhook.Hooks // nil outside the simulator

@@ -55,7 +55,7 @@ func (vf *Verifier) Settled(v *View) bool {
 }
 
 // Describe returns the Identity and Doubt of admin.MemberInfo, and whether they keep m from owning keys.
-func (vf *Verifier) Describe(v *View, m *member.Info) (identity, doubt string, doubted bool) {
+func (vf *Verifier) Describe(v *View, m *member.Info) (identity, verificationError string, excluded bool) {
 	if p := v.Peers[m.Name]; p != nil && vf.cfg.TLS != nil && p.boot == m.Boot {
 		return p.identity.String(), p.verifyErr, p.identity != identityVerified
 	}
@@ -112,7 +112,7 @@ func (vf *Verifier) verify(p *mux.Peer, boot uint64) {
 			}
 		}
 		wait := backoff.Delay(failures, minVerifyBackoff, maxVerifyBackoff)
-		if !pause.For(vf.ctx, backoff.Jitter(wait, random.Uint64())) {
+		if !pause.Sleep(vf.ctx, backoff.Jitter(wait, random.Uint64())) {
 			return
 		}
 	}

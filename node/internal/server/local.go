@@ -67,7 +67,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	if call.Dest.Key != "" && !req.Key.Keyed && !h.servesReplicas() {
 		call.Dest.Key = ""
 	}
-	if call.For != nil && rpcstate.OfCall(call).RelayedPeer == nil { // the node's own calls have the admin role, and the owner has authorized a relayed one
+	if call.For != nil && rpcstate.OfCall(call).SchemaForwardPeer == nil { // the node's own calls have the admin role, and the owner has authorized a forwarded one
 		key := ""
 		if req.Key.Keyed {
 			key = call.Dest.Key
@@ -168,8 +168,8 @@ func (s *Server) initContext(c *callContext, req *LocalRequest, deadline time.Ti
 	rpcstate.OfInfo(&c.Info).Sender = senderOf(0, call.For != nil)
 	rpcstate.OfInfo(&c.Info).Origin = req.Origin
 	rpcstate.OfInfo(&c.Info).SetKey(call.Dest.Key)
-	if peer := rpcstate.OfCall(call).RelayedPeer; peer != nil {
-		c.Info.Peer, rpcstate.OfInfo(&c.Info).Relayed = *peer, true
+	if peer := rpcstate.OfCall(call).SchemaForwardPeer; peer != nil {
+		c.Info.Peer, rpcstate.OfInfo(&c.Info).SchemaForwarded = *peer, true
 	}
 }
 

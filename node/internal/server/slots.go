@@ -111,7 +111,7 @@ func (s *Server) releaseBackgroundSlot(slot admission.Slot, info *rpc.Info, wait
 
 func (s *Server) recordWait(h *handler, state *rpcstate.InfoState) {
 	switch {
-	case state.Origin == wire.Background || state.Origin == wire.Follower: // A message only goes back to the store.
+	case state.Origin == wire.Background || state.Origin == wire.Batched: // A message only goes back to the store.
 		h.load.background.record(state)
 	case !h.Spec.Unlimited():
 		h.load.calls.record(state)
@@ -136,7 +136,7 @@ func (s *Server) awaitSlot(ctx *callContext, in *mux.Incoming, h *handler, queue
 		err = s.waitError(ctx, err)
 	}(time.Now())
 
-	servesAsOwner := info.Keyed && !info.Failover && !info.Spilled && !rpcstate.OfInfo(info).Relayed
+	servesAsOwner := info.Keyed && !info.Failover && !info.Spilled && !rpcstate.OfInfo(info).SchemaForwarded
 	owns := func(v *routing.View) bool { return v.Of(h.Spec.ServiceID()).Table.Owner(info.Partition) == s.cfg.Name }
 	// A local call to a moving partition must run here (see EnterNested). The handoff is waiting for its caller, so sending
 	// it to the new owner would deadlock.

@@ -89,11 +89,11 @@ const times = <T>(length: number, call: () => Promise<T>) =>
   Promise.all(Array.from({ length }, call));
 
 // On a slow machine, the node would shed a burst that cannot meet the default deadline.
-const patient = { timeout: 120_000 };
+const longTimeout = { timeout: 120_000 };
 
 test("a burst beyond a node's limits waits in the client, on one connection", async (t) => {
   const { proxy, client } = await connected(t);
-  const burst = times(2500, () => client.call("counter.Add", "k", "", patient));
+  const burst = times(2500, () => client.call("counter.Add", "k", "", longTimeout));
   const late = client.call("counter.Add", "k", "", { timeout: 0 });
   await assert.rejects(late, { status: 504, outcome: "not-executed" });
   assert.equal(new Set(await burst).size, 2500);
@@ -105,8 +105,8 @@ test("a burst beyond a node's limits waits in the client, on one connection", as
 test("large requests and replies fail no other call", async (t) => {
   const { proxy, client } = await connected(t);
   await Promise.all([
-    times(24, () => client.call("counter.Text", "k", 1 << 20, patient)),
-    times(50, () => client.call("scratch.Add", "k", undefined, patient)),
+    times(24, () => client.call("counter.Text", "k", 1 << 20, longTimeout)),
+    times(50, () => client.call("scratch.Add", "k", undefined, longTimeout)),
     assert.rejects(client.call("counter.Add", "k", "x".repeat(5 << 20)), { status: 413 }),
   ]);
   assert(!proxy.requests.includes("/v1/connect"));

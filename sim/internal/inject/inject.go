@@ -67,12 +67,12 @@ func Play(ctx context.Context, events []scenario.Event, begin func(*scenario.Eve
 	defer ending.Wait()
 	for i := range events {
 		ev := &events[i]
-		if !pause.For(ctx, time.Until(start.Add(ev.At))) {
+		if !pause.Sleep(ctx, time.Until(start.Add(ev.At))) {
 			return
 		}
 		if end := begin(ev); end != nil {
 			ending.Go(func() {
-				pause.For(ctx, time.Until(start.Add(ev.Until)))
+				pause.Sleep(ctx, time.Until(start.Add(ev.Until)))
 				end()
 			})
 		}

@@ -57,7 +57,7 @@ func (p *process) run() {
 
 // next waits until the node should make another call. It returns false at the end.
 func (c *caller) next() bool {
-	for pause.For(c.ctx, time.Duration(c.rnd.Int64N(int64(maxGap)))) {
+	for pause.Sleep(c.ctx, time.Duration(c.rnd.Int64N(int64(maxGap)))) {
 		if ready, _ := c.node.Ready(); ready && !c.cfg.Cluster.Member(c.index).Paused() {
 			c.value++
 			return true

@@ -73,7 +73,7 @@ func (p *pool) measure(ctx context.Context) measurement {
 	p.mu.Lock()
 	p.latest = measurement{}
 	p.mu.Unlock()
-	pause.For(ctx, window)
+	pause.Sleep(ctx, window)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.latest
@@ -94,7 +94,7 @@ func (w *Workload) CheckRecovery(ctx context.Context) {
 	if len(before.latencies) == 0 || !w.conditions.allFaultsEnd() {
 		return
 	}
-	pause.For(ctx, recoveryTime)
+	pause.Sleep(ctx, recoveryTime)
 	if after := w.pool.measure(ctx); ctx.Err() == nil {
 		w.cfg.Check(invRecovery, len(after.latencies) >= len(before.latencies)/4, "%d calls have ended, and %d did before", len(after.latencies), len(before.latencies))
 		w.cfg.Check(invRecovery, after.failure == nil, "calls still fail: %v", after.failure)
@@ -157,7 +157,7 @@ func (c *caller) loadPool(from rpc.Caller) {
 	s := c.cfg.Scenario
 	callers := s.Nodes + s.Workload.Clients*(1+s.Workload.Callers)
 	meanGap := float64(time.Second) * float64(callers) / (s.Workload.Load * c.pool.capacity)
-	for pause.For(c.ctx, time.Duration(c.rnd.ExpFloat64()*meanGap)) {
+	for pause.Sleep(c.ctx, time.Duration(c.rnd.ExpFloat64()*meanGap)) {
 		c.startPoolCall(from)
 	}
 }
@@ -166,7 +166,7 @@ func (c *caller) loadPool(from rpc.Caller) {
 func (c *caller) burstBeforeFaults() {
 	for _, ev := range c.cfg.Plan.Events {
 		wait := time.Until(c.conditions.start.Add(ev.At - burstLead))
-		if slices.Contains(ev.Nodes, c.index) && wait > 0 && pause.For(c.ctx, wait) {
+		if slices.Contains(ev.Nodes, c.index) && wait > 0 && pause.Sleep(c.ctx, wait) {
 			for range int(burstWork.Seconds() * c.pool.capacity) {
 				c.startPoolCall(c.node)
 			}

@@ -155,13 +155,13 @@ func (w *Workload) Setup(i int, n *node.Node) {
 func (w *Workload) Start(ctx context.Context) {
 	w.conditions.begin(time.Now().Add(warmUp + window))
 	close(w.started)
-	pause.For(ctx, warmUp)
+	pause.Sleep(ctx, warmUp)
 	w.pool.baseline = w.pool.measure(ctx)
 }
 
 // Run follows the faults until ctx is done. The scenario's timeline starts with it.
 func (w *Workload) Run(ctx context.Context) {
-	for pause.For(ctx, sampleInterval) {
+	for pause.Sleep(ctx, sampleInterval) {
 		w.conditions.sampleLinks()
 		w.checkIdleJobs()
 	}

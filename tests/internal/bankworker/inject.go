@@ -38,7 +38,7 @@ func (w *worker) injectBug(cfg *node.Config) error {
 			if _, ok := info.Metadata[messages.ReceiptKey]; ok {
 				info.Metadata = maps.Clone(info.Metadata)
 				delete(info.Metadata, messages.ReceiptKey)
-				defer pause.For(ctx, bugWindow)
+				defer pause.Sleep(ctx, bugWindow)
 			}
 			return next(ctx, req)
 		})

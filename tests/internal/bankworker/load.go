@@ -72,7 +72,7 @@ func (w *worker) load(ctx, working context.Context) {
 		all.Go(func() {
 			random := rand.New(rand.NewPCG(w.seed, uint64(payer)))
 			pending := make(chan struct{}, maxBursts)
-			for n := 0; pause.For(working, time.Duration(random.ExpFloat64()*burst*payers/w.rate*float64(time.Second))); n++ {
+			for n := 0; pause.Sleep(working, time.Duration(random.ExpFloat64()*burst*payers/w.rate*float64(time.Second))); n++ {
 				from := payer + payers*random.IntN(accounts/payers)
 				to, durable := (from+1+random.IntN(accounts-1))%accounts, random.IntN(4) > 0
 				for i := range burst {
@@ -102,7 +102,7 @@ func (w *worker) load(ctx, working context.Context) {
 func (w *worker) send(ctx context.Context, t *bank.Transfer) bool {
 	if w.bug == earlyReceipt {
 		record(t, check.Sent)
-		pause.For(ctx, bugWindow)
+		pause.Sleep(ctx, bugWindow)
 	}
 	if _, err := bank.Debit.Send(ctx, w.n, t.From, t, rpc.IdempotencyKey(t.ID)); err != nil {
 		fmt.Fprintf(os.Stderr, "bankworker: %s: %v\n", t.ID, err)

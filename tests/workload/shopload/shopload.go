@@ -226,7 +226,7 @@ func (c *Deployment) deploy(ctx context.Context, n *fixture.Node, r shop.Release
 
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	for pause.For(ctx, 200*time.Millisecond) {
+	for pause.Sleep(ctx, 200*time.Millisecond) {
 		if reply, err := n.Ping(); err == nil && reply.Ready && reply.Problem == "" && reply.App.Healthy { // as in health --ready
 			return
 		}

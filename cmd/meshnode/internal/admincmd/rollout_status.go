@@ -40,7 +40,7 @@ Then it counts the entities per schema, for which it reads all their keys.`,
 func printRollouts(ctx context.Context, a *cli.App, c rpc.Caller, service string, countTimeout time.Duration) error {
 	poller := overview.New(overview.Config{Caller: c})
 	m, err := poller.Poll(ctx)
-	if err == nil && len(m.Rollouts) > 0 && pause.For(ctx, time.Second) { // rates need two polls
+	if err == nil && len(m.Rollouts) > 0 && pause.Sleep(ctx, time.Second) { // rates need two polls
 		m, err = poller.Poll(ctx)
 	}
 	if err != nil {

@@ -140,7 +140,7 @@ func download(ctx context.Context, folder Folder, name string, w io.Writer) (siz
 		if !body.cut {
 			return size, err
 		}
-		if futile == maxFutileCuts || !pause.For(ctx, time.Duration(futile)*time.Second) {
+		if futile == maxFutileCuts || !pause.Sleep(ctx, time.Duration(futile)*time.Second) {
 			return size, fmt.Errorf("the download of %s is incomplete: %w", folder.Path(name), err)
 		}
 	}

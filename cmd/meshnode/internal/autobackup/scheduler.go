@@ -136,7 +136,7 @@ func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.R
 	sch.job = &singleton.Job{Node: n, Registers: registers, Service: "mesh", Key: uploaderKey, Eligible: eligible}
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for pause.For(ctx, sch.nextPoll()) {
+		for pause.Sleep(ctx, sch.nextPoll()) {
 			sch.poll(ctx)
 		}
 	})

@@ -199,7 +199,7 @@ func runRenew(ctx context.Context, a *cli.App, f *certFlags, names []string) err
 		return err
 	}
 	f.force = true
-	for pause.For(ctx, f.renew) {
+	for pause.Sleep(ctx, f.renew) {
 		if err := runIssue(a, f, names); err != nil {
 			return err
 		}

@@ -98,7 +98,7 @@ func (m *migrator) run(ctx context.Context, jobs migration.Client, target entity
 			text := fmt.Sprintf("cannot migrate %s yet: %s", jobs.Kind, render.OneLine(err.Error()))
 			m.set(migrationNote{Kind: jobs.Kind, Text: text, Failed: true})
 		}
-		if !pause.For(ctx, migrateRetryInterval) {
+		if !pause.Sleep(ctx, migrateRetryInterval) {
 			return
 		}
 	}

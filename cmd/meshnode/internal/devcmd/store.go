@@ -88,7 +88,7 @@ func startStore(ctx context.Context, c rpc.Caller) error {
 		if time.Now().After(deadline) {
 			return fmt.Errorf("the store does not accept writes: %w", err)
 		}
-		if !pause.For(ctx, awaitInterval) {
+		if !pause.Sleep(ctx, awaitInterval) {
 			return ctx.Err()
 		}
 	}

@@ -53,7 +53,7 @@ func (f *facts) checkMesh(c *check) {
 			switch w.Type {
 			case adminrpc.CutLink:
 				c.add(warning, w.Text, "repair the route or the firewall from "+w.Node+" to "+w.Peer)
-			case adminrpc.Uncallable:
+			case adminrpc.UnreachableInbound:
 				c.add(failed, w.Text, "open "+m.Addr+" to all nodes; if the host has a new address, restart the node")
 			case adminrpc.StuckHandoff:
 				c.add(failed, w.Text, "see the logs of both nodes, and docs/how-to/state-handoff.md")

@@ -33,7 +33,7 @@ func (t *target) purge(ctx context.Context, req entityrpc.PurgeRequest) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var progress sync.WaitGroup
 	progress.Go(func() {
-		for began := time.Now(); pause.For(ctx, progressLineInterval); {
+		for began := time.Now(); pause.Sleep(ctx, progressLineInterval); {
 			fmt.Fprintf(t.app.Stderr, "working on the records of %s (%v)\n", t, time.Since(began).Round(time.Second))
 		}
 	})

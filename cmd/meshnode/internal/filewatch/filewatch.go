@@ -126,7 +126,7 @@ func (w *Watcher) poll() string {
 func (w *Watcher) Run(ctx context.Context, changed func(reason string)) {
 	var pending string
 	var since time.Time
-	for wait := interval; pause.For(ctx, wait); {
+	for wait := interval; pause.Sleep(ctx, wait); {
 		began := time.Now()
 		path := w.poll()
 		wait = max(interval, idleFactor*time.Since(began))

@@ -93,7 +93,7 @@ func awaitStop(ctx context.Context, a *cli.App, before *adminrpc.PingReply, time
 		case ctx.Err() != nil:
 			return ctx.Err()
 		}
-		pause.For(ctx, stopPoll)
+		pause.Sleep(ctx, stopPoll)
 	}
 }
 

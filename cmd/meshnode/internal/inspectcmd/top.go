@@ -101,7 +101,7 @@ func runTop(ctx context.Context, a *cli.App, c rpc.Caller, once bool, view topVi
 			return err
 		}
 		nextPoll := began.Add(overview.Interval(len(mesh.Members)))
-		if !pause.For(ctx, time.Until(nextPoll)) {
+		if !pause.Sleep(ctx, time.Until(nextPoll)) {
 			return nil
 		}
 	}

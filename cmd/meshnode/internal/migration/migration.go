@@ -51,7 +51,7 @@ func (c Client) Do(ctx context.Context, action entityrpc.MigrateAction) (*entity
 func (c Client) Await(ctx context.Context, job *entityrpc.Migration, report func(*entityrpc.Migration)) (*entityrpc.Migration, error) {
 	for wait := minPoll; job.Status == entityrpc.Running; wait = backoff.Next(wait, minPoll, maxPoll) {
 		report(job)
-		if !pause.For(ctx, wait) {
+		if !pause.Sleep(ctx, wait) {
 			return nil, ctx.Err()
 		}
 		next, err := c.Do(ctx, entityrpc.MigrateStatus)
@@ -173,7 +173,7 @@ func supersedes(a, b *entityrpc.Kind) bool {
 func retry[T any](ctx context.Context, call func() (*T, error)) (*T, error) {
 	reply, err := call()
 	for began := time.Now(); isTransient(err) && time.Since(began) < maxOutage; {
-		if !pause.For(ctx, retryInterval) {
+		if !pause.Sleep(ctx, retryInterval) {
 			return nil, ctx.Err()
 		}
 		reply, err = call()

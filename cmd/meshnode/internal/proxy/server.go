@@ -76,7 +76,7 @@ func (p *Proxy) accept() {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil: // such as too many open files
-			pause.For(s.ctx, acceptBackoff)
+			pause.Sleep(s.ctx, acceptBackoff)
 		case !s.acquireSlot():
 			_ = conn.Close()
 		default:
@@ -158,7 +158,7 @@ func (p *Proxy) Drain(ctx context.Context) {
 	s.tasks.Go(func() { _ = s.h2.Shutdown(ctx) }) // sends GOAWAY
 	time.AfterFunc(p.cfg.grpcGrace, s.stopGRPC)
 	p.closeLongLived(true)
-	for pause.For(ctx, drainPoll) { // the first wait lets accept register its last connection
+	for pause.Sleep(ctx, drainPoll) { // the first wait lets accept register its last connection
 		conns := s.openConns()
 		if len(conns) == 0 {
 			return

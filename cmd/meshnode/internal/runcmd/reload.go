@@ -102,7 +102,7 @@ func (r *reloader) watch(ctx context.Context, f *watchedFile) {
 	type snapshot struct{ text, err string }
 	previous := snapshot{text: f.text}
 	handled := snapshot{text: f.text}
-	for pause.For(ctx, reloadPoll) {
+	for pause.Sleep(ctx, reloadPoll) {
 		text, err := f.read()
 		now := snapshot{text: text}
 		if err != nil {

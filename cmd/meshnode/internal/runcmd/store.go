@@ -186,7 +186,7 @@ func initWhenReady(ctx context.Context, n *node.Node, s *builtin.Store) {
 			return
 		} else {
 			log.Warn().Err(err).Msg("cannot create the store; retrying")
-			pause.For(ctx, 5*time.Second)
+			pause.Sleep(ctx, 5*time.Second)
 		}
 	}
 }

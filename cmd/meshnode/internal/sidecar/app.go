@@ -133,7 +133,7 @@ func (a *App) Responded() { a.responses.Add(1) }
 
 // AwaitIdle waits until no request is in flight, or ctx is done.
 func (a *App) AwaitIdle(ctx context.Context) {
-	for a.active.Load() > 0 && pause.For(ctx, 10*time.Millisecond) {
+	for a.active.Load() > 0 && pause.Sleep(ctx, 10*time.Millisecond) {
 	}
 }
 

@@ -222,7 +222,7 @@ func (e *entities) awaitApp() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), restartGrace)
 	defer cancel()
 	for !e.answers(ctx) {
-		if !pause.For(ctx, 10*time.Millisecond) || stopping(e.node) {
+		if !pause.Sleep(ctx, 10*time.Millisecond) || stopping(e.node) {
 			return false
 		}
 	}

@@ -144,7 +144,7 @@ func (a *simulatedApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		var text string
 		_ = json.Unmarshal(call.Request, &text)
 		d, _ := time.ParseDuration(text)
-		pause.For(a.test.Context(), d)
+		pause.Sleep(a.test.Context(), d)
 	}
 	<-a.thread
 	switch method := strings.TrimPrefix(r.URL.Path, "/counter."); method {

@@ -117,7 +117,7 @@ func (n *sdkNode) startProcess(c *Child) (processTree, error) {
 	n.processes.Store(c.Worker, p)
 	go func() {
 		defer p.exit()
-		if !pause.For(p.ctx, time.Duration(n.startup.Load())) {
+		if !pause.Sleep(p.ctx, time.Duration(n.startup.Load())) {
 			return
 		}
 		if conn, err := n.dial(); err == nil {
@@ -173,7 +173,7 @@ func (p *sdkProcess) read(conn net.Conn) {
 			go p.transact(line.ID, in.Text())
 		case strings.HasSuffix(line.Call.Method, ".Compute"): // blocks the event loop for a while
 			d, _ := time.ParseDuration(line.Call.Request)
-			pause.For(p.ctx, d)
+			pause.Sleep(p.ctx, d)
 			p.out <- fmt.Sprintf(`{"id": %d, "done": {"reply": 1}}`, line.ID)
 		case line.Call.Method == "counter.Block":
 			<-p.ctx.Done()
@@ -192,7 +192,7 @@ func (p *sdkProcess) handle(id int, call *sdkCall) {
 	send := func(format string, args ...any) {
 		p.out <- fmt.Sprintf(`{"id": %d, %s}`, id, fmt.Sprintf(format, args...))
 	}
-	if d, err := time.ParseDuration(call.Request); err == nil && !pause.For(p.ctx, d) {
+	if d, err := time.ParseDuration(call.Request); err == nil && !pause.Sleep(p.ctx, d) {
 		return
 	}
 	switch strings.TrimPrefix(call.Method, "counter.") {
@@ -214,7 +214,7 @@ func (p *sdkProcess) handle(id int, call *sdkCall) {
 		send(`"cache": true, "done": {"reply": %v}`, call.Cache != 0)
 	case "Push":
 		send(`"seq": 1, "rows": {"list": "l", "op": "push", "value": %d}`, p.id)
-		if pause.For(p.ctx, time.Second) {
+		if pause.Sleep(p.ctx, time.Second) {
 			send(`"done": {"reply": %d}`, p.id)
 		}
 	case "Crash":

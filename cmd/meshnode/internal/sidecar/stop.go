@@ -73,7 +73,7 @@ func (c *Child) replace(ctx context.Context, old process, reload bool) {
 func (c *Child) awaitSuccessor(ctx context.Context, old appconn.Conns, exits uint64) {
 	ctx, cancel := context.WithTimeout(ctx, ReloadGrace)
 	defer cancel()
-	for !old.Retired() && c.snapshot().exits == exits && pause.For(ctx, 10*time.Millisecond) {
+	for !old.Retired() && c.snapshot().exits == exits && pause.Sleep(ctx, 10*time.Millisecond) {
 	}
 }
 

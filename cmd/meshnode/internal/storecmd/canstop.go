@@ -71,7 +71,7 @@ func (f *canStop) run(ctx context.Context, c *client.Client, names []string) err
 		if errors.Is(err, rpc.NotFound) || errors.Is(err, rpc.Unimplemented) || !time.Now().Before(deadline) {
 			return err
 		}
-		if !pause.For(ctx, 200*time.Millisecond) {
+		if !pause.Sleep(ctx, 200*time.Millisecond) {
 			return ctx.Err()
 		}
 	}

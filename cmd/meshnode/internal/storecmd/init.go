@@ -87,7 +87,7 @@ func createStore(ctx context.Context, c rpc.Caller, nodes int, timeout time.Dura
 		if time.Since(began) > timeout {
 			return nil, cli.Failf(rpc.DeadlineExceeded, "only %d of %d nodes with a data directory answer, and the others may have a store", len(s.Nodes), nodes)
 		}
-		if !pause.For(ctx, statusPollInterval) {
+		if !pause.Sleep(ctx, statusPollInterval) {
 			return nil, ctx.Err()
 		}
 	}
@@ -120,7 +120,7 @@ func initStore(ctx context.Context, a *cli.App, c rpc.Caller, nodes int, timeout
 			shown = s.Problem
 			fmt.Fprintln(a.Stderr, "waiting:", render.OneLine(shown))
 		}
-		if !pause.For(ctx, statusPollInterval) {
+		if !pause.Sleep(ctx, statusPollInterval) {
 			return nil, ctx.Err()
 		}
 		if next, err := admin.StoreStatus.Call(ctx, c, &struct{}{}); err == nil {

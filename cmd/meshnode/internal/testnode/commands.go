@@ -20,8 +20,8 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// inspectPatience is how long an inspection waits for running handlers, which the test may be holding up on purpose.
-const inspectPatience = time.Second
+// inspectTimeout is how long an inspection waits for running handlers, which the test may be holding up on purpose.
+const inspectTimeout = time.Second
 
 // command is a request of the test. Op says which other fields count.
 type command struct {
@@ -56,7 +56,7 @@ func (t *testNode) execute(ctx context.Context, c *command) (reply any, err erro
 	}
 
 	// What a test reads or sets should not depend on whether a message has just been delivered.
-	if err := t.timeline.settle(inspectPatience); err != nil {
+	if err := t.timeline.settle(inspectTimeout); err != nil {
 		return nil, err
 	}
 	id := store.EntityID{Kind: c.Kind, Key: c.Key}

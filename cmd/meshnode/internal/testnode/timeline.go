@@ -29,7 +29,7 @@ const (
 	storeLead = 100 * time.Microsecond
 	// maxSettled is the number of handlers after which settle assumes an endless loop.
 	maxSettled = 10_000
-	// forever is a patience that does not end.
+	// forever is a timeout that never expires.
 	forever = time.Duration(1<<63 - 1)
 )
 
@@ -149,8 +149,8 @@ func checkYear(t time.Time) error {
 	return nil
 }
 
-// settle returns once no handler or step runs and nothing is due, or else after patience, in real time.
-func (t *timeline) settle(patience time.Duration) error {
+// settle returns once no handler or step runs and nothing is due, or else after timeout, in real time.
+func (t *timeline) settle(timeout time.Duration) error {
 	began := t.clock.realTime()
 	for handlers := 0; handlers < maxSettled; {
 		settled := false
@@ -162,7 +162,7 @@ func (t *timeline) settle(patience time.Duration) error {
 				handlers++
 			}
 		})
-		if settled || t.clock.realTime()-began >= patience {
+		if settled || t.clock.realTime()-began >= timeout {
 			return nil
 		}
 	}

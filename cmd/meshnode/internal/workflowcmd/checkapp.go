@@ -103,7 +103,7 @@ func refuseCall(w http.ResponseWriter, _ *http.Request) {
 }
 
 func awaitApp(ctx context.Context, pool *appconn.Pool) error {
-	for began := time.Now(); pause.For(ctx, pollInterval); {
+	for began := time.Now(); pause.Sleep(ctx, pollInterval); {
 		_, err := pool.Check()
 		if err == nil {
 			return nil

@@ -244,8 +244,8 @@
   reports: Unavailable
   edits:
     - file: internal/entities/kernel/backend/durable/read.go
-      old: return pause.For(ctx,
-      new: return retries < 3 && pause.For(ctx,
+      old: return pause.Sleep(ctx,
+      new: return retries < 3 && pause.Sleep(ctx,
 
 - name: dispatcher-stops-at-an-error
   why: A failed claim is taken for the shutdown of the node.
@@ -592,10 +592,10 @@
       old: 'g.release(durable.Settlement{Stale: true})'
       new: ''
 
-- name: relay-without-loan
-  why: The store's version check protects a relayed call, so its reader seems to need nothing from the owner.
+- name: schema-forward-without-loan
+  why: The store's version check protects a forwarded call, so its reader seems to need nothing from the owner.
   package: entity
-  test: TestCallToNewerSchemaIsRelayed
+  test: TestCallToNewerSchemaIsForwarded
   reports: the subscriber has
   edits:
     - file: internal/entities/kernel/loan/routes.go

@@ -53,12 +53,12 @@
   reports: DeadlineExceeded|Unavailable
   edits: &handoff-needs-its-link
     - file: node/internal/caller/attempt.go
-      old: conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.effort(t))
+      old: conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.dialPolicy(t))
       new: |-
         if spec := cc.call.Spec; spec == handoff.Push.Spec() || spec == handoff.Confirm.Spec() {
           return to.Conn(bounded)
         }
-        conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.effort(t))
+        conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.dialPolicy(t))
 
 - name: handoff-needs-its-link-by-search
   why: As above.
@@ -68,7 +68,7 @@
   reports: broke (reachable-servers-answer|state-follows-keys)
   edits: *handoff-needs-its-link
 
-- name: dialing-proves-callable
+- name: dialing-proves-reachable-inbound
   why: A node that can call its peers seems to be reachable.
   package: sim
   test: TestMemberThatNobodyCanDialHandsOffItsKeys

@@ -259,7 +259,7 @@ func (k *kind) invoke(r *runtime.Run, req *appproto.Request) (*appproto.Response
 			return nil, r.Abort("the key moved or the caller disconnected")
 		case down && req.Crashed && inbound.Of(r.Info()).MarkCrashed():
 			return nil, r.Shed(&admission.Rejection{Reason: "its app has crashed", RetryAfter: pollInterval})
-		case down && k.Owns(r.Info().Partition) && pause.For(ctx, pollInterval):
+		case down && k.Owns(r.Info().Partition) && pause.Sleep(ctx, pollInterval):
 			inbound.Of(r.Info()).AddWaited(time.Since(began)) // A restart is no sign of overload.
 			continue
 		case canceled:

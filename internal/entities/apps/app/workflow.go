@@ -116,7 +116,7 @@ func (i *instance) interrupt(ctx context.Context, a *engine.Attempt) {
 		request["reason"] = "shutdown"
 	}
 	for i.call(ctx, "Interrupt", &appproto.Request{Run: indexRun(0)}, request, new(any)) != nil {
-		if !pause.For(ctx, time.Second) { // The app may only be busy.
+		if !pause.Sleep(ctx, time.Second) { // The app may only be busy.
 			return
 		}
 	}
@@ -154,7 +154,7 @@ func (i *instance) Close() {
 			err := i.call(ctx, "Close", &appproto.Request{Run: indexRun(0)}, struct{}{}, new(any))
 			isBusy := err == engine.ErrBusy || ctx.Err() != nil
 			cancel()
-			if !isBusy || !pause.For(i.lifetime, time.Second) {
+			if !isBusy || !pause.Sleep(i.lifetime, time.Second) {
 				return
 			}
 		}
@@ -183,7 +183,7 @@ func (i *instance) call(ctx context.Context, method string, req *appproto.Reques
 	}
 	resp, err := i.invoke(ctx, req)
 	if rejection, busy := err.(*admission.Rejection); busy {
-		pause.For(ctx, min(rejection.RetryAfter, runtime.TimeLeft(ctx)/2))
+		pause.Sleep(ctx, min(rejection.RetryAfter, runtime.TimeLeft(ctx)/2))
 		return engine.ErrBusy
 	}
 	switch fault, _ := errors.AsType[*appproto.Fault](err); {

@@ -94,7 +94,7 @@ func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Res
 	req.Run.DiscardStaged()
 	line := callLine{call: call.id, text: req.Line(call.id, c.cacheOf(req))}
 	for ctx.Err() == nil && !c.out.trySend(line) {
-		pause.For(ctx, roomInterval)
+		pause.Sleep(ctx, roomInterval)
 	}
 
 	for {
@@ -299,7 +299,7 @@ func (c *call) startQuery(ctx context.Context, query *appproto.Message, seq uint
 func (c *call) answer(ctx context.Context, seq uint64, size int, member string) {
 	line := callLine{call: c.id, text: fmt.Appendf(nil, `{"id":%d,"seq":%d%s}`+"\n", c.id, seq, member)}
 	for ctx.Err() == nil && !c.tryAnswer(line, size) {
-		pause.For(ctx, roomInterval)
+		pause.Sleep(ctx, roomInterval)
 	}
 }
 

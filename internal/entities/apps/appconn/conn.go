@@ -135,7 +135,7 @@ func (c *conn) serve() error {
 	// The writer's error can be ignored: the reader fails too, but only after it has read the app's last results.
 	tasks.Go(func() { _ = c.out.run(c.ctx, c.socket) })
 
-	for pause.For(c.ctx, tickInterval) {
+	for pause.Sleep(c.ctx, tickInterval) {
 		c.tick()
 	}
 

@@ -102,7 +102,7 @@ func (p *Pool) Serve(ctx context.Context, l net.Listener) {
 	for ctx.Err() == nil {
 		socket, err := l.Accept()
 		if err != nil {
-			pause.For(ctx, acceptPause) // The process is out of file descriptors, or l is closed.
+			pause.Sleep(ctx, acceptPause) // The process is out of file descriptors, or l is closed.
 			continue
 		}
 
@@ -223,7 +223,7 @@ func (cs Conns) AwaitCalls(ctx context.Context) {
 	for _, c := range cs {
 		last := c.lastID.Load()
 		for ctx.Err() == nil && c.runsCallUpTo(last) {
-			pause.For(ctx, awaitInterval)
+			pause.Sleep(ctx, awaitInterval)
 		}
 	}
 }

@@ -112,10 +112,10 @@ type Call struct {
 	Uncached bool
 	// Deduplicated means that the store has shown that an earlier attempt of the call was applied.
 	Deduplicated bool
-	// RelayAttempted means that the call has met a state of a newer schema, and has left its turn for a member that can read it.
-	RelayAttempted bool
-	loadMillis     atomic.Int32
-	*Dedup         // nil for an in-memory kind
+	// ForwardAttempted means that the call has met a state of a newer schema, and has left its turn for a member that can read it.
+	ForwardAttempted bool
+	loadMillis       atomic.Int32
+	*Dedup           // nil for an in-memory kind
 }
 
 // AddLoadWait records a wait for a read of the store. It is safe for concurrent use.

@@ -88,7 +88,7 @@ func (b *batch) run() {
 
 	worthGathering := len(b.queued.txns) >= minGather && len(unrun) == 0
 	if worthGathering {
-		pause.For(b.ctx, min(waited, maxGather))
+		pause.Sleep(b.ctx, min(waited, maxGather))
 	}
 
 	b.mu.Lock()

@@ -80,7 +80,7 @@ func (s *Service) ask(r request, deadline time.Time) (*loan, error) {
 func (s *Service) renew(l *loan) {
 	for !l.ended.Load() {
 		s.sendSettlements(l, nil)
-		if !pause.For(s.ctx, renewInterval) {
+		if !pause.Sleep(s.ctx, renewInterval) {
 			return
 		}
 	}
@@ -103,7 +103,7 @@ func (s *Service) callLend(req *lendRequest) (*lendReply, error) {
 			if err := s.ping(lender, peer); err != nil {
 				cancel(err)
 			}
-			if !pause.For(ctx, pingInterval) {
+			if !pause.Sleep(ctx, pingInterval) {
 				return
 			}
 		}

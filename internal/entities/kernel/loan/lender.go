@@ -124,7 +124,7 @@ func (l *lender) lend(ctx context.Context, req *lendRequest) *lendReply {
 func (l *lender) watch(ctx context.Context, req *lendRequest, awaited *atomic.Pointer[store.EntityID]) {
 	var detector stall
 	deadline := time.Now().Add(req.Wait)
-	for time.Now().Before(deadline) && pause.For(ctx, stallTick) {
+	for time.Now().Before(deadline) && pause.Sleep(ctx, stallTick) {
 		id := awaited.Load()
 		if id == nil || req.Terms.Unlimited {
 			continue

@@ -85,7 +85,7 @@ func (s *Service) awaitLender(lender string) {
 			}
 		}
 
-		if !pause.For(s.ctx, pingInterval) {
+		if !pause.Sleep(s.ctx, pingInterval) {
 			return
 		}
 		if s.ping(lender, lender) == nil {

@@ -69,7 +69,7 @@ func (c *call) identify() (err error) {
 		if c.ID, err = callid.Parse(text); err != nil {
 			return rpc.Errorf(rpc.InvalidArgument, "%v", err)
 		}
-		if c.Info.Caller.Role == rpc.RoleUser && !c.servesAsReader() { // an owner relays the id that it has derived
+		if c.Info.Caller.Role == rpc.RoleUser && !c.servesAsReader() { // an owner forwards the id that it has derived
 			c.ID.Token = callid.Digest("user", c.Info.Caller.Name, c.ID.Token) // each user has their own ids
 		}
 		c.machine = machine{explicit: c.ID.Explicit(), retry: c.ID.Retry, idempotent: c.method.Spec.Idempotent()}

@@ -57,7 +57,7 @@ func (b *batchLinks) join(id linkID) chan *backend.Pending {
 
 // awaitPredecessor blocks until the call may enter the mailbox.
 func (c *call) awaitPredecessor() error {
-	if !c.machine.message || c.RelayAttempted { // it has waited before
+	if !c.machine.message || c.ForwardAttempted { // it has waited before
 		return nil
 	}
 	// Uncommitted calls count against MaxQueued, so leave half of it to direct calls.

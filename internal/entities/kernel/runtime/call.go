@@ -84,14 +84,14 @@ func (c *call) transact() (_ any, err error) {
 	if out.Err != nil {
 		return nil, out.Err
 	}
-	relayed := c.RelayAttempted && c.run.call == nil
-	if !relayed {
+	forwarded := c.ForwardAttempted && c.run.call == nil
+	if !forwarded {
 		inbound.Of(c.Info).SetConsumed(c.machine.message)
 	}
 	switch {
 	case out.Reply == nil:
 		return c.method.Spec.Reply().Decode(nil) // the zero value
-	case !relayed && !c.Deduplicated && !c.run.usedCache: // a reply may alias the cache, which the next run can modify
+	case !forwarded && !c.Deduplicated && !c.run.usedCache: // a reply may alias the cache, which the next run can modify
 		return c.run.reply, nil
 	}
 	reply, err := c.method.Spec.Reply().Decode(out.Reply)
@@ -149,7 +149,7 @@ func (c *call) lookUp() (*backend.Outcome, error) {
 	return stored, err
 }
 
-// takeTurn waits in the mailbox or for the loans, and runs the handler on the latest state. If it relays the call
+// takeTurn waits in the mailbox or for the loans, and runs the handler on the latest state. If it forwards the call
 // instead, it returns the outcome.
 func (c *call) takeTurn() (step, *backend.Outcome, error) {
 	err := c.begin()
@@ -172,8 +172,8 @@ func (c *call) takeTurn() (step, *backend.Outcome, error) {
 	}
 	r.call = c
 	if needed := r.readerNeeded(); needed != nil {
-		out, err := c.relayInOrder(needed)
-		return c.machine.relayed(out != nil), out, err
+		out, err := c.forwardInOrder(needed)
+		return c.machine.forwarded(out != nil), out, err
 	}
 	result := c.execute()
 	r = c.run

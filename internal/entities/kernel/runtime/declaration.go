@@ -68,8 +68,8 @@ type Method struct {
 	Background bool
 	// Maintenance marks a method that long jobs call. Kind.TakeBusy ignores its calls, or a job would yield to itself.
 	Maintenance bool
-	// NeverRelayed makes it run on this node, whatever the schema of the state.
-	NeverRelayed bool
+	// NeverForwarded makes it run on this node, whatever the schema of the state.
+	NeverForwarded bool
 	// Borrows makes it run on a loan of its entity, even without participants.
 	Borrows bool
 }

@@ -97,8 +97,8 @@ type Observer interface {
 type QueryObserver interface {
 	// Run returns the reply, usually that of q.Invoke. It is called again if a commit overtakes the query.
 	Run(q Query) (reply any, err error)
-	// Relayed reports that another member will answer, so that no earlier Run counts.
-	Relayed()
+	// Forwarded reports that another member will answer, so that no earlier Run counts.
+	Forwarded()
 }
 
 // Reads learns what the result of an observed query depends on, beyond its entities. It is safe for concurrent use.

@@ -71,7 +71,7 @@ func (*transcript) ObserveParticipant(*runtime.Run)                         {}
 func (h *transcript) Changed(key string)                                    { _ = h.add("changed " + key) }
 func (*transcript) Reindexed(_ string, _, _ []store.IndexEntry)             {}
 func (h *transcript) Run(q runtime.Query) (any, error)                      { return q.Invoke(h) }
-func (*transcript) Relayed()                                                {}
+func (*transcript) Forwarded()                                              {}
 func (h *transcript) MarkPersonal()                                         { _ = h.add("personal") }
 
 func (h *transcript) MarkUntracked() { _ = h.add("untracked") }

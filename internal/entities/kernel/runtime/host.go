@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/kernel/loan"
-	"github.com/meshnode/meshnode/internal/entities/kernel/relay"
+	"github.com/meshnode/meshnode/internal/entities/kernel/schemaforward"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 )
 
@@ -23,9 +23,9 @@ type HostConfig struct {
 type Host struct {
 	node      backend.Node
 	env       Env
-	store     *storeclient.Client // nil without a store
-	loans     *loan.Service       // nil without a store
-	relays    *relay.Service      // nil without a store
+	store     *storeclient.Client    // nil without a store
+	loans     *loan.Service          // nil without a store
+	forwarder *schemaforward.Service // nil without a store
 	retention time.Duration
 	skipsTime atomic.Bool
 	busy      atomic.Bool // see Kind.TakeBusy
@@ -48,7 +48,7 @@ func NewHost(n backend.Node, env Env, cfg HostConfig) *Host {
 		Metrics:        env.Metrics,
 		ReportActivity: env.ReportTransactions,
 	})
-	h.relays = relay.Serve(n, h.schemas)
+	h.forwarder = schemaforward.Serve(n, h.schemas)
 	return h
 }
 

@@ -5,13 +5,13 @@ type step uint8
 
 const (
 	lookUp     step = iota // read the stored outcome; report lookedUp
-	takeTurn               // wait in the mailbox and run the handler; report ran, relayed or rolledBack
+	takeTurn               // wait in the mailbox and run the handler; report ran, forwarded or rolledBack
 	commit                 // commit the run's effects; report committed, rolledBack, lost or revised
 	backOff                // pause before the store is used again; report backedOff
 	checkRerun             // report rerunChecked
 
 	// The final steps.
-	reply    // answer with the stored or relayed outcome if there is one, and else with that of the latest run
+	reply    // answer with the stored or forwarded outcome if there is one, and else with that of the latest run
 	redirect // the call has had no effect; its caller retries at the owner
 	abort    // it has had no effect, but cannot run again
 	giveUp   // a commit of it may still succeed, and nobody can find out
@@ -143,16 +143,16 @@ func (m *machine) rolledBack() step {
 	return checkRerun
 }
 
-// relayed reports that the state has a newer schema, and whether another member has answered the call.
-func (m *machine) relayed(answered bool) step {
+// forwarded reports that the state has a newer schema, and whether another member has answered the call.
+func (m *machine) forwarded(answered bool) step {
 	if answered {
 		return reply
 	}
 	return takeTurn
 }
 
-// relayLost reports that such a member has failed, and may have applied the call.
-func (m *machine) relayLost() { m.unknown++ }
+// forwardLost reports that such a member has failed, and may have applied the call.
+func (m *machine) forwardLost() { m.unknown++ }
 
 func (m *machine) backedOff() step { return lookUp }
 

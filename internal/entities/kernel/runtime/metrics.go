@@ -18,7 +18,7 @@ type stats struct {
 	faults       atomic.Uint64
 	rollbacks    atomic.Uint64
 	deduplicated atomic.Uint64
-	relayed      atomic.Uint64
+	forwarded    atomic.Uint64
 	held         atomic.Uint64
 	stateErrors  atomic.Uint64
 	rowsWritten  atomic.Uint64
@@ -40,7 +40,7 @@ func (k *Kind) collect(s *metrics.Sink) {
 		{"meshnode_entities_rollbacks_total", "Calls to durable entities that were rolled back and queued again after a failed commit. A sustained rate means that two nodes serve the same keys, or that the store is failing.", &k.stats.rollbacks},
 		{"meshnode_entities_faults_injected_total", "Handlers and steps that ran a second time because faults are turned on. It must be 0 in production.", &k.stats.faults},
 		{"meshnode_entities_deduplicated_total", "Retried calls that were answered with the stored result of an earlier attempt. It rises when nodes crash.", &k.stats.deduplicated},
-		{"meshnode_entities_relayed_total", "Calls that another member has served for this node, because a state has a newer schema, or a rollout holds back this node's. If it rises after a deploy, this node still runs old code.", &k.stats.relayed},
+		{"meshnode_entities_relayed_total", "Calls that another member has served for this node, because a state has a newer schema, or a rollout holds back this node's. If it rises after a deploy, this node still runs old code.", &k.stats.forwarded},
 		{"meshnode_entities_migrations_held_total", "Calls that have failed because they would migrate an entity, which a rollout forbids. After an aborted rollout, these are the transactions over a migrated entity and one that is not.", &k.stats.held},
 		{"meshnode_entities_state_errors_total", "Calls rejected because the state cannot be encoded, decoded or indexed, or was written by a newer version. Alert on any increase outside a rollout.", &k.stats.stateErrors},
 		{"meshnode_entities_queries_total", "Queries served. Unless it is a cached read, each one of a durable kind reads the store.", &k.stats.queries},

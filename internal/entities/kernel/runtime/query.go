@@ -6,7 +6,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
-	"github.com/meshnode/meshnode/internal/entities/kernel/relay"
+	"github.com/meshnode/meshnode/internal/entities/kernel/schemaforward"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -22,7 +22,7 @@ func (c *call) query() (reply any, err error) {
 	if o := c.kind.hooks.Observer; o != nil {
 		observer = o.ObserveQuery(c.Info)
 	}
-	var needed *relay.Needs
+	var needed *schemaforward.Needs
 	use := func(s backend.Snapshot, t *transaction) (overtaken bool) {
 		if r.call != nil { // a commit has overtaken the previous run
 			r = new(Run)
@@ -32,7 +32,7 @@ func (c *call) query() (reply any, err error) {
 		r.txn = t
 		switch needed = r.readerNeeded(); {
 		case needed != nil && observer != nil:
-			observer.Relayed()
+			observer.Forwarded()
 		case needed != nil:
 		case observer != nil:
 			r.reply, err = observer.Run(Query{r})
@@ -58,7 +58,7 @@ func (c *call) query() (reply any, err error) {
 	case failure != nil:
 		return nil, c.failure(failure)
 	case needed != nil:
-		return c.relayQuery(needed)
+		return c.forwardQuery(needed)
 	case err != nil && c.Err() == context.Canceled && !c.kind.Owns(c.Info.Partition): // a handoff has interrupted it
 		return nil, c.kind.redirect(&c.Call)
 	case err == nil && r.effectInQuery:
@@ -71,7 +71,7 @@ func (c *call) beginQuery() (err error) {
 	if c.machine.explicit {
 		return visibility.Errorf(rpc.InvalidArgument, "%s is a query, so it takes no idempotency key", c.Info.Method)
 	}
-	if !c.RelayAttempted {
+	if !c.ForwardAttempted {
 		c.kind.stats.queries.Add(1)
 	}
 	if c.Info.Caller.Role == rpc.RoleUser || c.method.Code == SystemCode { // A system query may check a user.

@@ -12,7 +12,7 @@ import (
 
 // A rollout decides who owns a key. But a node also runs entities that it does not own: as a fallback owner, as a reader,
 // and as participants. So the rollout's limit on schemas is checked where every write passes, in Run.complete. To keep
-// calls from failing there, the node first tries to relay them to a member with older code.
+// calls from failing there, the node first tries to forward them to a member with older code.
 
 // Rollout is Env.RolloutOf for the kind.
 func (k *Kind) Rollout() (_ placement.Rollout, canary bool) {
@@ -38,7 +38,7 @@ func (k *Kind) schemaLimit(wanted uint32) uint32 {
 	}
 
 	// This node is left from an earlier rollout, or belongs to a later deploy. The latter must not fail because the
-	// rollout was never cleared, so the limit ends with the last older member. An in-memory kind cannot relay to those.
+	// rollout was never cleared, so the limit ends with the last older member. An in-memory kind cannot forward to those.
 	if !k.cfg.Durable && rollout.Percent > 0 {
 		return 0
 	}

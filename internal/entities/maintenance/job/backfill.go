@@ -26,7 +26,7 @@ const (
 func (r *Runner) watch(ctx context.Context) {
 	var nextBackfill, nextCount time.Time
 	wait := minPause
-	for pause.For(ctx, minPause) {
+	for pause.Sleep(ctx, minPause) {
 		if !r.cfg.Assignment.Assigned() {
 			r.mu.Lock()
 			r.forgetProgressLocked()

@@ -92,7 +92,7 @@ func (r *Runner) migrate(ctx context.Context) {
 		if r.cfg.Store != nil { // The record of an in-memory kind cannot move.
 			r.cfg.Assignment.Report(ctx, err)
 		}
-		if err != nil && !pause.For(ctx, stepTime) { // The store's client has logged the error.
+		if err != nil && !pause.Sleep(ctx, stepTime) { // The store's client has logged the error.
 			return
 		}
 	}
@@ -153,14 +153,14 @@ func (r *Runner) startCount(ctx context.Context) *atomic.Int64 {
 			total.Store(all.total())
 		}
 	}()
-	pause.For(waiting, stepTime)
+	pause.Sleep(waiting, stepTime)
 	return total
 }
 
 // awaitChange returns once the record has changed or cannot be read, or ctx is done. The visits in progress
 // must then stop, or their retries would migrate entities that a restore has just brought back.
 func (r *Runner) awaitChange(ctx context.Context, before record) {
-	for pause.For(ctx, stepTime) {
+	for pause.Sleep(ctx, stepTime) {
 		if m, err := r.read(ctx); err != nil || !m.continues(before) {
 			return
 		}

@@ -99,7 +99,7 @@ func runSlowMigration(t *testing.T, test func(t *testing.T, f *fleet, m *entityr
 type slowScans struct{ store.Store }
 
 func (s slowScans) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, error) {
-	pause.For(ctx, 4*time.Second)
+	pause.Sleep(ctx, 4*time.Second)
 	return s.Store.Scan(ctx, q)
 }
 

@@ -101,7 +101,7 @@ func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
 	weight := pacer.Batch()
 	flush := func() (goOn bool, _ error) {
 		progress, err := r.visitAll(ctx, batch, w.request)
-		pacer.Rest(ctx, len(batch), progress.Busy)
+		pacer.Cooldown(ctx, len(batch), progress.Busy)
 		if len(batch) > 0 {
 			weight = max(pace.Weight(progress.Bytes/len(batch)), weight/maxGrowth)
 		}
@@ -186,7 +186,7 @@ func (r *Runner) visit(ctx context.Context, key string, req entityrpc.VisitReque
 // retry repeats a visit while its last attempt has failed transiently.
 func (r *Runner) retry(ctx context.Context, key string, req entityrpc.VisitRequest, last attempt) attempt {
 	giveUp := time.Now().Add(retryTimeout)
-	for last.transientError() != nil && time.Now().Before(giveUp) && pause.For(ctx, retryInterval) {
+	for last.transientError() != nil && time.Now().Before(giveUp) && pause.Sleep(ctx, retryInterval) {
 		last = <-r.visit(ctx, key, req)
 	}
 	return last

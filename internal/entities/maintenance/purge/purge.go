@@ -179,7 +179,7 @@ func (p *Purge) purgeKeys(ctx context.Context, keys []string) error {
 		if err := all.Wait(); err != nil {
 			return err
 		}
-		pacer.Rest(ctx, len(batch), p.Prefix && p.TakeBusy())
+		pacer.Cooldown(ctx, len(batch), p.Prefix && p.TakeBusy())
 	}
 	return ctx.Err()
 }

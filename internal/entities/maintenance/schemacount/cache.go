@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// maxAge is how long a Cache reuses a count. It is well above DefaultTimeout, so that the store mostly rests.
+// maxAge is how long a Cache reuses a count. It is well above DefaultTimeout, so that the store is mostly idle.
 const maxAge = 30 * time.Second
 
 // Cache shares counts among the requests of one identity. The zero value is ready for use.

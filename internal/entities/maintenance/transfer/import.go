@@ -115,7 +115,7 @@ func Import(ctx context.Context, c rpc.Caller, file io.ReadSeeker, o Options) (*
 			batch++
 		}
 		if weight += pace.Weight(p.size); weight >= pacer.Batch() {
-			pacer.Rest(ctx, batch, o.Rate == 0 && s.takeBusy(ctx))
+			pacer.Cooldown(ctx, batch, o.Rate == 0 && s.takeBusy(ctx))
 			batch = 0
 			weight = 0
 		}

@@ -241,7 +241,7 @@ func TestImportAndPurgeYieldOnlyToCalls(t *testing.T) {
 		idleImport, idlePurge := measure()
 
 		go func() {
-			for i := 0; pause.For(f.Context(), 5*time.Millisecond); i++ {
+			for i := 0; pause.Sleep(f.Context(), 5*time.Millisecond); i++ {
 				go func() { _, _ = f.renamed.get.Call(f.Context(), f.node, fmt.Sprint(i), nil) }()
 			}
 		}()

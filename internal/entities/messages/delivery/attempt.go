@@ -35,7 +35,7 @@ type attempt struct {
 	*dispatcher
 	message store.Message
 	upSince time.Time // see failure.upSince
-	ticket  ticket    // unused in a follower
+	ticket  ticket    // unused in a successor
 
 	call      context.Context // dispatcher.calls, or a child of it
 	renewAt   time.Time       // when the lease must be renewed
@@ -122,7 +122,7 @@ func (a *attempt) awaitVerdict() (v verdict) {
 }
 
 // deliver calls the target, and records the outcome. If the owner has no slot for the call, it records nothing, and
-// returns the rejection. A follower is postponed instead.
+// returns the rejection. A successor is postponed instead.
 func (a *attempt) deliver(header *message.Header) (rejection *rpc.Error) {
 	m := &a.message
 	spec, err := dispatch.Untyped(m.Method)
@@ -141,7 +141,7 @@ func (a *attempt) deliver(header *message.Header) (rejection *rpc.Error) {
 	})
 
 	switch rejected := isRejection(err); {
-	case bystander, rejected && a.isFollower():
+	case bystander, rejected && a.isSuccessor():
 		m.Claimed = a.loss.Exited.Load() // any message of the batch may have caused a crash
 		a.postpone(0)
 		return nil
@@ -219,9 +219,9 @@ func (a *attempt) newCall(spec *rpc.Spec, header *message.Header, policy entityr
 		Metadata: maps.Clone(header.Metadata),
 		For:      header.Caller,
 	}
-	if a.isFollower() { // it runs in the slot of its batch's head
+	if a.isSuccessor() { // it runs in the slot of its batch's head
 		call.Timeout = handlerTimeout(policy) + message.BatchWait
-		outbound.Follower(call)
+		outbound.Batched(call)
 	} else {
 		call.Timeout = callTimeout(policy)
 		outbound.Background(call)

@@ -19,7 +19,7 @@ const (
 )
 
 // backlogs infers from a node's deliveries which targets have a backlog, so that a lone message costs no
-// query for its followers. The zero value is empty.
+// query for its successors. The zero value is empty.
 //
 // Invariant: latest has at most maxTargets entries.
 type backlogs struct {

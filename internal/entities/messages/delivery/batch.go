@@ -16,41 +16,41 @@ import (
 )
 
 const (
-	// maxBatchBytes limits the memory for the followers of one batch.
+	// maxBatchBytes limits the memory for the successors of one batch.
 	maxBatchBytes = 8 << 20
-	// listSlack allows for the timers and delayed messages that are listed among the followers.
+	// listSlack allows for the timers and delayed messages that are listed among the successors.
 	listSlack = 32
 )
 
-// batchPlace is the place of an attempt in a batch: a claimed message to a durable entity, and its followers,
+// batchPlace is the place of an attempt in a batch: a claimed message to a durable entity, and its successors,
 // which are blocked behind it. Each is a call of its own. They are sent concurrently, and the entity restores
-// their order (see message.Receipt). Followers are leased and marked as Claimed, so a crash makes suspects of
+// their order (see message.Receipt). Successors are leased and marked as Claimed, so a crash makes suspects of
 // them all, which are then delivered one by one.
 //
-// Invariant: a failure counts against a follower only if its predecessor was consumed.
+// Invariant: a failure counts against a successor only if its predecessor was consumed.
 type batchPlace struct {
 	batch      uint64
 	index      int
 	previous   *attempt           // nil in the head
 	next       *attempt           // nil in the last message
-	cancel     context.CancelFunc // of a follower's call
+	cancel     context.CancelFunc // of a successor's call
 	settled    chan struct{}      // closed when consumed and loss are final; nil without next
 	consumed   bool
 	hasBacklog bool // in the head: more messages probably wait behind the batch
 }
 
-func (p *batchPlace) isFollower() bool { return p.previous != nil }
+func (p *batchPlace) isSuccessor() bool { return p.previous != nil }
 
-// deliverBatch is deliver for an ordered message. It adds followers if the target has a backlog. If the message is
+// deliverBatch is deliver for an ordered message. It adds successors if the target has a backlog. If the message is
 // rejected, they are postponed.
 func (a *attempt) deliverBatch(header *message.Header) (rejection *rpc.Error) {
 	size := a.backlogs.batchSize(&a.message)
 	a.batchPlace = batchPlace{hasBacklog: size > 0}
 	if size > 1 {
 		ctx, cancel := context.WithTimeout(a.claims, renewInterval)
-		listed, reserved := a.listFollowers(ctx, size-1)
-		defer a.throttle.releaseFollowers(reserved)
-		if len(listed) > 0 && a.leaseFollowers(ctx, listed) {
+		listed, reserved := a.listSuccessors(ctx, size-1)
+		defer a.throttle.releaseSuccessors(reserved)
+		if len(listed) > 0 && a.leaseSuccessors(ctx, listed) {
 			a.link(listed)
 		}
 		cancel()
@@ -58,16 +58,16 @@ func (a *attempt) deliverBatch(header *message.Header) (rejection *rpc.Error) {
 
 	past := pastBatch{began: a.store.Now()}
 	began := time.Now()
-	var followers sync.WaitGroup
+	var successors sync.WaitGroup
 	for f := a.next; f != nil; f = f.next {
-		followers.Go(func() {
+		successors.Go(func() {
 			defer f.cancel()
-			header, _ := message.HeaderOf(&f.message) // listFollowers has checked it
-			_ = f.deliver(header)                     // a follower returns no rejection
+			header, _ := message.HeaderOf(&f.message) // listSuccessors has checked it
+			_ = f.deliver(header)                     // a successor returns no rejection
 		})
 	}
 	rejection = a.deliver(header)
-	followers.Wait()
+	successors.Wait()
 
 	past.took = time.Since(began)
 	for f := a; f != nil; f = f.next {
@@ -77,7 +77,7 @@ func (a *attempt) deliverBatch(header *message.Header) (rejection *rpc.Error) {
 		}
 	}
 	a.backlogs.record(a.message.Target, past)
-	a.next = nil // or a rejected head would retain its followers
+	a.next = nil // or a rejected head would retain its successors
 	return rejection
 }
 
@@ -91,8 +91,8 @@ func isBatchable(m *store.Message, kind *entityrpc.Kind) bool {
 	return isDurableMethod && !hasFailed
 }
 
-// listFollowers selects up to limit followers, and reserves their bytes in the throttle.
-func (a *attempt) listFollowers(ctx context.Context, limit int) (followers []*attempt, reserved int) {
+// listSuccessors selects up to limit successors, and reserves their bytes in the throttle.
+func (a *attempt) listSuccessors(ctx context.Context, limit int) (successors []*attempt, reserved int) {
 	head := &a.message
 	kind := a.catalog.KindOf(ctx, head.Method)
 	if !isBatchable(head, kind) {
@@ -103,7 +103,7 @@ func (a *attempt) listFollowers(ctx context.Context, limit int) (followers []*at
 	if err != nil {
 		return nil, 0
 	}
-	for i := 0; i < len(page) && len(followers) < limit; i++ {
+	for i := 0; i < len(page) && len(successors) < limit; i++ {
 		m := &page[i]
 		if !m.Ordered {
 			continue
@@ -114,22 +114,22 @@ func (a *attempt) listFollowers(ctx context.Context, limit int) (followers []*at
 		if !sizeIsKnown || !isBatchable(m, kind) {
 			break
 		}
-		if reserved+size > maxBatchBytes || !a.throttle.reserveFollower(size) {
+		if reserved+size > maxBatchBytes || !a.throttle.reserveSuccessor(size) {
 			break
 		}
 		reserved += size
 		m.Attempts++ // as a claim would
-		followers = append(followers, &attempt{dispatcher: a.dispatcher, message: *m, upSince: a.upSince})
+		successors = append(successors, &attempt{dispatcher: a.dispatcher, message: *m, upSince: a.upSince})
 	}
-	return followers, reserved
+	return successors, reserved
 }
 
-// leaseFollowers loads the bodies of the followers, and keeps other nodes from claiming them once they are
+// leaseSuccessors loads the bodies of the successors, and keeps other nodes from claiming them once they are
 // unblocked. It fails if any message of the batch is no longer pending.
-func (a *attempt) leaseFollowers(ctx context.Context, followers []*attempt) bool {
-	reads := make([]store.Read, len(followers))
+func (a *attempt) leaseSuccessors(ctx context.Context, successors []*attempt) bool {
+	reads := make([]store.Read, len(successors))
 	updates := []store.Update{a.renewal()}
-	for i, f := range followers {
+	for i, f := range successors {
 		reads[i] = store.Read{Type: store.ReadMessage, Entity: f.message.Target, ID: f.message.ID}
 		updates = append(updates, f.renewal())
 	}
@@ -141,17 +141,17 @@ func (a *attempt) leaseFollowers(ctx context.Context, followers []*attempt) bool
 		if v.Message == nil || v.Message.NextAttempt.After(v.Now) {
 			return false
 		}
-		followers[i].message.Body = v.Message.Body
+		successors[i].message.Body = v.Message.Body
 	}
 	return a.commitTxn(store.Txn{Updates: updates}) == nil
 }
 
-// link makes a batch of a and its followers.
-func (a *attempt) link(followers []*attempt) {
+// link makes a batch of a and its successors.
+func (a *attempt) link(successors []*attempt) {
 	a.batch = rand.Uint64()                   //nolint:forbidigo // an id, which must differ between processes with the same seed
-	a.renewAt = time.Now().Add(renewInterval) // leaseFollowers has renewed all leases
+	a.renewAt = time.Now().Add(renewInterval) // leaseSuccessors has renewed all leases
 	last := a
-	for i, f := range followers {
+	for i, f := range successors {
 		f.batchPlace = batchPlace{batch: a.batch, index: i + 1, previous: last}
 		f.call, f.cancel = context.WithCancel(a.calls)
 		f.renewAt = a.renewAt
@@ -172,7 +172,7 @@ func (a *attempt) settle(call *rpc.Call, err error) (bystander bool) {
 		}
 	}
 	switch {
-	case err == nil || !a.isFollower():
+	case err == nil || !a.isSuccessor():
 		return false
 	case errors.Is(err, rpc.Aborted) && rpc.AsError(err).RetryAfter == 0:
 		return true

@@ -191,7 +191,7 @@ func pauseAfter(claims *store.Claims) (gap, wait time.Duration) {
 // a backlog needs one claim after another, so it waits only for busyGap.
 func (d *dispatcher) sleep(gap, wait time.Duration) {
 	until := time.Now().Add(wait)
-	pause.For(d.ctx, busyGap)
+	pause.Sleep(d.ctx, busyGap)
 	timer := time.NewTimer(gap - busyGap)
 	defer timer.Stop()
 	select {

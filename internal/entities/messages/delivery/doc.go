@@ -8,7 +8,7 @@
 //  2. A message passes the gate of its key, and then that of its lane: its kind at its owner. flow.go is that pure state
 //     machine. A message that would wait for more than a second is postponed in the store.
 //  3. If the message was in flight at a crash, it waits until its group of suspects has the turn (suspect.go, turn.go). An
-//     ordered message may take its followers along (batch.go).
+//     ordered message may take its successors along (batch.go).
 //  4. attempt.go makes the call. If the owner has no slot, the message returns to its lane, whose window shrinks.
 //     Otherwise a durable entity consumes it in its own commit, or record.go stores the outcome that retry.go decides.
 package delivery

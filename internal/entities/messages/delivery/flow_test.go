@@ -198,8 +198,8 @@ func TestKindWithLargeMessagesLeavesMemoryToOthers(t *testing.T) {
 	if r := th.plan(); r.Limit == 0 || r.KindLimit("other") == 0 || memory.Used() > share*5/6 {
 		t.Errorf("%d bytes are used, and the next claim is %+v", memory.Used(), r)
 	}
-	if th.reserveFollower(int(memory.Room())) {
-		t.Error("a follower has taken the rest of the memory")
+	if th.reserveSuccessor(int(memory.Room())) {
+		t.Error("a successor has taken the rest of the memory")
 	}
 	for _, next := range tickets {
 		th.leave(next)

@@ -117,7 +117,7 @@ func (a *attempt) commitTxn(txn store.Txn) error {
 		if err == nil {
 			return outcome.Err
 		}
-		if !pause.For(a.ctx, idlePoll/2) {
+		if !pause.Sleep(a.ctx, idlePoll/2) {
 			return err
 		}
 	}

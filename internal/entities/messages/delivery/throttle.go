@@ -103,14 +103,14 @@ func (th *throttle) leave(t *ticket) {
 	th.notifyLocked(now)
 }
 
-// reserveFollower counts the bytes of a follower in a batch, and reports whether they fit. Followers leave a
+// reserveSuccessor counts the bytes of a successor in a batch, and reports whether they fit. Successors leave a
 // quarter of the memory to claims, which other keys and kinds need.
-func (th *throttle) reserveFollower(size int) bool {
+func (th *throttle) reserveSuccessor(size int) bool {
 	return int64(th.freeBytes()-size) >= th.memory.Share()/4 && th.memory.Reserve(size)
 }
 
-// releaseFollowers gives back the bytes of reserveFollower. Call it before the leave of the batch's head.
-func (th *throttle) releaseFollowers(size int) { th.memory.Release(size) }
+// releaseSuccessors gives back the bytes of reserveSuccessor. Call it before the leave of the batch's head.
+func (th *throttle) releaseSuccessors(size int) { th.memory.Release(size) }
 
 func (th *throttle) scheduleTickLocked() {
 	if th.flow.held > 0 && !th.ticking {

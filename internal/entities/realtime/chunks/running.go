@@ -203,7 +203,7 @@ func (r *Running) ask(ctx context.Context, member, service string, s *survey) {
 				s.nodes.Store(key, member)
 			}
 		}
-		if !isUnanswered(err) || !pause.For(ctx, retryPause) {
+		if !isUnanswered(err) || !pause.Sleep(ctx, retryPause) {
 			return
 		}
 	}

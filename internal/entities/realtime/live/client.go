@@ -53,7 +53,7 @@ func (c *client) acquire(ctx context.Context) bool {
 	// The caller tries again, and may then find another client to pay.
 	isBehind := c.unread.Load() > maxUnread
 	if isBehind {
-		pause.For(ctx, 100*time.Millisecond)
+		pause.Sleep(ctx, 100*time.Millisecond)
 	}
 	if isBehind || c.rates != nil && c.rates.Of(c.name, userRate).Wait(ctx) != nil {
 		c.release()

@@ -19,9 +19,9 @@ const (
 	maxGroupViewers = 500
 	maxGroupBytes   = 512 << 10 // of their claims
 
-	// After an evaluation, a group rests for half as long, so that a slow query leaves its app time for writes.
-	minRest = 10 * time.Millisecond
-	maxRest = time.Second
+	// After an evaluation, a group sleeps for half as long, so that a slow query leaves its app time for writes.
+	minCooldown = 10 * time.Millisecond
+	maxCooldown = time.Second
 )
 
 // shareKey selects the viewers that may share an evaluation.
@@ -127,7 +127,7 @@ func (g *group) invalidateLocked() {
 // run evaluates until the group is valid, or empty.
 func (g *group) run(ctx context.Context) {
 	for charged := g.nextClient(); charged != nil; charged = g.nextClient() {
-		pause.For(ctx, g.evaluate(ctx, charged))
+		pause.Sleep(ctx, g.evaluate(ctx, charged))
 	}
 }
 
@@ -153,10 +153,10 @@ func (g *group) leastBusyLocked() (charged *client) {
 	return charged
 }
 
-// evaluate returns how long to rest.
+// evaluate returns the cooldown before the next evaluation.
 func (g *group) evaluate(ctx context.Context, charged *client) time.Duration {
 	if !g.awaitTurn(ctx, charged) {
-		return minRest
+		return minCooldown
 	}
 	defer charged.release()
 	e, viewers := g.begin()
@@ -165,7 +165,7 @@ func (g *group) evaluate(ctx context.Context, charged *client) time.Duration {
 	}
 	began := time.Now()
 	outcome, err := Evaluate(ctx, g.hub.node, e)
-	rest := min(max(time.Since(began)/2, minRest), maxRest)
+	cooldown := min(max(time.Since(began)/2, minCooldown), maxCooldown)
 	result := newResult(outcome, err)
 	charged.countWork(outcome)
 
@@ -175,14 +175,14 @@ func (g *group) evaluate(ctx context.Context, charged *client) time.Duration {
 	switch {
 	case len(g.viewers) == 0:
 	case err != nil:
-		return max(rest, g.failLocked(viewers, result, rest == maxRest))
+		return max(cooldown, g.failLocked(viewers, result, cooldown == maxCooldown))
 	case e.Purpose == Shared:
 		g.applySharedLocked(viewers, outcome, result)
 	default:
 		g.applyOwnLocked(viewers[0], outcome, result)
 	}
 	g.failures = 0
-	return rest
+	return cooldown
 }
 
 // awaitTurn is client.acquire. It marks the viewers' results as stale if their user is beyond the budget.
@@ -234,7 +234,7 @@ func (g *group) failLocked(viewers []*Viewer, failure *Result, wasSlow bool) tim
 	if half := len(g.viewers) / 2; half > 0 && errors.Is(failure.Err, rpc.DeadlineExceeded) {
 		g.hub.isolateLocked(g.key, Shared, slices.Collect(maps.Keys(g.viewers))[:half]...)
 	}
-	return backoff.Delay(g.failures+1, minRest, maxRest)
+	return backoff.Delay(g.failures+1, minCooldown, maxCooldown)
 }
 
 func (g *group) applySharedLocked(viewers []*Viewer, o *Outcome, result *Result) {

@@ -171,7 +171,7 @@ func startLink(ctx context.Context, n Node, at host, receive func(*Hints)) *link
 	l := &link{wake: make(chan struct{}, 1), wanted: interests{}, unsent: topicSet{}}
 	ctx, l.cancel = context.WithCancel(ctx)
 	go func() {
-		for again := true; again; again = pause.For(ctx, reconnectDelay) {
+		for again := true; again; again = pause.Sleep(ctx, reconnectDelay) {
 			l.connect(ctx, n, at, receive)
 			l.mu.Lock()
 			clear(l.unsent)

@@ -55,7 +55,7 @@ func (h *Hub) startTracker() *tracker {
 func (t *tracker) run() {
 	ticker := time.NewTicker(CheckInterval)
 	defer ticker.Stop()
-	for moved := t.hub.node.Changed(); pause.For(t.ctx, gatherTime); {
+	for moved := t.hub.node.Changed(); pause.Sleep(t.ctx, gatherTime); {
 		select {
 		case <-t.wake:
 			reads := t.takeUnchecked()

@@ -82,7 +82,7 @@ func Watch(ctx context.Context, c rpc.Caller, target Target, opts ...rpc.CallOpt
 				return
 			}
 			select {
-			case <-time.After(backoff.Delay(w.failures+1, minRest, maxRest)):
+			case <-time.After(backoff.Delay(w.failures+1, minCooldown, maxCooldown)):
 			case <-ctx.Done():
 				return
 			case <-stopped:

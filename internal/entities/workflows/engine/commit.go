@@ -148,7 +148,7 @@ func (x *execution) access(query bool, fn func(*txn)) bool {
 		if isPermanent(rpc.AsError(err)) && x.ctx.Err() == nil {
 			x.abort(err)
 		}
-		pause.For(x.ctx, delay)
+		pause.Sleep(x.ctx, delay)
 	}
 	return x.ctx.Err() == nil
 }

@@ -174,7 +174,7 @@ func (w *Workflow) drain(ctx context.Context, stopSteps context.CancelCauseFunc)
 	if deadline, ok := ctx.Deadline(); ok {
 		defer time.AfterFunc(time.Until(deadline)*2/3, func() { stopSteps(ErrShutdown) }).Stop()
 	}
-	for w.countExecutions() > 0 && pause.For(ctx, 10*time.Millisecond) {
+	for w.countExecutions() > 0 && pause.Sleep(ctx, 10*time.Millisecond) {
 	}
 }
 
@@ -207,7 +207,7 @@ func (w *Workflow) ownerOf(key string) string {
 
 // syncCron stores the cron schedule whenever it changes, or this node becomes the owner of cronKey.
 func (w *Workflow) syncCron() {
-	for stored := ""; pause.For(w.ctx, time.Second); {
+	for stored := ""; pause.Sleep(w.ctx, time.Second); {
 		if cron := w.cfg.Load().Cron.Periodic; cron == "" || w.ownerOf(cronKey) != w.node.Name() {
 			stored = ""
 		} else if cron != stored {

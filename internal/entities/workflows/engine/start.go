@@ -69,7 +69,7 @@ func (w *Workflow) awaitStart(ctx context.Context, query bool) (mayStart bool) {
 			return false
 		}
 		call.MarkOrdered()
-		if !pause.For(ctx, delay) {
+		if !pause.Sleep(ctx, delay) {
 			return true
 		}
 	}

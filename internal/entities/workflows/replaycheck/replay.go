@@ -25,7 +25,7 @@ func (r *run) check(ctx context.Context, code Code) (reason string, err error) {
 	}
 	for losses := 0; ; losses++ {
 		reason, err = r.replay(ctx, open(r.id.Key))
-		if !errors.Is(err, engine.ErrLost) || losses == maxLosses || !pause.For(ctx, lossBackoff) {
+		if !errors.Is(err, engine.ErrLost) || losses == maxLosses || !pause.Sleep(ctx, lossBackoff) {
 			return reason, err
 		}
 	}

@@ -42,8 +42,8 @@ export const getText = async (path: string, signal?: AbortSignal) =>
 export const remove = (path: string) => send(path, { method: "DELETE" });
 export const query = (values: Record<string, string>) => `?${new URLSearchParams(values)}`;
 
-// patience is how long the stream may be silent. The node sends something every few seconds.
-const patience = 30_000;
+// idleTimeout is how long the stream may be silent. The node sends something every few seconds.
+const idleTimeout = 30_000;
 
 // follow reads server-sent events until the stream closes or signal aborts. EventSource could not
 // send a token.
@@ -56,7 +56,7 @@ export async function follow(
   const stop = new AbortController();
   const abort = () => stop.abort();
   signal?.addEventListener("abort", abort);
-  let timer = setTimeout(abort, patience);
+  let timer = setTimeout(abort, idleTimeout);
   try {
     const response = await send(path, { signal: stop.signal });
     opened();
@@ -65,7 +65,7 @@ export async function follow(
       const { done, value } = await reader.read();
       if (done) return;
       clearTimeout(timer);
-      timer = setTimeout(abort, patience);
+      timer = setTimeout(abort, idleTimeout);
       const events = (text + value).split("\n\n");
       text = events.pop()!;
       for (const event of events) {

@@ -19,7 +19,7 @@ Answer = dict[str, Any]  # a node's line, with its length as "size"
 _TICK = 0.25
 _PING_TICKS = 3
 _SILENT_TICKS = 8
-_PATIENT_TICKS = 40  # for a handshake, and if there is no other address
+_LONG_TIMEOUT_TICKS = 40  # for a handshake, and if there is no other address
 _IDLE_TICKS = 120
 _BRIEF_TICKS = 4  # replace them for a link that has had fewer than _MIN_REUSE calls
 _MIN_REUSE = 8
@@ -216,8 +216,8 @@ class Link:
         uploading = unsent < self._unsent  # a ping waits behind those bytes
         self._unsent = unsent
         self._quiet_ticks = 0 if uploading else self._quiet_ticks + 1
-        patient = connecting or not self._endpoint.monitored
-        if self._quiet_ticks >= (_PATIENT_TICKS if patient else _SILENT_TICKS):
+        waits_longer = connecting or not self._endpoint.monitored
+        if self._quiet_ticks >= (_LONG_TIMEOUT_TICKS if waits_longer else _SILENT_TICKS):
             self._close("the node does not respond")
         elif self._quiet_ticks == _PING_TICKS and not connecting:
             self._send(b'{"ping":1}')

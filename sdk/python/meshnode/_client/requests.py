@@ -140,8 +140,8 @@ class Requests:
         elif not slot.has(bearer):  # A user's sockets count against their quota.
             return None
         if not (link := slot.link(bearer, call.allowance)):
-            patience = (attempts.deadline - time.monotonic()) / 2
-            link = await slot.connected(bearer, call.allowance, patience)
+            dial_timeout = (attempts.deadline - time.monotonic()) / 2
+            link = await slot.connected(bearer, call.allowance, dial_timeout)
         attempts.set_timeout()
         if link and (line := call.over_socket()):
             return await link.call(line, call.allowance, attempts.read_timeout())

@@ -149,15 +149,15 @@ var ErrScrubInterrupted = errors.New("the scrub was interrupted")
 // scrubStepBytes is how much a scrub reads while it holds up the checkpoints.
 const scrubStepBytes = 4 << 20
 
-// Scrub rereads the file from its disk, and verifies it. It may run on any goroutine, but not twice at once. It calls rest
-// between its steps, and ends if that returns false. It holds no snapshot while it rests, so the file barely grows.
-func (db *DB) Scrub(rest func() bool) (found Damage, err error) {
+// Scrub rereads the file from its disk, and verifies it. It may run on any goroutine, but not twice at once. It calls cooldown
+// between its steps, and ends if that returns false. It holds no snapshot while it sleeps, so the file barely grows.
+func (db *DB) Scrub(cooldown func() bool) (found Damage, err error) {
 	w := &walker{gap: found.add}
 	db.whileLocked(func() { db.scrub = w })
 	defer db.whileLocked(func() { db.scrub = nil })
 	repeat := func(step func() (done bool, err error)) {
 		for done := false; !done && err == nil; {
-			goesOn := rest()
+			goesOn := cooldown()
 			db.whileLocked(func() {
 				if err = ErrScrubInterrupted; goesOn && db.scrub == w && !db.closed {
 					err = Guard(func() (err error) {

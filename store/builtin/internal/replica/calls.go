@@ -52,11 +52,11 @@ type call struct {
 	ctx  context.Context
 	data []byte // proposalHeader reserved bytes, then the request
 	// snapshot replaces data in a call of Snapshot. It runs on the replica's goroutine.
-	snapshot func() error
-	witness  Witness // of a read
-	format   int     // the newest that its sender supports
-	grows    bool    // see state.Grows
-	bulk     int     // about the bytes that it writes, if it is part of a large write or of reclaiming; otherwise 0
+	snapshot  func() error
+	termProof TermProof // of a read
+	format    int       // the newest that its sender supports
+	grows     bool      // see state.Grows
+	bulk      int       // about the bytes that it writes, if it is part of a large write or of reclaiming; otherwise 0
 
 	term   uint64 // in which it was proposed
 	number uint64 // of the proposal, or of the read index request
@@ -119,7 +119,7 @@ func (r *Replica) Execute(ctx context.Context, request []byte, from Sender) ([]b
 	}
 	op := state.OpOf(request)
 	if op.IsRead() {
-		c.witness = from.Witness
+		c.termProof = from.TermProof
 	}
 	if !op.IsRead() || op == state.Check {
 		var err error
@@ -228,7 +228,7 @@ func (r *Replica) dispatch() {
 			c.finish(nil, ErrNotLeader)
 		case err != nil:
 			c.finish(nil, err)
-		case !writes && allApplied && r.formsMajority(c.witness, status.GetTerm()):
+		case !writes && allApplied && r.formsMajority(c.termProof, status.GetTerm()):
 			r.read(c)
 		case !writes:
 			r.calls.reads = append(r.calls.reads, c)

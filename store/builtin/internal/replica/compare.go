@@ -58,6 +58,6 @@ func (r *Replica) Digest(ctx context.Context, entry []byte) (state.Digest, error
 		case applied >= index:
 			return state.Digest{}, errors.New("it has restarted or received a snapshot, or too many comparisons run at once")
 		}
-		pause.For(ctx, backoff.Delay(attempt, time.Millisecond, r.cfg.ElectionTimeout))
+		pause.Sleep(ctx, backoff.Delay(attempt, time.Millisecond, r.cfg.ElectionTimeout))
 	}
 }

@@ -138,10 +138,10 @@ func (r *Replica) maybeScrub() {
 	db := r.machine.DB
 	r.workers.Go(func() {
 		began := time.Now()
-		rest := r.Yielding()
+		cooldown := r.Yielding()
 		found, err := db.Scrub(func() bool {
 			if !h.hurry.Load() {
-				rest()
+				cooldown()
 			}
 
 			return r.ctx.Err() == nil

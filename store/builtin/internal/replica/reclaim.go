@@ -28,7 +28,7 @@ func (r *Replica) maybeReclaim() {
 			if err != nil || !reply.More {
 				return
 			}
-			if !pause.For(ctx, time.Since(began)) {
+			if !pause.Sleep(ctx, time.Since(began)) {
 				return
 			}
 		}

@@ -325,13 +325,13 @@ func (r *Replica) awaitTask(ctx context.Context, start func(done chan<- error)) 
 	}
 }
 
-// Yielding returns the function with which a long job rests between its steps, while the replica has requests.
-func (r *Replica) Yielding() (rest func()) {
+// Yielding returns the function with which a long job sleeps between its steps, while the replica has requests.
+func (r *Replica) Yielding() (cooldown func()) {
 	pacer := pace.New(0)
 	served := r.served.Load()
 	return func() {
 		before := served
 		served = r.served.Load()
-		pacer.Rest(r.ctx, 0, served != before)
+		pacer.Cooldown(r.ctx, 0, served != before)
 	}
 }

@@ -44,7 +44,7 @@ func (r *Replica) sendSnapshot(m *raftpb.Message, node string) {
 			log.Info().Dur("took_ms", time.Since(began)).Msg("sent a snapshot of the store")
 		} else if ctx.Err() == nil {
 			log.Warn().Err(err).Msg("failed to send a snapshot of the store")
-			pause.For(ctx, r.cfg.ElectionTimeout) // Raft retries as soon as the failure is reported
+			pause.Sleep(ctx, r.cfg.ElectionTimeout) // Raft retries as soon as the failure is reported
 		}
 		_ = r.submit(ctx, func() error {
 			r.node.ReportSnapshot(m.GetTo(), result)

@@ -18,8 +18,8 @@ const maxKey = 4096
 
 // Dump passes all items of the database to send, in chunks for Machine.Restore.
 func Dump(snapshot *kv.Snapshot, send func(chunk []byte) error) error {
-	noRest := func() {} // The store lacks a copy until this ends.
-	if err := sendChunks(snapshot, allTables(), noRest, send, func(c *coder, _ *kv.View, it kv.Item) { c.kvItem(&it) }); err != nil {
+	noCooldown := func() {} // The store lacks a copy until this ends.
+	if err := sendChunks(snapshot, allTables(), noCooldown, send, func(c *coder, _ *kv.View, it kv.Item) { c.kvItem(&it) }); err != nil {
 		return err
 	}
 	return snapshot.Verify()
@@ -56,8 +56,8 @@ func (c *coder) exportQuery(q *store.ExportQuery) {
 // EncodeExportQuery returns the query of Export.
 func EncodeExportQuery(q store.ExportQuery) []byte { return encode(nil, &q, (*coder).exportQuery) }
 
-// Export passes the records of a query to send, in chunks for DecodeExport. It calls rest between them.
-func Export(snapshot *kv.Snapshot, query []byte, rest func(), send func(chunk []byte) error) error {
+// Export passes the records of a query to send, in chunks for DecodeExport. It calls cooldown between them.
+func Export(snapshot *kv.Snapshot, query []byte, cooldown func(), send func(chunk []byte) error) error {
 	q, err := decode(query, (*coder).exportQuery)
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func Export(snapshot *kv.Snapshot, query []byte, rest func(), send func(chunk []
 	}
 	scan := func(omit bool, prefixes ...string) {
 		if err == nil && !omit {
-			err = sendChunks(snapshot, prefixes, rest, send, add)
+			err = sendChunks(snapshot, prefixes, cooldown, send, add)
 		}
 	}
 	scan(q.NoStates, entities...)
@@ -162,7 +162,7 @@ func DecodeExport(chunk []byte, yield func(store.Item) error) error {
 
 // sendChunks encodes the items with the prefixes. It does not hold the snapshot's lock during send.
 func sendChunks(
-	snapshot *kv.Snapshot, prefixes []string, rest func(), send func([]byte) error, add func(*coder, *kv.View, kv.Item),
+	snapshot *kv.Snapshot, prefixes []string, cooldown func(), send func([]byte) error, add func(*coder, *kv.View, kv.Item),
 ) error {
 	var c coder
 	from := "" // This is where the scan of prefixes[0] continues.
@@ -186,7 +186,7 @@ func sendChunks(
 			return err
 		}
 		if full {
-			rest()
+			cooldown()
 		}
 
 		last := len(prefixes) == 0

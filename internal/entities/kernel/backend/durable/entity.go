@@ -278,7 +278,7 @@ func (e *entity) Close(c *backend.Call) {
 	defer e.mu.Unlock()
 	if e.running == c {
 		e.running = nil
-		if e.pipeline.Len() == 0 && !c.RelayAttempted {
+		if e.pipeline.Len() == 0 && !c.ForwardAttempted {
 			e.pipeline.Abort() // The next call reloads, because a stale state may have caused the failure.
 		}
 	}

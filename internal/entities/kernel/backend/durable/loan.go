@@ -71,7 +71,7 @@ func (e *entity) awaitHoldLocked() {
 	deadline := time.Now().Add(hold.MaxDelay)
 	for e.holds.Active() && time.Now().Before(deadline) {
 		e.mu.Unlock()
-		pause.For(context.Background(), pollInterval)
+		pause.Sleep(context.Background(), pollInterval)
 		e.mu.Lock()
 	}
 }

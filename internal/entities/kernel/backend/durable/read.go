@@ -27,7 +27,7 @@ const (
 // BackOff pauses before the store is tried again after the given number of retries. It returns false if ctx is done
 // first.
 func BackOff(ctx context.Context, retries int) bool {
-	return pause.For(ctx, backoff.Delay(retries, minBackoff, maxBackoff))
+	return pause.Sleep(ctx, backoff.Delay(retries, minBackoff, maxBackoff))
 }
 
 // load reads a record. It retries until the call times out, to outlast a database restart, unless the

@@ -83,7 +83,7 @@ func newViewers() (viewers []*viewer) {
 
 // write ignores errors, because faults cause them.
 func (w *world) write(ctx context.Context, random *rand.Rand) {
-	for pause.For(ctx, time.Duration(random.IntN(800))*time.Millisecond) {
+	for pause.Sleep(ctx, time.Duration(random.IntN(800))*time.Millisecond) {
 		key := keys[random.IntN(len(keys))]
 		switch random.IntN(4) {
 		case 0:

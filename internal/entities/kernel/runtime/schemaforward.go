@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
-	"github.com/meshnode/meshnode/internal/entities/kernel/relay"
+	"github.com/meshnode/meshnode/internal/entities/kernel/schemaforward"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -22,8 +22,8 @@ const (
 )
 
 // schemas returns those of the kinds that the host can serve as a reader.
-func (h *Host) schemas() relay.Schemas {
-	known := relay.Schemas{}
+func (h *Host) schemas() schemaforward.Schemas {
+	known := schemaforward.Schemas{}
 	for _, kind := range h.byName.Range {
 		if k := kind.(*Kind); k.cfg.Durable && h.env.Storage.Refusal(k.cfg.Name) == "" {
 			known[k.cfg.Name] = k.declared.Load().Schema
@@ -33,13 +33,13 @@ func (h *Host) schemas() relay.Schemas {
 }
 
 // servesAsReader reports whether this node serves the call as a reader.
-func (c *call) servesAsReader() bool { return inbound.Of(c.Info).Relayed() }
+func (c *call) servesAsReader() bool { return inbound.Of(c.Info).SchemaForwarded() }
 
 // readerNeeded returns what another member needs to serve the run's call, or nil if this node serves it. It also returns
 // nil once the call has found no reader: the run then fails if it cannot read a state, or would migrate one.
-func (r *Run) readerNeeded() *relay.Needs {
+func (r *Run) readerNeeded() *schemaforward.Needs {
 	c := r.call
-	if !c.kind.cfg.Durable || c.RelayAttempted || c.method.NeverRelayed {
+	if !c.kind.cfg.Durable || c.ForwardAttempted || c.method.NeverForwarded {
 		return nil
 	}
 	var newer, held bool
@@ -52,7 +52,7 @@ func (r *Run) readerNeeded() *relay.Needs {
 		return nil
 	}
 
-	needed := &relay.Needs{AtLeast: relay.Schemas{c.kind.cfg.Name: 1}, AtMost: relay.Schemas{}} // a reader must serve the called kind
+	needed := &schemaforward.Needs{AtLeast: schemaforward.Schemas{c.kind.cfg.Name: 1}, AtMost: schemaforward.Schemas{}} // a reader must serve the called kind
 	r.eachSchema(func(k *Kind, schema uint32) {
 		known := k.declared.Load().Schema
 		if known == 0 {
@@ -63,7 +63,7 @@ func (r *Run) readerNeeded() *relay.Needs {
 			needed.AtMost[k.cfg.Name] = limit
 		}
 	})
-	if newer || c.kind.host.relays.HasReader(*needed) {
+	if newer || c.kind.host.forwarder.HasReader(*needed) {
 		return needed
 	}
 	return nil
@@ -79,15 +79,15 @@ func (r *Run) eachSchema(visit func(k *Kind, schema uint32)) {
 	}
 }
 
-// relayInOrder is relay for a call that holds the turn, which it releases. It waits for the entity's earlier one-way
+// forwardInOrder is forward for a call that holds the turn, which it releases. It waits for the entity's earlier one-way
 // calls, because their senders do not.
-func (c *call) relayInOrder(needed *relay.Needs) (*backend.Outcome, error) {
-	queue, release := c.kind.host.relays.Queue(c.entityID())
+func (c *call) forwardInOrder(needed *schemaforward.Needs) (*backend.Outcome, error) {
+	queue, release := c.kind.host.forwarder.Queue(c.entityID())
 	defer release()
 	ticket := &mailbox.Ticket{Call: c, Method: c.Info.Method}
 	queued, err := queue.Enter(ticket, c.kind.cfg.MaxQueued)
 	defer queue.Leave(ticket)
-	c.RelayAttempted = true
+	c.ForwardAttempted = true
 	c.closeEntity()
 	c.entity = nil
 	c.finishStream = nil
@@ -102,34 +102,34 @@ func (c *call) relayInOrder(needed *relay.Needs) (*backend.Outcome, error) {
 	} else if !c.machine.oneWay {
 		queue.Release(ticket)
 	}
-	return c.relay(needed)
+	return c.forward(needed)
 }
 
-// relay returns the call's outcome at a reader, or nil if there is no reader.
-func (c *call) relay(needed *relay.Needs) (*backend.Outcome, error) {
+// forward returns the call's outcome at a reader, or nil if there is no reader.
+func (c *call) forward(needed *schemaforward.Needs) (*backend.Outcome, error) {
 	if c.servesAsReader() {
 		return nil, (&Run{call: c}).Refuse(rpc.Errorf(rpc.Unavailable, "%s has a newer schema than node %s knows", c, c.kind.node.Name()))
 	}
-	req, err := c.relayRequest()
+	req, err := c.forwardRequest()
 	if err != nil {
 		return nil, err
 	}
-	relays := c.kind.host.relays
+	forwarder := c.kind.host.forwarder
 	end := time.Now().Add(min(readerWait, TimeLeft(c)/2))
 	lost := 0
-	for maxAge := relay.SurveyTTL; ; maxAge = relay.RetryTTL {
-		for _, reader := range relays.Readers(c.Key, *needed, maxAge) {
+	for maxAge := schemaforward.SurveyTTL; ; maxAge = schemaforward.RetryTTL {
+		for _, reader := range forwarder.Readers(c.Key, *needed, maxAge) {
 			if c.Receipt == nil && c.kind.takesIDs(c.method) {
 				c.ID.Retry = c.machine.mayBeApplied()
 				req.Metadata[callid.Metadata] = c.ID.String()
 			}
-			switch reply, err := relays.Send(c, reader, req); err {
+			switch reply, err := forwarder.Send(c, reader, req); err {
 			case nil:
-				return c.relayedOutcome(reply), nil
-			case relay.ErrRefused:
-			case relay.ErrLost:
+				return c.forwardedOutcome(reply), nil
+			case schemaforward.ErrRefused:
+			case schemaforward.ErrLost:
 				if !c.method.Query {
-					c.machine.relayLost()
+					c.machine.forwardLost()
 				}
 				if lost++; lost == maxLostReaders || c.Err() != nil {
 					return nil, cmp.Or[error](c.Err(), rpc.Errorf(rpc.Unavailable, "%s: %s: %v", c, reader, err))
@@ -138,14 +138,14 @@ func (c *call) relay(needed *relay.Needs) (*backend.Outcome, error) {
 				return nil, err
 			}
 		}
-		if time.Until(end) < relay.PollInterval || !pause.For(c, relay.PollInterval) {
+		if time.Until(end) < schemaforward.PollInterval || !pause.Sleep(c, schemaforward.PollInterval) {
 			return nil, c.Err()
 		}
 	}
 }
 
-func (c *call) relayRequest() (*relay.Request, error) {
-	req := &relay.Request{Method: c.Info.Method, Key: c.Key, Body: c.Request, Metadata: map[string]string{}, Caller: c.Info.Caller, Peer: c.Info.Peer}
+func (c *call) forwardRequest() (*schemaforward.Request, error) {
+	req := &schemaforward.Request{Method: c.Info.Method, Key: c.Key, Body: c.Request, Metadata: map[string]string{}, Caller: c.Info.Caller, Peer: c.Info.Peer}
 	maps.Copy(req.Metadata, c.Info.Metadata)
 	if c.Receipt == nil {
 		c.ensureID()
@@ -156,8 +156,8 @@ func (c *call) relayRequest() (*relay.Request, error) {
 	return req, err
 }
 
-func (c *call) relayedOutcome(reply *relay.Reply) *backend.Outcome {
-	c.kind.stats.relayed.Add(1)
+func (c *call) forwardedOutcome(reply *schemaforward.Reply) *backend.Outcome {
+	c.kind.stats.forwarded.Add(1)
 	if err := reply.Answer.Err(); err != nil {
 		return &backend.Outcome{Err: rpc.AsError(err)}
 	}
@@ -170,10 +170,10 @@ func (c *call) relayedOutcome(reply *relay.Reply) *backend.Outcome {
 	return &backend.Outcome{Reply: reply.Answer.Body}
 }
 
-// relayQuery is relay for a query.
-func (c *call) relayQuery(needed *relay.Needs) (any, error) {
-	c.RelayAttempted = true
-	switch out, err := c.relay(needed); {
+// forwardQuery is forward for a query.
+func (c *call) forwardQuery(needed *schemaforward.Needs) (any, error) {
+	c.ForwardAttempted = true
+	switch out, err := c.forward(needed); {
 	case err != nil:
 		return nil, c.failure(err)
 	case out == nil:

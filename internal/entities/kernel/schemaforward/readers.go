@@ -1,4 +1,4 @@
-package relay
+package schemaforward
 
 import (
 	"cmp"
@@ -30,7 +30,7 @@ const (
 
 // survey holds the schemas of the other members.
 //
-// Invariant: it lacks those that have not answered, or have failed a relayed call since.
+// Invariant: it lacks those that have not answered, or have failed a forwarded call since.
 type survey struct {
 	started time.Time
 	// members is the version of the member list that the survey has asked.

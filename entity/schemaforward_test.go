@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/entities/kernel/relay"
+	"github.com/meshnode/meshnode/internal/entities/kernel/schemaforward"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -81,7 +81,7 @@ func (h *deploy) set() entity.Method[Account, newRequest, int] {
 	return entity.NewMethod[newRequest, int](h.upgraded.kind, "Set")
 }
 
-func TestCallToNewerSchemaIsRelayed(t *testing.T) {
+func TestCallToNewerSchemaIsForwarded(t *testing.T) {
 	runDeploy(t, func(t *testing.T, h *deploy) {
 		ctx, sub := t.Context(), h.subscribe(h.a, h.key, "")
 		for i, n := range []*node.Node{h.a, h.b, h.c} {
@@ -92,8 +92,8 @@ func TestCallToNewerSchemaIsRelayed(t *testing.T) {
 				}
 			}
 		}
-		if relayed, failed := metric(h.a, "_relayed_total"), metric(h.a, "_state_errors_total"); relayed != 9 || failed != 0 {
-			t.Errorf("%d relayed calls and %d state errors; want 9 and 0", relayed, failed)
+		if forwarded, failed := metric(h.a, "_relayed_total"), metric(h.a, "_state_errors_total"); forwarded != 9 || failed != 0 {
+			t.Errorf("%d forwarded calls and %d state errors; want 9 and 0", forwarded, failed)
 		}
 		h.define("emit", func(ctx *entity.Context) error {
 			return errors.Join(h.events.Emit(ctx, new(any("now"))), rpc.Errorf(rpc.NotFound, "no"))
@@ -119,7 +119,7 @@ func TestCallToNewerSchemaIsRelayed(t *testing.T) {
 	})
 }
 
-func TestRelayedCallKeepsItsCallerAndMetadata(t *testing.T) {
+func TestForwardedCallKeepsItsCallerAndMetadata(t *testing.T) {
 	runDeploy(t, func(t *testing.T, h *deploy) {
 		h.actions["who"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
 			info, _ := rpc.InfoFrom(ctx)
@@ -131,7 +131,7 @@ func TestRelayedCallKeepsItsCallerAndMetadata(t *testing.T) {
 				t.Errorf("got %v, %v; want %q", got, err, want)
 			}
 		}
-		forged, _ := rpc.Encode(nil, &relay.Request{Method: h.balance.Name(), Key: h.key})
+		forged, _ := rpc.Encode(nil, &schemaforward.Request{Method: h.balance.Name(), Key: h.key})
 		reply, err := forward.Method.Call(t.Context(), h.a, &forward.Request{Method: "mesh.Relay", Body: forged, Peer: "c"}, rpc.Peer("b"))
 		if err != nil {
 			t.Fatal(err)
@@ -140,7 +140,7 @@ func TestRelayedCallKeepsItsCallerAndMetadata(t *testing.T) {
 	})
 }
 
-func TestRelayKeepsOrderOfMessagesAndOneWayCalls(t *testing.T) {
+func TestForwardingKeepsOrderOfMessagesAndOneWayCalls(t *testing.T) {
 	runDeploy(t, func(t *testing.T, h *deploy) {
 		const count = 30
 		for i := range 2 * count {
@@ -175,7 +175,7 @@ func TestRelayKeepsOrderOfMessagesAndOneWayCalls(t *testing.T) {
 	})
 }
 
-func TestTransactionWithNewerParticipantIsRelayed(t *testing.T) {
+func TestTransactionWithNewerParticipantIsForwarded(t *testing.T) {
 	runDeploy(t, func(t *testing.T, h *deploy) {
 		payer := ownedKey(h.a, "old")
 		h.deposit(h.a, payer, 10)
@@ -191,7 +191,7 @@ func TestTransactionWithNewerParticipantIsRelayed(t *testing.T) {
 	})
 }
 
-func TestRelayedCallsSurviveTheirReader(t *testing.T) {
+func TestForwardedCallsSurviveTheirReader(t *testing.T) {
 	for name, fault := range map[string]func(*deploy, string){
 		"crash": (*deploy).Crash, "freeze": (*deploy).Freeze, "stop": func(h *deploy, name string) { _ = h.Stop(name) },
 	} {
@@ -224,7 +224,7 @@ func TestRelayedCallsSurviveTheirReader(t *testing.T) {
 	}
 }
 
-func TestRelayUsesAnyReaderWhileOneExists(t *testing.T) {
+func TestForwardingUsesAnyReaderWhileOneExists(t *testing.T) {
 	runDeploy(t, func(t *testing.T, h *deploy) {
 		_, err := admin.Drain.Call(t.Context(), h.a, nil, rpc.Peer("b"))
 		if err := errors.Join(err, h.Stop("c")); err != nil {

@@ -1,12 +1,12 @@
-// Package relay sends a call that has met a durable state of a newer schema to a reader: a member that knows
+// Package schemaforward sends a call that has met a durable state of a newer schema to a reader: a member that knows
 // that schema. The reader serves it like a keyed call, whatever its table says. It borrows the entity from its
 // owner (package loan), which keeps the owner's cache and subscribers current.
 //
-// It also works in the other direction: a node whose schema a rollout holds back relays to a member with an older one.
+// It also works in the other direction: a node whose schema a rollout holds back forwards to a member with an older one.
 //
-// Invariant: a reader never relays the call again. Any member is a safe choice, because the store checks the
+// Invariant: a reader never forwards the call again. Any member is a safe choice, because the store checks the
 // entity's version and the call's id.
-package relay
+package schemaforward
 
 import (
 	"context"
@@ -25,7 +25,7 @@ import (
 )
 
 var (
-	relayMethod   = rpc.NewMethod[Request, Reply]("mesh.Relay", rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
+	forwardMethod = rpc.NewMethod[Request, Reply]("mesh.Relay", rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 	schemasMethod = rpc.NewMethod[struct{}, Schemas]("mesh.Schemas", rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 )
 
@@ -54,14 +54,14 @@ var (
 	ErrLost    = errors.New("the member that can read the state has failed during the call")
 )
 
-// Service relays the calls of one node, and serves those of the others. It is safe for concurrent use.
+// Service forwards the calls of one node, and serves those of the others. It is safe for concurrent use.
 type Service struct {
 	node backend.Node
 
 	mu sync.Mutex
 	// survey is the latest one, or nil before the first.
 	survey *survey
-	// queues has the entities whose calls are being relayed.
+	// queues has the entities whose calls are being forwarded.
 	queues map[store.EntityID]*queue
 }
 
@@ -69,11 +69,11 @@ type Service struct {
 func Serve(n backend.Node, schemas func() Schemas) *Service {
 	s := &Service{node: n, queues: map[store.EntityID]*queue{}}
 	schemasMethod.Handle(n, func(context.Context, *struct{}) (*Schemas, error) { return new(schemas()), nil })
-	relayMethod.Handle(n, s.serve)
+	forwardMethod.Handle(n, s.serve)
 	return s
 }
 
-// serve runs a relayed call. Only members may send one, because the request names its own caller.
+// serve runs a forwarded call. Only members may send one, because the request names its own caller.
 func (s *Service) serve(ctx context.Context, req *Request) (*Reply, error) {
 	info, _ := rpc.InfoFrom(ctx)
 	fromMember := info.Caller.Member && info.Caller.Name == info.Peer
@@ -92,12 +92,12 @@ func (s *Service) serve(ctx context.Context, req *Request) (*Reply, error) {
 		Timeout:  time.Until(mailbox.Deadline(ctx)),
 		Dest:     rpc.Dest{Kind: rpc.ToPeer, Peer: s.node.Name(), Key: req.Key},
 	}
-	outbound.Relay(call, req.Peer)
+	outbound.SchemaForward(call, req.Peer)
 	answer := forward.Invoke(ctx, s.node, call)
 	return &Reply{Answer: answer, Consumed: outbound.Consumed(call)}, nil
 }
 
-// Send relays a call to a reader. It probes the reader meanwhile, to tell a slow handler from a silent node.
+// Send forwards a call to a reader. It probes the reader meanwhile, to tell a slow handler from a silent node.
 func (s *Service) Send(call context.Context, reader string, req *Request) (*Reply, error) {
 	ctx, cancel := context.WithCancel(call)
 	defer cancel()
@@ -109,7 +109,7 @@ func (s *Service) Send(call context.Context, reader string, req *Request) (*Repl
 
 	caller := dispatch.IsolatedCaller{Caller: s.node}
 	timeout := time.Until(mailbox.Deadline(ctx))
-	reply, err := relayMethod.Call(ctx, caller, req, rpc.Peer(reader), rpc.Timeout(timeout))
+	reply, err := forwardMethod.Call(ctx, caller, req, rpc.Peer(reader), rpc.Timeout(timeout))
 	if err != nil {
 		return nil, s.classify(call, reader, err)
 	}
@@ -130,7 +130,7 @@ func (s *Service) Send(call context.Context, reader string, req *Request) (*Repl
 // probeUntilSilent returns when a reader does not answer, or ctx is done.
 func (s *Service) probeUntilSilent(ctx context.Context, reader string) {
 	for s.schemasOf(reader) != nil {
-		if !pause.For(ctx, PollInterval) {
+		if !pause.Sleep(ctx, PollInterval) {
 			return
 		}
 	}
@@ -152,7 +152,7 @@ func (s *Service) classify(call context.Context, reader string, err error) error
 	return ErrLost
 }
 
-// queue orders the relayed calls of one entity.
+// queue orders the forwarded calls of one entity.
 //
 // Invariant: it is in Service.queues while it has users.
 type queue struct {
@@ -160,7 +160,7 @@ type queue struct {
 	users int
 }
 
-// Queue returns the mailbox in which an entity's calls wait to be relayed. Its own must stay free for the reader's
+// Queue returns the mailbox in which an entity's calls wait to be forwarded. Its own must stay free for the reader's
 // loans. Call release after use.
 func (s *Service) Queue(id store.EntityID) (_ *mailbox.Mailbox, release func()) {
 	s.mu.Lock()
