@@ -67,7 +67,7 @@ type UserTotal struct {
 }
 
 // TopUsers returns the limit heaviest users, and all blocked ones. A total omits the nodes on which the user is not among
-// the heaviest. A limit of 0 means 20. It needs rpc.RoleAdmin. opts apply to BlockedUsers, and can choose its member.
+// the heaviest. A limit of 0 means 20. It needs [rpc.RoleAdmin]. opts apply to BlockedUsers, and can choose its member.
 func TopUsers(ctx context.Context, c rpc.Caller, limit int, opts ...rpc.CallOption) (*UserList, error) {
 	limit = cmp.Or(limit, 20)
 	blocked, err := allBlocked(ctx, c, opts)

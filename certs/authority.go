@@ -113,7 +113,7 @@ func (a *Authority) IssueClient(name string, valid time.Duration) (*Pair, error)
 }
 
 // IssueClientWithRole is like IssueNode for an external client with the role "read", "call" or
-// "admin". name becomes the common name (see Subject). A node cannot use the certificate.
+// "admin". name becomes the common name (see [Subject]). A node cannot use the certificate.
 func (a *Authority) IssueClientWithRole(name, role string, valid time.Duration) (*Pair, error) {
 	if err := checkName(name); err != nil {
 		return nil, err

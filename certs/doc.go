@@ -16,6 +16,6 @@
 //
 // # Failures
 //
-// Errors name the file concerned. ErrExists means that a file would have been overwritten; nothing
+// Errors name the file concerned. [ErrExists] means that a file would have been overwritten; nothing
 // was written in that case.
 package certs

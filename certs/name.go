@@ -29,7 +29,7 @@ func Names(node *x509.Certificate) []string {
 }
 
 // Subject returns the name of an external client: the certificate's common name or else its first
-// DNS name, non-role URI or e-mail address, in that order. It is empty if there is none. Use Names
+// DNS name, non-role URI or e-mail address, in that order. It is empty if there is none. Use [Names]
 // to identify nodes.
 func Subject(client *x509.Certificate) string {
 	uri := slices.IndexFunc(client.URIs, func(u *url.URL) bool { return u.Scheme != roleScheme })

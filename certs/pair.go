@@ -77,7 +77,7 @@ func ReadFiles(certFile, keyFile string) (*Pair, error) {
 
 // WriteFiles writes both files, creating directories as needed. The key file has mode 0600. Each
 // file is replaced atomically. If either file exists and overwrite is false, WriteFiles writes
-// nothing and returns ErrExists.
+// nothing and returns [ErrExists].
 func (p *Pair) WriteFiles(certFile, keyFile string, overwrite bool) error {
 	for _, file := range []string{certFile, keyFile} {
 		if _, err := os.Lstat(file); !overwrite && err == nil {

@@ -24,7 +24,8 @@
 // them runs at a time. A [Query] only reads, and runs concurrently with them. Keep what grows in a [Map]
 // or a [List], and find entities by an [Index].
 //
-// Each call is a transaction: its changes to the state, its timers, its messages and its events take
-// effect together, or not at all. [Participants] extends that to other entities. A kind is durable unless it has the option [InMemory]: what was
-// acknowledged is never lost or applied twice. See docs/concepts/entities.md.
+// Each call is a transaction: its changes to the state, its timers, its messages and its events take effect
+// together, or not at all. [Participants] extends that to other entities. A kind is durable unless it has the
+// option [InMemory]: what was acknowledged is never lost or applied twice. See
+// https://github.com/meshnode/meshnode/blob/main/docs/concepts/entities.md.
 package entity

@@ -33,7 +33,9 @@ func ExampleWithStore() {
 			ctx.Delete()
 			return nil, nil
 		})
-		if err := n.Start(ctx); err != nil {
+		startCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		if err := n.Start(startCtx); err != nil {
 			log.Fatal(err)
 		}
 		count, err := addItem.Call(ctx, n, "alice", new("tea"), rpc.IdempotencyKey(order))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/node"
@@ -32,7 +33,9 @@ func Example() {
 		count := len(cart.Items)
 		return &count, nil
 	})
-	if err := n.Start(ctx); err != nil {
+	startCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	if err := n.Start(startCtx); err != nil {
 		log.Fatal(err)
 	}
 	defer n.Close()

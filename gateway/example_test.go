@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"time"
 
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/node"
@@ -29,7 +30,9 @@ func Example() {
 	greet.Handle(n, func(_ context.Context, req *hello) (*hello, error) {
 		return &hello{Name: "hello " + req.Name}, nil
 	})
-	if err := n.Start(context.Background()); err != nil {
+	startCtx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	if err := n.Start(startCtx); err != nil {
 		panic(err)
 	}
 	server := httptest.NewServer(gateway.New(n, gateway.Config{}))

@@ -12,12 +12,12 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// Cluster is this node's membership in a cluster. [Join] returns one. Read it with Snapshot, watch
+// Cluster is this node's membership in a cluster. [Join] returns one. Read it with [Snapshot], watch
 // Failed, and end it with Leave and Stop. Its methods are safe for concurrent use.
 //
 // # Names
 //
-// A name belongs to one live process. A second process with that name fails Join with ErrNameTaken,
+// A name belongs to one live process. A second process with that name fails Join with [ErrNameTaken],
 // without affecting the first. A crashed node can restart under its name immediately at the same
 // address. At another address, Join waits until the cluster has detected the crash.
 //
@@ -51,7 +51,7 @@ func (c *Cluster) Addr() netip.AddrPort { return c.addr }
 func (c *Cluster) Endpoint() *transport.Endpoint { return (*transport.Endpoint)(c.listener.endpoint) }
 
 // SetLabels replaces this member's [Labels], and does not wait for them to spread. If they are invalid or too large, it
-// changes nothing, and the error states the room. It returns ErrLeft after Leave, and ErrNotRunning after Stop.
+// changes nothing, and the error states the room. It returns [ErrLeft] after Leave, and [ErrNotRunning] after Stop.
 func (c *Cluster) SetLabels(labels map[string]string) error {
 	encoded, err := member.NewLabels(labels)
 	if err != nil {
@@ -60,7 +60,7 @@ func (c *Cluster) SetLabels(labels map[string]string) error {
 	return c.gossip.UpdateMeta(func(m *member.Meta) { m.Labels = encoded })
 }
 
-// Failed delivers ErrNameTaken if another live process has won this member's name. Then call Stop without Leave.
+// Failed delivers [ErrNameTaken] if another live process has won this member's name. Then call Stop without Leave.
 func (c *Cluster) Failed() <-chan error { return c.gossip.Failed() }
 
 // Leave announces that this member is leaving, and waits until the message is sent: at most 2 s (Local), 5 s (LAN) or

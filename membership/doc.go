@@ -1,6 +1,6 @@
 // Package membership lets processes find each other and notice failures, without a coordinator. It
-// runs SWIM (hashicorp/memberlist), and adds seeds that are retried, healing after a network
-// partition, and unique names. Package node builds on it, and it is usable alone:
+// runs SWIM (hashicorp/memberlist), and adds retries of seeds, healing after a network
+// partition, and unique names. Package node builds on this package, but you can also use it alone:
 //
 //	c, err := membership.Join(ctx, membership.Config{
 //		Name:     "a",
@@ -12,9 +12,7 @@
 //	defer c.Stop()
 //	defer c.Leave(context.WithoutCancel(ctx))
 //
-// A process is one run of a member: a restart keeps the name but gets a new boot id. A member that
-// fails a probe is suspect, and is declared dead unless it refutes that in time. It is live, and in
-// each [Snapshot], while it is alive or suspect. [Profile.DetectionTime] says how long that takes.
-//
-// Package gossip has the implementation.
+// A process is one run of a member: a restart keeps the name but gets a new boot id. A member that fails a probe
+// is suspect, and is declared dead unless it refutes the suspicion in time. A suspect member still counts as live,
+// and stays in each [Snapshot]. [Profile.DetectionTime] says how long it takes to declare a failed member dead.
 package membership

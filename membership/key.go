@@ -23,7 +23,7 @@ func FormatKey(gossipKey []byte) string { return base64.StdEncoding.EncodeToStri
 
 // ParseKey reads a gossip key of 16, 24 or 32 bytes (AES-128, -192, -256) from base64. It accepts
 // the standard and the URL alphabet, with or without padding, and ignores surrounding white space.
-// The error is ErrKey and never contains the text.
+// The error is [ErrKey] and never contains the text.
 func ParseKey(text string) (gossipKey []byte, err error) {
 	text = strings.TrimSpace(text)
 	if text == "" {

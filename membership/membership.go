@@ -93,8 +93,8 @@ func (cfg *Config) setDefaults() error {
 // It retries seeds that do not answer until ctx is done. ctx does not limit how long the member
 // runs: the caller must call Stop, after Leave for a graceful exit.
 //
-// The error wraps ErrConfig for an invalid cfg. It wraps ErrNameTaken, ErrClusterMismatch or
-// ErrGossipKeyMismatch if the cluster rejects this member, and ErrProtocolMismatch if the seeds are
+// The error wraps [ErrConfig] for an invalid cfg. It wraps [ErrNameTaken], [ErrClusterMismatch] or
+// [ErrGossipKeyMismatch] if the cluster rejects this member, and [ErrProtocolMismatch] if the seeds are
 // nodes of package node, which admit only other nodes.
 func Join(ctx context.Context, cfg Config) (*Cluster, error) {
 	if err := cfg.setDefaults(); err != nil {

@@ -39,7 +39,7 @@ func (p Profile) String() string { return gossip.Profile(p).String() }
 // MarshalText implements encoding.TextMarshaler.
 func (p Profile) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler with ParseProfile.
+// UnmarshalText implements encoding.TextUnmarshaler with [ParseProfile].
 func (p *Profile) UnmarshalText(text []byte) (err error) {
 	*p, err = ParseProfile(string(text))
 	return err

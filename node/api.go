@@ -15,14 +15,14 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Node is one member of the mesh. Create it with New, register handlers, and start it with Start or
+// Node is one member of the mesh. Create it with [New], register handlers, and start it with Start or
 // Run. All methods are safe for concurrent use.
 type Node struct {
 	extensible
 	core coreAPI
 }
 
-// Invoke makes a call or opens a stream. It implements rpc.Caller. Use rpc.Method or rpc.Stream
+// Invoke makes a call or opens a stream. It implements [rpc.Caller]. Use [rpc.Method] or [rpc.Stream]
 // instead, except in gateways.
 func (n *Node) Invoke(ctx context.Context, call *rpc.Call) error {
 	if n == nil {
@@ -32,7 +32,7 @@ func (n *Node) Invoke(ctx context.Context, call *rpc.Call) error {
 }
 
 // Targets returns the names of the nodes that Gather calls. It implements
-// rpc.Caller.
+// [rpc.Caller].
 func (n *Node) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 	return n.core.Targets(ctx, dest)
 }
@@ -70,7 +70,7 @@ func (n *Node) Ready() (ready bool, why string) { return n.core.Ready() }
 // seed, if it was given any, and has seen as many members as it expects. Start closes the node and
 // returns an error if the cluster rejects it (its name is taken, or its cluster name or gossip key
 // differs), or if ctx is done first. ctx does not limit how long the node runs. It runs until Stop,
-// or until it finds an older process with its name; see Done.
+// or until it finds an older process with its name; see [Node.Done].
 //
 // Before it returns, Start waits up to 2 s until the other members route to the node: all of them
 // in a cluster of up to 64, and the seed in a larger one. The rest follow by gossip. It skips a
@@ -95,7 +95,7 @@ func (n *Node) Stopping() <-chan struct{} { return n.core.Stopping() }
 // streams finish, and closes everything.
 //
 // If state stays behind although another member serves its service, or the node's copy of the built-in
-// store could not be moved to a spare in time, the error wraps ErrStateLeft.
+// store could not be moved to a spare in time, the error wraps [ErrStateLeft].
 //
 // If ctx is done, Limits.DrainTimeout expires or Close is called first, Stop aborts the rest and
 // returns an error. Calls then fail because their connection is closed, and both ends of a stream
@@ -114,7 +114,7 @@ func (n *Node) OnDrain(drain func(ctx context.Context)) { n.core.OnDrain(drain) 
 // aborts a Stop that is in progress.
 func (n *Node) Close() { n.core.Close() }
 
-// Register serves a method. It implements rpc.Registrar; use rpc.Method.Handle instead. Handlers may
+// Register serves a method. It implements [rpc.Registrar]; use [rpc.Method.Handle] instead. Handlers may
 // be added at any time. It fails if the method has a handler, or there are too many services.
 func (n *Node) Register(h *rpc.Handler) error { return n.core.Register(h) }
 
@@ -127,7 +127,7 @@ func (n *Node) HandleService(service string, fn ServiceFunc) error {
 
 // SetNodeServing announces whether the application can serve. Use it when the process is healthy but
 // its database, for example, is not. While the application cannot serve, the node owns no keys and
-// gets no calls to rpc.Any. It still routes its own calls, and calls to rpc.Peer still reach it.
+// gets no calls to [rpc.Any]. It still routes its own calls, and calls to [rpc.Peer] still reach it.
 // The change spreads by gossip, so calls may still arrive for a moment. SetNodeServing may be called
 // before Start.
 func (n *Node) SetNodeServing(can bool) error { return n.core.SetNodeServing(can) }
@@ -142,7 +142,7 @@ func (n *Node) SetServiceServing(service string, can bool) error {
 }
 
 // SetLabels replaces Config.Labels, and does not wait for them to spread. It moves no keys. If the labels are invalid or
-// too large, it changes nothing, and the error states the room.
+// too large, it changes nothing, and the error says how many bytes are available.
 func (n *Node) SetLabels(labels map[string]string) error { return n.core.SetLabels(labels) }
 
 // SetAppStatus publishes the health of the node's app: in Healthy, the metrics, mesh.Ping and
@@ -162,7 +162,7 @@ func (n *Node) Healthy() (ready bool, why string) { return n.core.Healthy() }
 func (n *Node) ServeMsgpackRPC(l net.Listener) error { return n.core.ServeMsgpackRPC(l) }
 
 // SetPolicy replaces the node's access policy, and closes the streams that it no longer allows. From then on,
-// callers with rpc.RoleCall may only make the calls that a rule allows; for rpc.RoleUser that always holds.
+// callers with [rpc.RoleCall] may only make the calls that a rule allows; for [rpc.RoleUser] that always holds.
 // The members' apps are limited only if a rule names them, as "app@*" does.
 // Give all nodes the same rules, and do not modify them afterwards. An invalid rule leaves the policy unchanged.
 func (n *Node) SetPolicy(rules ...Rule) error { return n.core.SetPolicy(rules...) }
@@ -175,12 +175,13 @@ func (n *Node) SetPolicy(rules ...Rule) error { return n.core.SetPolicy(rules...
 // Each call of the service needs a key, or fails with InvalidArgument. Declare methods for any or all
 // nodes, such as one that reports statistics, in another service.
 //
-// Call OnHandoff once for a service, before Start, on all nodes that serve it. A crash loses the
-// state of the node's partitions. docs/how-to/state-handoff.md has the details.
+// Call OnHandoff once for a service, before Start, on all nodes that serve it. A crash loses the state of the
+// node's partitions. https://github.com/meshnode/meshnode/blob/main/docs/how-to/state-handoff.md has the details.
 func (n *Node) OnHandoff(service string, h Handoff) error { return n.core.OnHandoff(service, h) }
 
 // WriteMetrics writes the node's metrics in the Prometheus text format, version 0.0.4.
-// docs/reference/metrics.md lists them. Package prom exports them to a Prometheus registry instead.
+// https://github.com/meshnode/meshnode/blob/main/docs/reference/metrics.md lists them. Package prom exports them
+// to a Prometheus registry instead.
 func (n *Node) WriteMetrics(out io.Writer) error { return n.core.WriteMetrics(out) }
 
 // Stats returns a copy of the counters of the node and its transport. A counter named x is the
@@ -192,7 +193,8 @@ func (n *Node) Stats() map[string]uint64 { return n.core.Stats() }
 // an empty table. Changes come in order and one at a time, and those that happen while fn runs are
 // combined. A panic in fn is logged and counted.
 //
-// fn only notifies: calls do not wait for it. To move state with its keys, use OnHandoff. To run work for each key, use package shard.
+// fn only notifies: calls do not wait for it. To move state with its keys, use [Node.OnHandoff]. To run work for
+// each key, use package shard.
 //
 // A node that leaves gracefully loses all its partitions, and Stop waits for fn within its drain
 // timeout. So fn must not call Stop.

@@ -29,7 +29,7 @@ import (
 const (
 	DefaultCluster      = "meshnode"
 	DefaultBind         = "127.0.0.1:0"
-	DefaultCallTimeout  = caller.DefaultTimeout
+	DefaultCallTimeout  = caller.DefaultTimeout // 5 s
 	DefaultDrainTimeout = 10 * time.Second
 )
 
@@ -77,7 +77,7 @@ type Config struct {
 	// Empty: this node gets them only from running members.
 	RolloutFile string
 	// Rebalance moves keys away from overloaded members. It applies to the whole cluster while any serving
-	// member has it. docs/how-to/balance-load.md has the details.
+	// member sets it. See https://github.com/meshnode/meshnode/blob/main/docs/how-to/balance-load.md.
 	Rebalance bool
 	// Profile tunes failure detection to the network. Zero: LAN.
 	Profile membership.Profile
@@ -245,7 +245,7 @@ func (c Config) withDefaults() (Config, error) {
 	return c, nil
 }
 
-// Outliers says when a peer is ejected: it temporarily gets no calls to rpc.Any. Zero fields mean
+// Outliers says when a peer is ejected: it temporarily gets no calls to [rpc.Any]. Zero fields mean
 // the defaults.
 type Outliers struct {
 	Failures     int           // failures in a row that eject a peer; default 5
@@ -258,7 +258,10 @@ type Outliers struct {
 	Share        float64       // largest share of the peers that may be ejected at a time; default a third
 }
 
-// KnownPeer is the name and address of another member.
+// KnownPeer is the name and address of another member, as a [PeerStore] saves it. Fields:
+//
+//	Name string
+//	Addr netip.AddrPort // for both UDP and TCP
 type KnownPeer = membership.KnownPeer
 
 // PeerStore persists a node's peers, so that it finds its cluster after a restart without seeds. See

@@ -4,34 +4,44 @@
 //
 //	n, err := node.New(node.Config{Name: "a", Bind: "10.0.0.1:7101", Seeds: []string{"10.0.0.2:7101"}})
 //	Hello.Handle(n, func(ctx context.Context, req *HelloRequest) (*HelloReply, error) { ... })
-//	err = n.Start(ctx) // listens, joins, and returns when ready
+//	startCtx, cancel := context.WithTimeout(ctx, 30*time.Second) // limits only the start
+//	defer cancel()
+//	err = n.Start(startCtx) // listens, joins, and returns when ready
 //	defer n.Stop(context.Background())
 //	reply, err := Hello.Call(ctx, n, &HelloRequest{Name: "alice"}, rpc.Key("alice"))
 //
-// Declare methods with package rpc. Package entity keeps one object per key, package client calls a
-// mesh without joining it, package admin has the built-in methods, and package prom exports metrics.
+// Declare methods with package [rpc]. Related packages:
+//
+//   - [github.com/meshnode/meshnode/node/client] calls a mesh without joining it.
+//   - [github.com/meshnode/meshnode/node/shard] runs a long-running function for each key.
+//   - [github.com/meshnode/meshnode/sim] tests your nodes on a simulated network.
+//   - [github.com/meshnode/meshnode/admin] declares the built-in methods.
+//   - [github.com/meshnode/meshnode/prom] exports metrics.
+//   - [github.com/meshnode/meshnode/entity] keeps one object per key.
 //
 // # Ownership
 //
-// The keys of a service are divided among the members that serve it. A node executes a keyed call
-// if its own table says that it owns the key. A fallback owner executes it in two cases only:
+// The keys of a service are divided among the members that serve it. A node executes a keyed call if its own table
+// says that it owns the key. Each key also has an ordered list of fallback owners. A fallback owner executes the
+// call in two cases only:
 //
 //   - Both the caller and the fallback owner have just failed to reach every earlier owner.
 //   - The method lets calls spill over from an overloaded owner.
 //
-// Gossip provides no mutual exclusion. During a network partition both sides may serve the same
-// key, and during a membership change two nodes may briefly disagree. docs/concepts/guarantees.md has the
-// details. To move in-memory state with its keys, use [Node.OnHandoff].
+// Gossip provides no mutual exclusion. During a network partition both sides may serve the same key, and during a
+// membership change two nodes may briefly disagree.
+// https://github.com/meshnode/meshnode/blob/main/docs/concepts/guarantees.md has the details. To move in-memory
+// state with its keys, use [Node.OnHandoff].
 //
 // # Failures
 //
-// A keyed call goes to the owner by this node's table. What happens next depends on the failure:
+// A keyed call goes to the owner that the calling node's table names. What happens next depends on the failure:
 //
 //   - The peer's table names another owner. The call is redirected there, at most twice in a row.
 //   - The owner is unreachable. The call goes to a fallback owner at once.
 //   - The call was not executed for another reason. It is retried until its deadline.
 //   - The connection broke after the call was sent, so its outcome is unknown. Idempotent calls are
-//     retried within their policy and a retry budget. Others fail with Unavailable.
+//     retried within their policy and a retry budget. Other calls fail with Unavailable.
 //
 // # Concurrency
 //

@@ -60,7 +60,9 @@ func Example_access() {
 		}
 		Reset.Handle(n, func(context.Context, *struct{}) (*struct{}, error) { return nil, nil })
 		Report.Handle(n, func(context.Context, *struct{}) (*struct{}, error) { return nil, nil })
-		if err := n.Start(ctx); err != nil {
+		startCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		if err := n.Start(startCtx); err != nil {
 			panic(err)
 		}
 		return n

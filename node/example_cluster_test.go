@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -25,7 +26,9 @@ func start(cfg node.Config) *node.Node {
 		text := "hello " + *name + ", this is " + n.Name()
 		return &text, nil
 	})
-	if err := n.Start(context.Background()); err != nil {
+	startCtx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	if err := n.Start(startCtx); err != nil {
 		log.Fatal(err)
 	}
 	return n
@@ -43,7 +46,9 @@ func ExampleNew() {
 		result := 2 * *number
 		return &result, nil
 	})
-	if err := n.Start(ctx); err != nil {
+	startCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	if err := n.Start(startCtx); err != nil {
 		log.Fatal(err)
 	}
 	defer n.Stop(ctx)

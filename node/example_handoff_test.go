@@ -88,7 +88,9 @@ func ExampleNode_OnHandoff() {
 		if err := n.OnHandoff("visits", node.Handoff{Export: v.export, Import: v.take, Drop: v.drop}); err != nil {
 			panic(err)
 		}
-		if err := n.Start(ctx); err != nil {
+		startCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		if err := n.Start(startCtx); err != nil {
 			panic(err)
 		}
 		nodes = append(nodes, n)

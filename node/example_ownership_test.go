@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -24,7 +25,9 @@ func ExampleNode_OnOwnership() {
 		told <- struct{}{}
 	})
 	ctx := context.Background()
-	if err := n.Start(ctx); err != nil {
+	startCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	if err := n.Start(startCtx); err != nil {
 		fmt.Println(err)
 		return
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -36,7 +37,9 @@ func Example_stream() {
 		}
 		return nil
 	})
-	if err := n.Start(ctx); err != nil {
+	startCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	if err := n.Start(startCtx); err != nil {
 		log.Fatal(err)
 	}
 	defer n.Stop(ctx)

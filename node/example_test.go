@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -28,7 +29,9 @@ func Example() {
 		Hello.Handle(n, func(_ context.Context, req *HelloRequest) (*HelloReply, error) {
 			return &HelloReply{Text: "hello " + req.Name + ", this is " + name}, nil
 		})
-		if err := n.Start(ctx); err != nil {
+		startCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		if err := n.Start(startCtx); err != nil {
 			log.Fatal(err)
 		}
 		return n

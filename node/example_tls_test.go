@@ -6,6 +6,7 @@ import (
 	"log"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/membership"
@@ -57,7 +58,9 @@ func ExampleConfig_tls() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		if err := n.Start(ctx); err != nil {
+		startCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		if err := n.Start(startCtx); err != nil {
 			log.Fatal(err)
 		}
 		defer n.Close()

@@ -33,7 +33,7 @@ var (
 )
 
 // Handoff says how the state that you keep for the keys of a service moves with them. State moves
-// by partition: rpc.Info.Partition is that of a key. The functions run concurrently for different
+// by partition: rpc.Info.Partition is the partition of a call's key. The functions run concurrently for different
 // partitions. While Export, Import or Drop runs, no call runs in that partition, except as
 // Interrupt and Takeovers describe. A panic is logged, and counts as an error. The functions of a shard group
 // with the service's name count as calls.

@@ -47,7 +47,7 @@ import (
 )
 
 // Protocol is the version of gossip metadata, hashing and placement. Members must agree on it, so it is the same in all
-// releases from 0.4 on. Everything else changes with cluster versions; see admin.UpgradeStatus.
+// releases from 0.4 on. Everything else changes with cluster versions; see [admin.UpgradeStatus].
 const Protocol = 11
 
 // core implements Node, whose methods have the documentation.
@@ -85,7 +85,7 @@ type core struct {
 type extensible = extension.Holder
 
 // New validates cfg and returns a node that accepts handlers but is not started. The error wraps
-// ErrConfig.
+// [ErrConfig].
 func New(cfg Config) (*Node, error) {
 	var sim simhook.Network
 	sim, cfg.Network = simhook.Unwrap(cfg.Network)

@@ -49,11 +49,11 @@ func (n *core) Healthy() (ready bool, why string) {
 	return ready, why
 }
 
-// ServiceFunc serves the calls of a whole service. req and the reply are encoded: see rpc.Encode.
-// req is valid until the function returns. The context has the rpc.Info of the call.
+// ServiceFunc serves the calls of a whole service. req and the reply are encoded: see [rpc.Encode].
+// req is valid until the function returns. The context has the [rpc.Info] of the call.
 //
 // As with any handler, the call counts as executed whatever error the function returns, unless it
-// calls rpc.Info.SetRefused.
+// calls [rpc.Info.SetRefused].
 type ServiceFunc func(ctx context.Context, method string, req []byte) (reply []byte, err error)
 
 func (n *core) ServeMsgpackRPC(l net.Listener) error {

@@ -9,7 +9,7 @@
 //
 //	prom.Add(n, collectors.NewGoCollector())
 //
-// docs/reference/metrics.md lists the metrics.
+// https://github.com/meshnode/meshnode/blob/main/docs/reference/metrics.md lists the metrics.
 package prom
 
 import (
@@ -33,7 +33,7 @@ func Collector(src Source) prometheus.Collector {
 	return collector{extension.Of(src).Metrics}
 }
 
-// Source is a *node.Node or a *client.Client.
+// Source is a *node.Node or a *client.Client. Do not implement it yourself.
 type Source interface{ extension.Extensible }
 
 type collector struct{ registry *metrics.Registry }

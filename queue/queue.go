@@ -4,8 +4,9 @@
 //	id, err := Deposit.Send(ctx, n, &DepositRequest{Amount: 5}, rpc.Key("alice"))
 //	message, err := queue.New(n).Show(ctx, id)
 //
-// A durable entity applies a message exactly once. Any other handler receives it at least once; see
-// CallID. At least one node needs a store: see entity.WithStore and docs/how-to/send-messages.md.
+// A durable entity applies a message exactly once. Any other handler receives it at least once; see CallID. At
+// least one node needs a store: see entity.WithStore and
+// https://github.com/meshnode/meshnode/blob/main/docs/how-to/send-messages.md.
 package queue
 
 import (

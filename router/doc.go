@@ -2,7 +2,7 @@
 //
 // A [Table] divides the key space into a fixed number of partitions. Each partition has one primary
 // owner and an ordered list of fallback owners. [New] computes the table from the set of members
-// and a few parameters, and from nothing else. Processes that agree on those therefore agree on
+// and a few parameters, and from nothing else. Processes that agree on these inputs therefore agree on
 // every owner, with no coordinator between them:
 //
 //	table, err := router.New([]router.Member{
@@ -28,9 +28,9 @@
 // matching, and it does not depend on the order of the computation. A member that joins or leaves
 // moves little more than its own share.
 //
-// [Table.With] computes the table for a changed set of members from an existing table. The result
-// is the same as that of New. When one of 1,000 members joins or leaves, with 2^16 partitions, With
-// takes about a hundredth of the time.
+// [Table.With] computes the table for a changed set of members from an existing table. [New] would return the same
+// table. When one of 1,000 members joins or leaves, with 2^16 partitions, With takes about a hundredth of the
+// time.
 //
 // Fallback owners follow the rank of the partition. While some zone has no owner yet, the next
 // owner comes from such a zone. After that, the remaining members follow in plain rank order.

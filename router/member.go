@@ -71,8 +71,8 @@ type Params struct {
 	SlackPermille int
 }
 
-// Validate returns nil if New accepts the parameters. Otherwise the error is ErrPartitions or
-// ErrSlack, with details.
+// Validate returns nil if New accepts the parameters. Otherwise the error is [ErrPartitions] or
+// [ErrSlack], with details.
 func (p Params) Validate() error {
 	if n := p.Partitions; n != 0 && (n < minPartitions || n > maxPartitions || bits.OnesCount32(n) != 1) {
 		return fmt.Errorf("%w: %d is not a power of two from %d to %d", ErrPartitions, n, minPartitions, maxPartitions)

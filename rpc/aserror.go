@@ -152,7 +152,7 @@ func (s *errorMatches) match(err error) {
 }
 
 // NotExecuted reports whether err proves that no handler started the call, or that the handler
-// refused it (Info.SetRefused). It is then safe to retry the call, even if the method is not
+// refused it ([Info.SetRefused]). It is then safe to retry the call, even if the method is not
 // idempotent. After any other error the call may have been executed. err may be an *Error or wrap
 // one.
 func NotExecuted(err error) (yes bool) {

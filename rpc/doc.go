@@ -10,26 +10,25 @@
 //
 // # Overview
 //
-// Most applications need only a Method or a Stream, their options, and Errorf. A handler gets
-// details of its call from InfoFrom. Client interceptors receive a Call, and server interceptors an
-// Info.
+// Most applications need only a [Method] or a [Stream], their options, and [Errorf]. A handler gets details of its
+// call from [InfoFrom]. Client interceptors receive a [Call], and server interceptors receive an [Info].
 //
-// Call waits for the reply. Notify is one-way, and is not stored. Send stores a message, which is delivered
-// later, even across crashes.
+// [Method.Call] waits for the reply. [Method.Notify] is one-way, and is not stored. [Method.Send] stores a
+// message, which is delivered later, even across crashes.
 //
-// A node implements Caller and Registrar. Spec, Handler and RawStream are the untyped values that pass
+// A node implements [Caller] and [Registrar]. [Spec], [Handler] and [RawStream] are the untyped values that pass
 // through these interfaces. Applications need them only in gateways and tests.
 //
 // # Values
 //
-// Values are encoded as msgpack; see docs/reference/types.md. A value that does not fit its field is
-// rejected, never truncated. A struct field is named by its msgpack tag, else its json tag, else
-// its Go name. A Req or Reply of type []byte is sent unchanged. Caller and handler never share
+// Values are encoded as msgpack; see https://github.com/meshnode/meshnode/blob/main/docs/reference/types.md. A
+// value that does not fit its field is rejected, never truncated. A struct field is named by its msgpack tag, else
+// its json tag, else its Go name. A Req or Reply of type []byte is sent unchanged. Caller and handler never share
 // memory, even in one process.
 //
 // # Errors
 //
-// Every error of a call is an *Error with a Code. errors.Is(err, rpc.NotFound) works on both sides,
+// Every error of a call is an [*Error] with a [Code]. errors.Is(err, rpc.NotFound) works on both sides,
 // as do context.Canceled and context.DeadlineExceeded. A handler uses Errorf to choose the error
 // that the caller gets. Any other error arrives as Internal with its text, or with the code of the
 // *Error that it wraps. If a handler panics, the caller gets Internal without the panic's text.

@@ -19,7 +19,9 @@ func startServing(m rpc.Method[string, string], fn func(context.Context, *string
 		log.Fatal(err)
 	}
 	m.Handle(n, fn)
-	if err := n.Start(context.Background()); err != nil {
+	startCtx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	if err := n.Start(startCtx); err != nil {
 		log.Fatal(err)
 	}
 	return n
@@ -277,7 +279,9 @@ func ExampleRawStream() {
 		}
 		return nil
 	})
-	if err := n.Start(ctx); err != nil {
+	startCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	if err := n.Start(startCtx); err != nil {
 		log.Fatal(err)
 	}
 	defer n.Close()

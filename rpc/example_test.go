@@ -28,7 +28,9 @@ func start(cfg node.Config, serve func(n *node.Node)) *node.Node {
 		log.Fatal(err)
 	}
 	serve(n)
-	if err := n.Start(context.Background()); err != nil {
+	startCtx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	if err := n.Start(startCtx); err != nil {
 		log.Fatal(err)
 	}
 	return n

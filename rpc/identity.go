@@ -34,7 +34,7 @@ type Identity struct {
 	Connection string `json:",omitempty" msgpack:",omitempty"`
 }
 
-// Anonymous is the Name of a caller with RoleUser who has sent no token. No token can have it, and unlike the empty name,
+// Anonymous is the Name of a caller with [RoleUser] who has sent no token. No token can have it, and unlike the empty name,
 // it equals no field that a handler has left unset. Its Claims have only the caller's "address".
 const Anonymous = "(anonymous)"
 
@@ -99,7 +99,7 @@ func (r Role) String() string {
 
 // Requires sets the lowest role that may call the method. The default is RoleCall. The serving node
 // enforces the role declared for its handler, before any interceptor runs, and rejects other
-// callers with PermissionDenied. Requires panics on RoleUser, and on an undefined role.
+// callers with [PermissionDenied]. Requires panics on RoleUser, and on an undefined role.
 func Requires(role Role) MethodOption {
 	if role < RoleRead || role > RoleAdmin {
 		panic(fmt.Sprintf("rpc: undefined role %d", role))

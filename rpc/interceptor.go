@@ -74,7 +74,7 @@ func (i *Info) Key() string { return rpcstate.OfInfo(i).Key() }
 func (i *Info) SetRefused() { rpcstate.OfInfo(i).SetRefused() }
 
 // WithInfo returns a context that carries a copy of info, and a pointer to that copy. Tests use it
-// to call a handler without a node. key is the result of Info.Key.
+// to call a handler without a node. key is the result of [Info.Key].
 func WithInfo(ctx context.Context, info Info, key string) (context.Context, *Info) {
 	c := &rpcstate.ServerContext[Info]{Context: ctx, Info: info}
 	rpcstate.OfInfo(&c.Info).SetKey(key)

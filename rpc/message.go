@@ -57,8 +57,8 @@ func ReplyTo(method interface{ Name() string }) CallOption {
 // it is sent if and only if the call succeeds. c is then not used, and may be nil. Such a message takes no
 // IdempotencyKey, and cannot be awaited: it is deleted once it is delivered. Independent opts out of this.
 //
-// Send fails with Unimplemented if no node has a store, and with ResourceExhausted if the store is full
-// or the request exceeds 16 MiB. It fails with InvalidArgument unless the key has 1 to 1,024 bytes and the
+// Send fails with [Unimplemented] if no node has a store, and with [ResourceExhausted] if the store is full
+// or the request exceeds 16 MiB. It fails with [InvalidArgument] unless the key has 1 to 1,024 bytes and the
 // metadata at most 48 KiB, without keys that begin with "mesh-". After Unavailable or DeadlineExceeded the
 // message may have been stored. To retry safely, send it with an IdempotencyKey.
 func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts ...CallOption) (id string, err error) {

@@ -35,9 +35,9 @@ const Auto = -1
 
 // Concurrency caps how many handlers of the method run on one node at once, for calls and messages together. Set it to
 // what a dependency can serve, such as the size of a pool. Further calls wait by their priority. Those that would be late
-// fail with ResourceExhausted, and are not executed. A handler counts until it returns, but for at most three timeouts.
+// fail with [ResourceExhausted], and are not executed. A handler counts until it returns, but for at most three timeouts.
 //
-// With Auto, the node lowers the cap while the latency is above twice its lowest and an eighth of the timeout. So it also
+// With [Auto], the node lowers the cap while the latency is above twice its lowest and an eighth of the timeout. So it also
 // rejects calls for a while if a dependency merely becomes slower. handlers must otherwise be positive.
 func Concurrency(handlers int) MethodOption {
 	if handlers < 1 && handlers != Auto {
@@ -50,7 +50,7 @@ func Concurrency(handlers int) MethodOption {
 // it for calls that are meant to, such as long polls.
 func Unlimited() MethodOption { return func(s *Spec) { s.unlimited = true } }
 
-// Strict makes a request fail with InvalidArgument if it has a field that its type lacks, unless the value is nil, false,
+// Strict makes a request fail with [InvalidArgument] if it has a field that its type lacks, unless the value is nil, false,
 // the integer 0, or empty. Use it if an old handler must not ignore a new caller's option, such as a dry run.
 func Strict() MethodOption { return func(s *Spec) { s.request = *s.request.Strict() } }
 
@@ -60,11 +60,12 @@ type Method[Req, Reply any] struct{ spec *Spec }
 // NewMethod declares a method. Its name has 1 to 128 printable ASCII characters without spaces, by
 // convention "service.Method". Names that begin with "mesh." are reserved for the mesh itself.
 //
-// NewMethod panics if the name is invalid, an option does not apply, or Req or Reply cannot be encoded.
-// Declare methods as package variables, so that such mistakes show at startup. A type cannot be encoded if it contains
-// funcs, channels, complex numbers, unsafe pointers, two fields with the same name, or maps with
-// pointer keys; the panic names the field. Nor can a type that would lose its data, such as a struct with only unexported
-// fields. Protobuf messages need package rpc/protobuf. See docs/reference/types.md.
+// NewMethod panics if the name is invalid, an option does not apply, or Req or Reply cannot be encoded. Declare
+// methods as package variables, so that such mistakes show at startup. A type cannot be encoded if it contains
+// funcs, channels, complex numbers, unsafe pointers, two fields with the same name, or maps with pointer keys; the
+// panic names the field. Nor can a type that would lose its data, such as a struct with only unexported fields.
+// Protobuf messages need package rpc/protobuf. See
+// https://github.com/meshnode/meshnode/blob/main/docs/reference/types.md.
 func NewMethod[Req, Reply any](name string, opts ...MethodOption) Method[Req, Reply] {
 	return Method[Req, Reply]{typedSpec(name, typeOf[Req](), typeOf[Reply](), false, opts)}
 }

@@ -78,7 +78,7 @@ var options = [...]struct {
 }
 
 // CallOption configures one call. An option that does not apply, or a second destination, fails the call
-// with InvalidArgument. It is a plain value, so options do not allocate.
+// with [InvalidArgument]. It is a plain value, so options do not allocate.
 type CallOption struct {
 	kind     optionKind
 	dest     Dest
@@ -104,8 +104,8 @@ func Any(b Balancer) CallOption {
 }
 
 // Owners sends the call to the key's owner and its first n-1 fallback owners. Use it with Gather. They are in different
-// zones where possible. There are fewer if fewer members serve the method, so set the minimum with Quorum. The handlers
-// get the key as Info.Key, but are not Keyed: none of them is the only owner. So a rule that is limited to some keys
+// zones where possible. There are fewer if fewer members serve the method, so set the minimum with [Quorum]. The handlers
+// get the key as [Info.Key], but are not Keyed: none of them is the only owner. So a rule that is limited to some keys
 // does not allow such a call.
 func Owners(key string, n int) CallOption {
 	return CallOption{kind: optOwners, dest: Dest{Kind: ToOwners, Key: key, N: n}}
@@ -126,7 +126,7 @@ func AnsweredBy(by *string) CallOption { return CallOption{kind: optAnswered, pe
 
 // IdempotencyKey sets an idempotency key of 1 to 128 bytes.
 //
-// With Call and Notify, a durable entity applies only the first call with the key, and answers later
+// With [Call] and Notify, a durable entity applies only the first call with the key, and answers later
 // ones with the same result for as long as it retains it. Other methods reject the call with
 // FailedPrecondition. With Send, the key is the id of the message, and sending it again does
 // not add a second one.

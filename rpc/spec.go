@@ -42,7 +42,7 @@ func (s *Spec) Service() string { return s.service }
 // Unstable: it serves package node.
 func (s *Spec) ServiceID() uint64 { return s.serviceID }
 
-// IsStream reports whether the method was declared with NewStream.
+// IsStream reports whether the method was declared with [NewStream].
 func (s *Spec) IsStream() bool { return s.stream }
 
 // Idempotent reports whether it is safe to execute a call twice.

@@ -56,9 +56,9 @@ func (m Stream[In, Out]) Handle(r Registrar, fn func(ctx context.Context, s *Ser
 }
 
 // Open opens a stream and returns once the serving node has accepted it. An option sets the
-// destination, as for Method.Call. ctx bounds the stream's whole lifetime. The caller must close
+// destination, as for [Method.Call]. ctx bounds the stream's whole lifetime. The caller must close
 // the stream. Errors are *Error. A failure to open is retried like a call. An open stream does not
-// follow its key to a new owner; see Follow.
+// follow its key to a new owner; see [Stream.Follow].
 func (m Stream[In, Out]) Open(ctx context.Context, c Caller, opts ...CallOption) (*ClientStream[In, Out], error) {
 	s := new(ClientStream[In, Out])
 	if err := s.side.open(ctx, c, m.spec, opts); err != nil {

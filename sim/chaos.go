@@ -46,7 +46,7 @@ const (
 	FaultLatency Fault = scenario.Latency
 )
 
-// ChaosConfig configures Cluster.Chaos. The zero value is one minute with all kinds of faults.
+// ChaosConfig configures [Cluster.Chaos]. The zero value is one minute with all kinds of faults.
 type ChaosConfig struct {
 	// Duration is the virtual time in which the faults begin, from 5 s to 24 h. The operations go on for that long, and
 	// until the last fault has ended. 0: one minute.

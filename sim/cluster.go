@@ -136,8 +136,8 @@ func (c *Cluster) Start(ctx context.Context) error {
 	return nil
 }
 
-// Add adds a node, starts it and returns its index. It does not wait until the node is ready; see AwaitReady.
-// If no other node is running, there is no cluster to join: the error wraps ErrDown, and the new node stays down.
+// Add adds a node, starts it and returns its index. It does not wait until the node is ready; see [Cluster.AwaitReady].
+// If no other node is running, there is no cluster to join: the error wraps [ErrDown], and the new node stays down.
 func (c *Cluster) Add() (int, error) {
 	m := c.add()
 	c.mu.Lock()
@@ -308,7 +308,7 @@ func (c *Cluster) seedsLocked(m *Member) []string {
 }
 
 // AwaitReady waits until a booted node is ready. It returns the error of the node's start, the
-// error of ctx, or ErrDown if the node was stopped in the meantime.
+// error of ctx, or [ErrDown] if the node was stopped in the meantime.
 func (c *Cluster) AwaitReady(ctx context.Context, i int) error {
 	m := c.Member(i)
 	c.mu.Lock()
@@ -363,7 +363,7 @@ type hostedClient struct {
 }
 
 // Client connects to node i from a separate host, as an app that is not a member would.
-// Cluster.Close closes the connection.
+// [Cluster.Close] closes the connection.
 func (c *Cluster) Client(ctx context.Context, i int) (*client.Client, error) {
 	k := int(c.clientCount.Add(1)) - 1
 	host := c.net.Host(fmt.Sprintf("client%d", k), clientAddr(k))

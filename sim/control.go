@@ -49,7 +49,7 @@ func (ctl Control) Ready(i int) (bool, time.Time) {
 }
 
 // StartDuplicate starts a second process with the name of node i at another address, and closes it
-// again. It returns the start error, which should be membership.ErrNameTaken.
+// again. It returns the start error, which should be [membership.ErrNameTaken].
 func (ctl Control) StartDuplicate(ctx context.Context, i int) error {
 	c := ctl.cluster
 	m := c.Member(i)

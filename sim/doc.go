@@ -26,19 +26,18 @@
 // Each host also has a disk in memory, which only the built-in store and node.Config.RolloutFile use. The
 // disk survives restarts, except for the writes that were not synced when the power failed.
 //
-// The nodes also share their ownership tables. In clusters of 25 nodes or more, they keep no
-// history of them.
+// The nodes also share their ownership tables. In clusters of 25 nodes or more, the nodes keep no history of earlier tables.
 //
-// The subpackages are unstable. simnet and simtime are the network and the clock. The command
-// meshnode sim reads a file with scenario, injects its faults and checks invariants with runner, and
-// prints the result with report.
+// The subpackages are unstable. simnet and simtime are the network and the clock. The command meshnode sim uses
+// package scenario to read a file, package runner to inject faults and check invariants, and package report to
+// print the result.
 //
 // # Reproducibility
 //
-// Every decision of the network is a hash of the seed, the link and a packet's number. Every node's
-// random source is seeded from the seed, too. In a native run, the seed does not determine the
-// order in which goroutines run that are ready at the same instant. So two runs with the same seed
-// differ in details. An exact run (meshnode sim test --replay, or meshnode sim --exact) fixes that order too.
+// Every decision of the network is a hash of the seed, the link and a packet's number. Every node's random source
+// is seeded from the seed, too. In a native run, the seed does not determine the order of goroutines that become
+// runnable at the same instant. So two runs with the same seed differ in details. An exact run (meshnode sim test
+// --replay, or meshnode sim --exact) fixes that order too.
 //
 // # Concurrency
 //

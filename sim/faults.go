@@ -53,7 +53,7 @@ func (c *Cluster) reapLocked(m *Member, n *node.Node) {
 }
 
 // Stop shuts a node down gracefully and waits for its process to exit, for at most the node's drain
-// timeout. It returns the error of node.Node.Stop, or ErrDown if the node is not running.
+// timeout. It returns the error of [node.Node.Stop], or [ErrDown] if the node is not running.
 func (c *Cluster) Stop(i int) error {
 	c.recorder.scriptedFault("stop", i)
 	m := c.Member(i)
@@ -145,7 +145,7 @@ func (m *Member) isObserver() bool {
 	return m.observer
 }
 
-// Paused reports whether the node's process is suspended by Cluster.Pause.
+// Paused reports whether the node's process is suspended by [Cluster.Pause].
 func (m *Member) Paused() bool { return m.host.Paused() }
 
 // Traffic returns the node's cumulative send counters, across restarts.

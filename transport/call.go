@@ -32,7 +32,7 @@ const CodeOK = 0
 
 // Reply is the response to a call. Its fields are valid until Release:
 //
-//	Code uint64 // CodeOK, or that of an error
+//	Code uint64 // CodeOK, or an error code
 //	Meta *wire.Meta
 //	Body []byte
 type Reply mux.Reply
@@ -102,8 +102,8 @@ type Stream mux.Stream
 func (s *Stream) Accept() { (*mux.Stream)(s).Accept() }
 
 // Send sends a message, and blocks while the peer's window is full. It does not retain msg. Errors
-// include ErrStreamEnded (Recv returns the reason), ErrSendClosed, ErrBodyTooLarge, ErrStalled,
-// ErrClosed and context errors. After a partly sent message, every Send fails.
+// include [ErrStreamEnded] (Recv returns the reason), [ErrSendClosed], [ErrBodyTooLarge], [ErrStalled],
+// [ErrClosed] and context errors. After a partly sent message, every Send fails.
 func (s *Stream) Send(msg []byte) error { return (*mux.Stream)(s).Send(msg) }
 
 // Recv returns the next message, which is valid until the following call.

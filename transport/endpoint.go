@@ -30,7 +30,7 @@ type Config struct {
 }
 
 // Limits bound the memory and time that peers can consume. Zero fields use the defaults, which
-// docs/reference/protocol.md lists.
+// https://github.com/meshnode/meshnode/blob/main/docs/reference/protocol.md lists.
 type Limits struct {
 	MaxBody       int // bytes of one request, reply or message; 1 KiB to 1 GiB
 	MaxCalls      int // in-flight calls per connection and direction
@@ -75,14 +75,14 @@ type Endpoint mux.Endpoint
 
 // Listen accepts connections at addr until the endpoint is closed, and returns the bound address.
 // addr is "ip:port" or "host:port", and port 0 selects a free port. Listen binds that port in UDP
-// too, as a node does. With Config.TLS, it accepts only TLS. It returns ErrClosed after Drain or
+// too, as a node does. With Config.TLS, it accepts only TLS. It returns [ErrClosed] after Drain or
 // Close.
 func (ep *Endpoint) Listen(ctx context.Context, addr string) (netip.AddrPort, error) {
 	return (*mux.Endpoint)(ep).Listen(ctx, addr)
 }
 
 // Dial opens a connection to addr ("ip:port"). If want is not empty, the peer must have that name.
-// It returns a network, context or handshake error, such as ErrWrongPeer, or ErrClosed.
+// It returns a network, context or handshake error, such as [ErrWrongPeer], or [ErrClosed].
 func (ep *Endpoint) Dial(ctx context.Context, addr, want string) (*Conn, error) {
 	conn, err := (*mux.Endpoint)(ep).Dial(ctx, addr, want)
 	return (*Conn)(conn), err
@@ -126,8 +126,8 @@ func (p *Peer) Addr() string { return (*mux.Peer)(p).Addr() }
 // Conn returns a connection that accepts new calls, and dials if there is none. A connection that
 // closed right after the dial is still returned; calls on it fail as unsent.
 //
-// All errors are unsent (see IsUnsent): ErrBackoff wrapping the last dial error during the backoff,
-// ErrClosed after Close, ctx.Err(), or the dial error.
+// All errors are unsent (see [IsUnsent]): [ErrBackoff] wrapping the last dial error during the backoff,
+// [ErrClosed] after Close, ctx.Err(), or the dial error.
 func (p *Peer) Conn(ctx context.Context) (*Conn, error) {
 	conn, err := (*mux.Peer)(p).Conn(ctx)
 	return (*Conn)(conn), err

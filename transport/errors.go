@@ -71,7 +71,10 @@ var (
 	ErrKeepalive = mux.ErrKeepalive
 )
 
-// CallError says why a call got no reply. It wraps the cause; see also IsUnsent.
+// CallError says why a call got no reply. [IsUnsent] tells you whether a retry is safe. Fields:
+//
+//	Unsent bool  // the peer cannot have executed the call
+//	Err    error // the cause, which Unwrap returns
 type CallError = mux.CallError
 
 // IsUnsent reports whether err means that the peer cannot have executed the call. Sending the call

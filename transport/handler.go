@@ -38,11 +38,11 @@ func (in *Incoming) Peer() Identity { return Identity((*mux.Incoming)(in).Peer()
 // PeerExpiry returns when the certificate of the call's peer expires. It is zero without TLS.
 func (in *Incoming) PeerExpiry() time.Time { return (*mux.Incoming)(in).PeerExpiry() }
 
-// OneWay reports whether the caller used Conn.Notify, and so gets no reply.
+// OneWay reports whether the caller used [Conn.Notify], and so gets no reply.
 func (in *Incoming) OneWay() bool { return (*mux.Incoming)(in).OneWay() }
 
 // Stream returns the stream that this call opened, or nil for a unary call. Reply closes the
-// stream. See Stream.Accept.
+// stream. See [Stream.Accept].
 func (in *Incoming) Stream() *Stream { return (*Stream)((*mux.Incoming)(in).Stream()) }
 
 // Context returns the call's context. It is done when the deadline passes, the caller cancels, the connection closes or

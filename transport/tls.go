@@ -2,14 +2,37 @@ package transport
 
 import "github.com/meshnode/meshnode/transport/mtls"
 
-// TLS holds the credentials with which one process authenticates all its connections, using mutual
-// TLS 1.3. Create it with NewTLS. It reloads them while the process runs.
+// TLS holds the credentials with which one process authenticates all its connections, using mutual TLS 1.3. Create
+// it with [NewTLS]. The credentials are reloaded while the process runs, and apply from the next handshake. A TLS
+// needs no closing, and these methods are safe for concurrent use:
+//
+//	// Own returns the current credentials.
+//	func (t *TLS) Own() *Credentials
+//
+//	// Valid checks this process's certificate against the current time and CAs.
+//	func (t *TLS) Valid() error
+//
+//	// Verify checks a chain, leaf first, in the same way. It checks neither
+//	// the name nor the role, and it accepts an empty chain.
+//	func (t *TLS) Verify(chain []*x509.Certificate) error
+//
+//	// Stats returns the counters of handshakes and reloads, by name.
+//	func (t *TLS) Stats() map[string]uint64
 type TLS = mtls.TLS
 
-// TLSConfig configures NewTLS. Its field Load is required; see CredentialFiles.
+// TLSConfig configures [NewTLS]. To read PEM files, set Load to the result of [CredentialFiles]. Fields:
+//
+//	// Load is required. It returns the current credentials, and the same pointer
+//	// as before if they have not changed. It is never called concurrently.
+//	Load    func() (*Credentials, error)
+//	Recheck time.Duration // minimum interval between calls of Load; 0: one second
+//	Logger  zerolog.Logger
 type TLSConfig = mtls.Config
 
-// Credentials are a process's certificate and the CAs that it trusts.
+// Credentials are a process's certificate and the CAs that it trusts. They are immutable. Fields:
+//
+//	Certificate tls.Certificate // with its chain and private key
+//	CAs         *x509.CertPool  // trusted to sign the certificates of peers
 type Credentials = mtls.Credentials
 
 // NewTLS loads the credentials and checks that the certificate is currently valid and signed by one

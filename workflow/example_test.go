@@ -40,7 +40,9 @@ func Example() {
 	})
 
 	ctx := context.Background()
-	if err := n.Start(ctx); err != nil {
+	startCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	if err := n.Start(startCtx); err != nil {
 		log.Fatal(err)
 	}
 	if err := checkout.Start(ctx, n, "order-7", "tea"); err != nil {

@@ -18,8 +18,9 @@
 // Concurrency is structured: every operation belongs to a Branch, and no branch ends before its operations. Race and All
 // cancel the branches that they no longer need, and wait for them.
 //
-// Values pass through rpc.Encode, also in the first execution, and have at most 1 MB. A run pauses, and says why, if one
-// cannot be encoded, or if the code no longer matches its journal. docs/how-to/run-workflows.md has the details.
+// Values pass through rpc.Encode, also in the first execution, and have at most 1 MB. A run pauses, and says why,
+// if one cannot be encoded, or if the code no longer matches its journal.
+// https://github.com/meshnode/meshnode/blob/main/docs/how-to/run-workflows.md has the details.
 package workflow
 
 import (

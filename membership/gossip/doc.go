@@ -3,8 +3,8 @@
 //
 // # Where things are
 //
-// memberlist probes the members and suspects those that do not answer; internal/swim is its
-// adapter, and internal/timing has its intervals. suspect.go starts a suspicion early, when a call
-// has failed. internal/discovery joins and heals the cluster, internal/roster lists its members,
-// and internal/damping holds down those that flap. Package member has the types that they share.
+// memberlist probes the members and suspects those that do not answer; internal/swim adapts memberlist, and
+// internal/timing defines the intervals. suspect.go starts a suspicion early, when a call has failed.
+// internal/discovery joins and heals the cluster, internal/roster lists the members, and internal/damping holds
+// down flapping members. Package member defines the types that these packages share.
 package gossip

@@ -10,7 +10,7 @@ import (
 // concurrent use.
 //
 // A client stays connected to one node, its contact node, which sends it membership updates and
-// serves its calls to rpc.Any. If the contact node fails or leaves, the client switches to another.
+// serves its calls to [rpc.Any]. If the contact node fails or leaves, the client switches to another.
 //
 // Calls to a key or a peer go directly to the destination node, with the same retries, hedging and
 // failover as a node's calls. The contact node forwards them, except streams, while the client does

@@ -8,7 +8,7 @@
 //	defer c.Close()
 //	reply, err := Hello.Call(ctx, c, &HelloRequest{Name: "alice"}, rpc.Key("alice"))
 //
-// Calls to a key or a peer behave as a node's do; see package node. Calls to rpc.Any go to one node,
-// without load balancing or retry policy. If that node lacks the method, it forwards a unary call to a member that has it.
-// [Client] describes how calls are routed.
+// A client routes and retries calls to a key or a peer in the same way as a node; see package node. Calls to
+// [rpc.Any] go to one node, without load balancing or retry policy. If that node lacks the method, the node forwards
+// unary calls to a member that serves the method. [Client] describes how calls are routed.
 package client

@@ -4,20 +4,18 @@
 //	targets, err := shard.New(n, "scrape", scrape, shard.Quorum(2))
 //	targets.Set(urls) // on every node
 //
-// When a key moves, its context is canceled, and the new owner starts once the function has returned. After a crash, it
-// starts once the members have declared the old owner dead.
+// When a key moves, the previous owner cancels the function's context. The new owner starts the function after it
+// has returned on the previous owner. If an owner crashes, the new owner waits until the members have declared
+// that node dead.
 //
-// If the group's service has a handoff (node.Node.OnHandoff), a function counts as a call in flight: it returns, the state
-// of its partition moves, and then it starts on the new owner. Until it has returned, its node still serves local unary calls to
-// that partition, so the function can make a last call to its own key. Calls from other nodes wait for the new owner.
+// If the group's service has a handoff ([node.Node.OnHandoff]), a function counts as an in-flight call. First the
+// function returns, then the partition's state moves, and then the function starts on the new owner. Until the
+// function returns, the previous owner still serves local unary calls to that partition, so the function can make
+// a last call to its own key. Calls from other nodes wait for the new owner.
 //
-// This is no lock. A frozen node finds out late that it has lost its keys, and without Quorum, each side of a network
-// partition runs all keys.
-//
-// # Where things are
-//
-// claims.go decides when a key may start, peers.go asks the other members, workers.go runs the functions, heartbeats.go and
-// quorum.go keep the quorum, and idle.go finds the keys that run nowhere.
+// A [Group] is not a distributed lock. A frozen node finds out late that it has lost its keys. Without [Quorum],
+// each side of a network partition runs all keys. See
+// https://github.com/meshnode/meshnode/blob/main/docs/how-to/shard-work.md.
 package shard
 
 import (
@@ -40,16 +38,19 @@ import (
 // Option configures a Group.
 type Option func(*Group)
 
-// Quorum makes a node stop its work while it reaches fewer than n members that have the group, including itself. It does
-// so within 4 s (LAN), 30 s (WAN) or 1 s (Local), which is the least that others need to declare it dead. Only an n above half
-// of the members keeps two sides of a partition from both working.
+// Quorum makes a node stop its work while it reaches fewer than n members that have the group, including itself.
+// The node stops its work within 4 s (LAN), 30 s (WAN) or 1 s (Local), which is the earliest that other members
+// can declare the node dead. Only an n above half of the members keeps two sides of a partition from both working.
 func Quorum(n int) Option { return func(g *Group) { g.quorum = n } }
 
 // Group is one node's part in running a set of keys. It works until the node stops, and is safe for concurrent use.
-//
-// Invariant: a key has at most one worker. A worker starts only if claims allows it, and stays in workers at least until its
-// function has returned.
 type Group struct {
+	// Invariant: a key has at most one worker. A worker starts only if claims allows it, and stays in workers at least until its
+	// function has returned.
+	//
+	// claims.go decides when a key may start, peers.go asks the other members, workers.go runs the functions,
+	// heartbeats.go and quorum.go keep the quorum, and idle.go finds the keys that run nowhere.
+
 	name   string
 	run    func(ctx context.Context, key string) error
 	quorum int
@@ -120,8 +121,8 @@ func New(n *node.Node, name string, run func(ctx context.Context, key string) er
 	return g, nil
 }
 
-// Set replaces the keys, and does not wait for functions to start or return. Give all nodes the same keys. They may differ
-// for a while: a key runs only if its owner has it.
+// Set replaces the keys, and does not wait for functions to start or return. Give all nodes the same keys. The
+// lists may differ for a while: a key runs only if it is in its owner's list.
 func (g *Group) Set(keys []string) {
 	set := make(map[string]struct{}, len(keys))
 	for _, key := range keys {

@@ -8,12 +8,14 @@
 // A message may also be a field of another type. It is sent in protobuf's own format, so it keeps its oneofs and unknown
 // fields. JSON shows it as base64. Callers without protobuf may send the object that protojson reads, up to 160 KiB.
 //
-// A message from gogo/protobuf, or from golang/protobuf before 1.4, is sent in that format only if it could not be sent like
-// any other struct, such as for a oneof. Callers without protobuf may send its other fields, by their json tags. If such a message has a
-// map, generate it with stable_marshaler, or a repeated rpc.IdempotencyKey may count as a different request.
+// A message from gogo/protobuf, or from golang/protobuf before 1.4, is normally sent as msgpack, like any other
+// struct. It uses protobuf's format only where msgpack cannot represent it, for example because it has a oneof.
+// Callers without protobuf may send its other fields, by their json tags. If such a message has a map, generate it
+// with stable_marshaler, or a repeated [rpc.IdempotencyKey] may count as a different request.
 //
-// If a handler returns or wraps a status of gRPC, the caller gets an rpc.Error with its code and message. [Status] converts
-// that back, with its details. Unknown, OutOfRange and DataLoss keep their numbers, but have no names in package rpc.
+// If a handler returns or wraps a gRPC status, the caller gets an [rpc.Error] with its code and message. [Status]
+// converts the error back to a status, including the details. Unknown, OutOfRange and DataLoss keep their numbers,
+// but have no names in package rpc.
 package protobuf
 
 import (
@@ -41,7 +43,7 @@ import (
 func init() { protobridge.Linked = adapter{new(sync.Map)} }
 
 // Status returns the status of gRPC for the error of a call, which may be nil. Return its Err from a gRPC server that is in
-// front of the mesh. rpc.NotOwner becomes Unavailable.
+// front of the mesh. [rpc.NotOwner] becomes Unavailable.
 func Status(err error) *status.Status {
 	e := rpc.AsError(err)
 	switch {

@@ -1,5 +1,7 @@
-// Package mux implements package transport, which documents the methods that both have. It adds what only a node needs:
-// inline and ordered calls, failure detection, leases and relays. This package is unstable: any minor version may change it.
+// Package mux implements package transport, which documents the methods that the two packages share. Package mux
+// adds what only a node needs: inline and ordered calls, failure detection, leases and relays.
+//
+// This package is unstable: any minor version may change it.
 //
 // # Where things are
 //

@@ -1,4 +1,4 @@
-// Package sockets is the seam through which all network I/O passes, so that the simulator can
+// Package sockets defines the interface through which all network I/O passes, so that the simulator can
 // replace the operating system's network. Package transport has aliases of its names.
 package sockets
 

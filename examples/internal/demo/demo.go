@@ -75,7 +75,9 @@ func runNode(ctx context.Context, storage builtin.Config, seeds []string, serve 
 	if err := serve(n, store); err != nil {
 		return err
 	}
-	if err := n.Start(ctx); err != nil {
+	startCtx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	if err := n.Start(startCtx); err != nil {
 		return err
 	}
 	fmt.Println(n.Addr())

@@ -5,10 +5,11 @@
 //
 //  1. It sends 32 probes to each of a few peers, and waits for late answers.
 //  2. A link is lossy if the answers have several gaps. A cut, a crash or a pause leaves only one gap, however long it is.
-//  3. If most links were lossy, it goes on, and its probes ask for reports. A peer that is asked measures too, and says in its
-//     answers whether its other links are clean. Reports thus cross a network on which TCP would stall.
-//  4. After lossyPeriods in a row, it blames itself if the peers at the other end of the lossy links report clean ones.
-//  5. It withdraws that verdict after cleanPeriods in a row.
+//  3. If most links were lossy, the member keeps measuring, and asks the peers for reports. Each peer then measures too,
+//     and reports whether its other links are clean. Reports travel in the UDP answers, because TCP could stall.
+//  4. After lossyPeriods in a row, the member concludes that its own network is at fault, if the peers on the lossy
+//     links report that their other links are clean.
+//  5. The member withdraws that verdict after cleanPeriods in a row.
 package loss
 
 import (

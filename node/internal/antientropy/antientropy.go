@@ -1,5 +1,6 @@
-// Package antientropy repairs the records that all members share: plans, rollouts and registers. Their writers send each
-// change to all members at once. A few members also gossip a digest, and a node whose own differs exchanges records with them.
+// Package antientropy repairs the records that all members share: plans, rollouts and registers. A writer sends
+// each change to all members at once. A few members also gossip a digest of their records. A node with a different
+// digest exchanges records with those members.
 package antientropy
 
 import (

@@ -18,10 +18,11 @@
 // After a failed attempt, route.next in route.go decides what follows. It is a pure function, tested by the transcripts in
 // testdata.
 //
-// A fallback owner probes the owner before it takes over (routing/probe.go). If the owner answers, it sends the call back
-// (server/takeover.go), and the caller connects to the owner through a relay (transport/mux/relay.go). No retry is sent while
-// the abandoned attempt could still start (transport/mux/lease.go).
+// A fallback owner probes the owner before it takes over (routing/probe.go). If the owner answers, the fallback
+// owner sends the call back (server/takeover.go), and the caller connects to the owner through a relay
+// (transport/mux/relay.go). No retry is sent while the abandoned attempt could still start
+// (transport/mux/lease.go).
 //
 // The timeouts of pings, dials and probes follow each peer's measured round trip
-// (transport/mux/roundtrip.go). Other short timeouts between nodes add it with outbound.PlusLatency.
+// (transport/mux/roundtrip.go). Other short timeouts between nodes add the round trip with outbound.PlusLatency.
 package caller

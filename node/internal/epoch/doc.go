@@ -1,10 +1,10 @@
 // Package epoch issues ownership epochs: values that change whenever another node may have served a
 // partition. Handlers and apps that cache state by key compare them; see rpc.Info.Epoch.
 //
-// A node has a stable epoch only for the partitions that it owns by its own table. It ends:
+// A node has a stable epoch only for the partitions that its own table assigns to it. The node invalidates:
 //
 //   - the epoch of a partition that it loses, or that a peer's notice names;
-//   - if a member is gone without a final notice, the epochs of the partitions of which that member was a fallback owner;
+//   - if a member is gone without a final notice, the epochs of the partitions that had that member as a fallback owner;
 //   - all epochs, if the lost member may have had another table: it was not serving, or the table has also changed
 //     otherwise within the detection time;
 //   - all epochs, if the cluster may have been split: this node has refuted a suspicion, or a lost process has returned.
@@ -16,7 +16,8 @@
 //
 // Notices are retried until they are acknowledged or their recipient is no longer a member.
 //
-// For apps, two precautions shorten the time in which an epoch is outdated. A node ends all epochs after a stall of its
-// process, and it sends a notice to the first fallback owner once per epoch, because that node may not know of this one yet.
-// Go handlers do without them. They share the node's process, so their own load would cause stalls and empty their caches.
+// For apps, two precautions shorten the time in which an epoch is outdated. A node invalidates all epochs after
+// its process stalls. It also notifies the first fallback owner once per epoch, because the fallback owner may not
+// know this node yet. Neither precaution applies to Go handlers: they share the node's process, so their own load
+// would cause stalls and empty their caches.
 package epoch

@@ -10,8 +10,8 @@
 //     every resend the same answer.
 //  4. An owner opens a partition when a copy has arrived, or when all members that are not declared
 //     dead have confirmed in two consecutive rounds that they hold none.
-//  5. A copy that arrives where there is one already is merged into it.
+//  5. A receiver that already holds a copy merges the new copy into it.
 //
-// The type machine has these rules and no locks, clocks or I/O. Driver connects it to the mesh, to
+// The type machine implements these rules without locks, clocks or I/O. Driver connects the machine to the mesh, to
 // the application's state, and to the Gate that admits calls.
 package handoff

@@ -1,5 +1,5 @@
 // Package journal records what a node has observed, for operators: membership events, takeovers, merges and
-// changes of its tables. Routing decides nothing by it.
+// changes of its tables. No routing decision depends on the journal.
 package journal
 
 import (

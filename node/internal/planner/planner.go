@@ -1,5 +1,5 @@
-// Package planner keeps a node's placement records in step with the cluster's, serves the operators' changes
-// to them, and runs the rounds of balancing while this node is the planner.
+// Package planner keeps a node's placement records synchronized with the cluster, applies operators' changes to
+// the records, and runs the balancing rounds while this node is the planner.
 package planner
 
 import (

@@ -1,6 +1,7 @@
-// Package registers keeps last-writer-wins registers for the layer above the mesh, and gives them no meaning. A write goes
-// to all members, and package antientropy repairs a loss. There may be many registers, so the routing view does not include
-// them, clients never get them, and the cost of a write does not depend on their number.
+// Package registers keeps last-writer-wins registers for the layer above the mesh, and does not interpret their
+// values. A write goes to all members, and package antientropy repairs lost writes. There may be many registers, so the
+// routing view does not include them, clients never get them, and the cost of a write does not depend on their
+// number.
 package registers
 
 import (

@@ -1,7 +1,7 @@
-// Package routing maintains a node's view of the cluster: the members, the ownership table of each
-// service, and the connection to each peer. Router publishes the views, Links probes the peers that stop
-// answering, Verifier checks the members' identities, and Isolation notices that the node is cut off. Package
-// join supplies a node's members, and Router.Apply a client's.
+// Package routing maintains a node's view of the cluster: the members, the ownership table of each service, and
+// the connection to each peer. Router publishes the views, Links probes the peers that stop answering, Verifier
+// checks the members' identities, and Isolation notices that the node is cut off. A node gets the member list from
+// package join, and a client gets it through Router.Apply.
 package routing
 
 import (
