@@ -83,11 +83,11 @@ type Arrival struct {
 func (n *core) OnHandoff(service string, h Handoff) error {
 	switch {
 	case !routing.ValidService(service) || service == routing.MeshName:
-		return fmt.Errorf("node: bad service name %.128q; want what precedes the last dot of a method's name", service)
+		return fmt.Errorf("node: bad service name %.128q; want the part of a method name before its last dot", service)
 	case h.Export == nil || h.Import == nil:
 		return errors.New("node: a Handoff needs Export and Import")
 	case h.InterruptAfter < 0 || h.Rate < 0:
-		return errors.New("node: a Handoff with a negative InterruptAfter or Rate")
+		return errors.New("node: Handoff.InterruptAfter and Handoff.Rate must not be negative")
 	case extension.Of(n).MaxBody < handoff.MinBody(n.cfg.Table.Partitions):
 		return fmt.Errorf("node: a Handoff needs a Limits.Transport.MaxBody of at least %d bytes", handoff.MinBody(n.cfg.Table.Partitions))
 	}

@@ -29,7 +29,7 @@ func (n *core) SetNodeServing(can bool) error {
 
 func (n *core) SetServiceServing(service string, can bool) error {
 	if !routing.ValidService(service) {
-		return fmt.Errorf("node: bad service name %.128q; want what precedes the last dot of a method's name", service)
+		return fmt.Errorf("node: bad service name %.128q; want the part of a method name before its last dot", service)
 	}
 	return n.announcer.SetServiceServing(service, can)
 }

@@ -57,7 +57,7 @@ func (n *core) leaveError(ctx context.Context, aborted, stateErr error) (err err
 	case stateErr != nil: // the handoff has used up the time
 		err = aborted
 	case ctx.Err() == nil && errors.Is(aborted, context.DeadlineExceeded):
-		err = fmt.Errorf("node %s stopped before all calls had finished, by its drain timeout of %v: %w",
+		err = fmt.Errorf("node %s stopped before all calls had finished, because its drain timeout of %v expired: %w",
 			n.cfg.Name, n.cfg.Limits.DrainTimeout, aborted)
 	default:
 		err = fmt.Errorf("node %s stopped before all calls had finished: %w", n.cfg.Name, n.life.reason(aborted))

@@ -158,7 +158,7 @@ func streamCancels() []streamCase {
 
 // streamLimits tests the size limits of streams.
 func streamLimits() []streamCase {
-	const tooLong = "ResourceExhausted: a message exceeds what one of the nodes accepts"
+	const tooLong = "ResourceExhausted: a message exceeds the size limit of the sender or the receiver"
 	lengths := func(recv func() (*[]byte, error)) (all string) {
 		for {
 			msg, err := recv()

@@ -295,7 +295,7 @@ func TestTLSConfig(t *testing.T) {
 	}{
 		"no gossip key":           {Config{Name: "a", TLS: p.of("a")}, ErrConfig, "--gossip-key"},
 		"another name":            {Config{Name: "a", TLS: p.of("b"), Gossip: Gossip{Key: key}}, transport.ErrCertificateName, `"a"`},
-		"a client's certificate":  {Config{Name: "a", TLS: p.client(), Gossip: Gossip{Key: key}}, transport.ErrCertificateName, `it is that of the client "cli", which no node can use; want one of the node "a"`},
+		"a client's certificate":  {Config{Name: "a", TLS: p.client(), Gossip: Gossip{Key: key}}, transport.ErrCertificateName, `the certificate belongs to the client "cli", so no node can use it; want a certificate for the node "a"`},
 		"none, and that is meant": {Config{Name: "a", TLS: p.of("a"), Gossip: Gossip{Insecure: true}}, nil, ""},
 	} {
 		n, err := New(c.cfg)

@@ -57,7 +57,7 @@ func (e *encoder) WriteByte(b byte) error {
 	return err
 }
 
-var errNotOne = errors.New("its own marshaller did not write one value of msgpack")
+var errNotOne = errors.New("the type's custom marshaller did not write exactly one msgpack value")
 
 // Append implements pack.Library.
 func (library) Append(dst []byte, v reflect.Value, b pack.Bounds) ([]byte, error) {

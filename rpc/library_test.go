@@ -71,8 +71,8 @@ func TestBoundsOfTheLibrary(t *testing.T) {
 		{ring, InvalidArgument, "rpc.ringed nests deeper than 64 levels, or contains itself"},
 		{inside, InvalidArgument, "nests deeper than 64 levels, or contains itself"},
 		{ringed{wide}, ResourceExhausted, "rpc.ringed takes more than 65536 bytes"},
-		{&chatty{2}, InvalidArgument, "rpc.chatty cannot be encoded: rpc.chatty: its own marshaller did not write one value of msgpack"},
-		{[]*chatty{{1}, {0}}, InvalidArgument, "[1]: rpc.chatty: its own marshaller did not write one value of msgpack"},
+		{&chatty{2}, InvalidArgument, "rpc.chatty cannot be encoded: rpc.chatty: the type's custom marshaller did not write exactly one msgpack value"},
+		{[]*chatty{{1}, {0}}, InvalidArgument, "[1]: rpc.chatty: the type's custom marshaller did not write exactly one msgpack value"},
 		{&stubborn{1 << 20}, InvalidArgument, "nests deeper than 64 levels"},
 		{map[string]any{"a": ringed{make(chan int)}}, InvalidArgument, `["a"]: msgpack: Encode(unsupported chan int)`},
 	} {

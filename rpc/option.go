@@ -158,7 +158,7 @@ func (c *Call) apply(op operation, opts []CallOption) error {
 				return reject(InvalidArgument, "%s: %v has two destinations, rpc.%s and rpc.%s", c.Spec.name, op, options[dest.kind].name, rule.name)
 			}
 			if o.kind == optOwners && o.dest.N < 1 {
-				return reject(InvalidArgument, "%s: %d owners asked for; want 1 or more", c.Spec.name, o.dest.N)
+				return reject(InvalidArgument, "%s: rpc.Owners needs a count of 1 or more, not %d", c.Spec.name, o.dest.N)
 			}
 			c.Dest, dest = o.dest, o
 		case optMetadata:

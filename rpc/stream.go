@@ -112,7 +112,7 @@ func (m *streamSide) send(msg any) error {
 		if b, err = m.out.append(m.buf[:0], msg, boundsOf(messageLimit(m.raw))); err != nil {
 			e := AsError(err)
 			if e.Code == ResourceExhausted {
-				return Errorf(e.Code, "a message exceeds what one of the nodes accepts")
+				return Errorf(e.Code, "a message exceeds the size limit of the sender or the receiver")
 			}
 			return Errorf(e.Code, "message of %s: %s", m.name, e.Message).After(e.RetryAfter)
 		}

@@ -36,7 +36,7 @@ func TestCommandsWithTLS(t *testing.T) {
 		"run --tls-cert x --tls-ca y":           "--tls-key is missing",
 		"run --name a " + tlsArgs(dir, "a"):     "TLS without a gossip key",
 		"run --name b " + tlsArgs(dir, "a"):     `not "b"`,
-		"run --name cli " + tlsArgs(dir, "cli"): `the client "cli", which no node can use`,
+		"run --name cli " + tlsArgs(dir, "cli"): `the client "cli", so no node can use it`,
 	} {
 		if strings.Contains(want, "not ") || strings.Contains(want, "client ") {
 			args += " --gossip-key @" + key

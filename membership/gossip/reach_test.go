@@ -166,7 +166,7 @@ func TestSeedOnLoopback(t *testing.T) {
 		a.mustJoin()
 		b := h.open(h.config("b", a.seed()), netip.AddrPort{})
 		err := b.Join(t.Context())
-		if !errors.Is(err, member.ErrLoopback) || !strings.Contains(err.Error(), `member "a", 127.0.0.1:7101`) || !strings.Contains(err.Error(), "--bind") {
+		if !errors.Is(err, member.ErrLoopback) || !strings.Contains(err.Error(), `member "a" advertises 127.0.0.1:7101`) || !strings.Contains(err.Error(), "--bind") {
 			t.Errorf("got %v", err)
 		}
 		c := h.open(h.config("c", a.seed()), at(7102))

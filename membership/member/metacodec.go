@@ -72,7 +72,7 @@ func (m Meta) Encode() ([]byte, error) {
 	}
 	if buf.Len() > metaLimit {
 		return nil, fmt.Errorf("%w: %d bytes, of which the zone is %d and the services are %d; the limit is %d, "+
-			"so shorten these by %d", ErrMetaTooLarge, buf.Len(), len(m.Zone), len(m.Services), metaLimit, buf.Len()-metaLimit)
+			"so shorten the zone or the services by %d", ErrMetaTooLarge, buf.Len(), len(m.Zone), len(m.Services), metaLimit, buf.Len()-metaLimit)
 	}
 	return buf.Bytes(), nil
 }

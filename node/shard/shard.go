@@ -89,7 +89,7 @@ func New(n *node.Node, name string, run func(ctx context.Context, key string) er
 	}
 	switch {
 	case !routing.ValidService(name) || name == routing.MeshName:
-		return nil, fmt.Errorf("shard: bad name %.128q; want that of a service, such as scrape", name)
+		return nil, fmt.Errorf("shard: bad name %.128q; want a service name, such as scrape", name)
 	case run == nil:
 		return nil, fmt.Errorf("shard: the function of %s is nil", name)
 	case g.quorum < 1:

@@ -70,7 +70,7 @@ func killDuringLeave(t Target) func() {
 
 // excusedLeave matches the reasons for which a leave may fail beside other faults: it times out, finds no spare for
 // its copy, or interrupts the start.
-var excusedLeave = regexp.MustCompile(`by its drain timeout|no spare has taken over|interrupted during its start`)
+var excusedLeave = regexp.MustCompile(`its drain timeout|no spare has taken over|interrupted during its start`)
 
 func leave(t Target) func() {
 	p, release := t.Victim.Hold()

@@ -66,7 +66,7 @@ type TLS struct {
 // the CAs.
 func New(cfg Config) (*TLS, error) {
 	if cfg.Load == nil {
-		return nil, errors.New("transport: TLSConfig without Load")
+		return nil, errors.New("transport: TLSConfig.Load is required")
 	}
 	if cfg.Recheck <= 0 {
 		cfg.Recheck = defaultRecheck

@@ -17,7 +17,7 @@ func checkNodeName(leaf *x509.Certificate, name string) error {
 	case slices.Contains(names, name):
 		return checkNodeUsage(leaf)
 	case len(names) == 0:
-		return fmt.Errorf("%w: it is that of the client %.128q, which no node can use; want one of the node %q",
+		return fmt.Errorf("%w: the certificate belongs to the client %.128q, so no node can use it; want a certificate for the node %q",
 			connerr.ErrCertificateName, leaf.Subject.CommonName, name)
 	}
 	return fmt.Errorf("%w: it names %.256q, not %q", connerr.ErrCertificateName, names, name)

@@ -10,7 +10,7 @@ import (
 // Errors of calls and streams. Package transport documents them.
 var (
 	ErrClosed         = errors.New("transport: closed")
-	ErrStopped        = errors.New("transport: this side stopped first")
+	ErrStopped        = errors.New("transport: this endpoint stopped before the call completed")
 	ErrBackoff        = errors.New("transport: waiting before the next dial")
 	ErrWriteQueueFull = errors.New("transport: write queue full")
 	ErrTooManyCalls   = errors.New("transport: too many calls in flight")
@@ -18,7 +18,7 @@ var (
 	ErrTooManyBytes   = errors.New("transport: too many bytes of requests in flight at the node that was called")
 	ErrBodyTooLarge   = errors.New("transport: body too large")
 	ErrStreamEnded    = errors.New("transport: stream closed")
-	ErrSendClosed     = errors.New("transport: no more can be sent on this stream")
+	ErrSendClosed     = errors.New("transport: the stream is closed for sending")
 	ErrStalled        = errors.New("transport: stream stalled: the peer is not reading")
 	ErrUnresponsive   = errors.New("transport: peer is unresponsive")
 	ErrKeepalive      = errors.New("transport: no answer to a keepalive ping")
@@ -29,7 +29,7 @@ var (
 	errDuplicateID = fmt.Errorf("%w: duplicate call id", connerr.ErrProtocol)
 	// errWrongSide means that a call's ID has the parity that its receiver uses.
 	errWrongSide       = fmt.Errorf("%w: call id of the wrong side", connerr.ErrProtocol)
-	errBodyLength      = fmt.Errorf("%w: body of another length than declared", connerr.ErrProtocol)
+	errBodyLength      = fmt.Errorf("%w: the body's length differs from the declared length", connerr.ErrProtocol)
 	errUnexpectedFrame = fmt.Errorf("%w: unexpected frame", connerr.ErrProtocol)
 )
 

@@ -33,7 +33,7 @@ func (g inboundConn) Close() error {
 func (ep *Endpoint) admitLocked(c *Conn) error {
 	entry, err := ep.inbound.TryAdd(inboundConn{c.nc, c}, func() bool { return !c.isIdle() })
 	if err != nil {
-		return fmt.Errorf("%w: %s has %d, all with calls in flight", connerr.ErrTooManyConns, describe(ep.cfg.Name), ep.cfg.MaxConns)
+		return fmt.Errorf("%w: %s has %d connections, all with calls in flight", connerr.ErrTooManyConns, describe(ep.cfg.Name), ep.cfg.MaxConns)
 	}
 	c.limiterEntry = entry
 	return nil
@@ -44,7 +44,7 @@ func (c *Conn) evict() {
 	ep := c.ep
 	ep.stats.add(connsEvicted, 1)
 	ep.evictLog.Warn().Err(c.limiterEntry.Evicted()).Msg("connection limit reached; evicting the least recently used")
-	why := fmt.Errorf("%w: %s has %d, and this one was idle for longest", connerr.ErrTooManyConns, describe(ep.cfg.Name), ep.cfg.MaxConns)
+	why := fmt.Errorf("%w: %s has %d connections, and evicted this one as the least recently used", connerr.ErrTooManyConns, describe(ep.cfg.Name), ep.cfg.MaxConns)
 	c.sendGoAway(why)
 	c.abort(why)
 }

@@ -42,7 +42,7 @@ func BindToCall(h *rpc.Handler) *rpc.Handler {
 	bound.Serve = func(ctx context.Context, req any) (any, error) {
 		if runs, ok := ctx.Value(rpcstate.RunsKey{}).(*rpcstate.Runs); ok {
 			if !runs.Begin() {
-				return nil, rpc.Errorf(rpc.Internal, "%s: an interceptor has called next after the call has ended, or twice at once", h.Spec.Name())
+				return nil, rpc.Errorf(rpc.Internal, "%s: an interceptor has called next after the call has ended, or twice concurrently", h.Spec.Name())
 			}
 			defer runs.End()
 		}

@@ -119,7 +119,7 @@ func (r *Request) dest() (rpc.Dest, error) {
 		}
 	}
 	if where > 1 {
-		return rpc.Dest{}, rpc.Errorf(rpc.InvalidArgument, "a forwarded call goes to a key, a peer or all: one of them")
+		return rpc.Dest{}, rpc.Errorf(rpc.InvalidArgument, "a forwarded call needs exactly one destination: a key, a peer or all nodes")
 	}
 	switch {
 	case r.Keyed && r.Owners > 0:

@@ -21,7 +21,7 @@ var (
 	errNotAccepted = errors.New("membership: seed did not accept this node")
 	// errLoopsBack means that a seed address led to this node although it is not one of its own. It
 	// is a virtual IP or a NAT address, and other nodes may be behind it.
-	errLoopsBack = errors.New("membership: the address loops back to this node but is not its own; others may be behind it")
+	errLoopsBack = errors.New("membership: the address loops back to this node, but may be a load balancer that also leads to other nodes")
 	// errReachBusy means that a member declined a reachability test because of its rate limits. A
 	// retry may succeed.
 	errReachBusy = errors.New("membership: member is busy with other reachability tests")

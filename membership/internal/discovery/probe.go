@@ -153,7 +153,7 @@ func (c *Controller) realAddr(ctx context.Context, p peer, states []swim.Node) (
 		}
 		return p.addr, nil
 	}
-	return p.addr, fmt.Errorf("%w: it led to %q, and then to another process", errSelf, p.id.Name)
+	return p.addr, fmt.Errorf("%w: %q answered at the address first, and then another process did", errSelf, p.id.Name)
 }
 
 // inspectBehindVIP inspects the members that the process behind a virtual address knows, each at
@@ -256,7 +256,7 @@ func (c *Controller) joinAny(ctx context.Context, targets []target) (peer, seedE
 		answered := out.err == nil
 		switch {
 		case answered && !out.peer.clusterExists && c.join.deferred():
-			out.err = fmt.Errorf("%w: %q is still joining, and this node waits for a cluster that exists", errNotAccepted, out.peer.id.Name)
+			out.err = fmt.Errorf("%w: %q is still joining, and this node joins only an established cluster", errNotAccepted, out.peer.id.Name)
 		case answered:
 			out.err = c.joinPeer(ctx, out.peer)
 		}

@@ -111,8 +111,8 @@ func (c *Controller) checkReach(ctx context.Context, p peer) error {
 		return nil
 	}
 	if p.advertised.Addr().IsLoopback() && !c.cfg.Advertise.Addr().IsLoopback() {
-		return fmt.Errorf("%w: that of member %q, %v, but not this node's, %v; start the member with --bind or --advertise at an address that others reach, "+
-			"or, if all nodes are on this machine, this node with --bind 127.0.0.1:%d", member.ErrLoopback, p.id.Name, p.advertised, c.cfg.Advertise, c.cfg.Advertise.Port())
+		return fmt.Errorf("%w: member %q advertises %v, while this node advertises %v; start the member with --bind or --advertise at an address that others reach, "+
+			"or, if all nodes are on this machine, start this node with --bind 127.0.0.1:%d", member.ErrLoopback, p.id.Name, p.advertised, c.cfg.Advertise, c.cfg.Advertise.Port())
 	}
 	req := member.ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise}
 	if there := c.checkPeerAddr(ctx, p); there != nil {
@@ -167,7 +167,7 @@ func (c *Controller) checkPeerAddr(ctx context.Context, p peer) error {
 		err = fmt.Errorf("%q with boot id %016x answers there", id.Name, id.Boot)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: member %q, found at %v, advertises %v, where this node does not reach it (%w)",
+		return fmt.Errorf("%w: member %q, found at %v, advertises %v, but this node cannot reach that address (%w)",
 			member.ErrUnreachable, p.id.Name, p.addr, p.advertised, err)
 	}
 	return nil

@@ -82,12 +82,12 @@ func (s *service) evict(ctx context.Context, name *string) (*struct{}, error) {
 	}
 	for _, r := range results {
 		if r.Err != nil {
-			return nil, rpc.Errorf(rpc.CodeOf(r.Err), "%s has not forgotten %.128s, so evict it again: %s", r.Peer, *name, rpc.AsError(r.Err).Message)
+			return nil, rpc.Errorf(rpc.CodeOf(r.Err), "node %s did not confirm the eviction of %.128s, so evict it again: %s", r.Peer, *name, rpc.AsError(r.Err).Message)
 		}
 		*known = *known || *r.Reply
 	}
 	if !*known {
-		return nil, rpc.Errorf(rpc.NotFound, "no member knows a dead member called %.128q", *name)
+		return nil, rpc.Errorf(rpc.NotFound, "the cluster has no dead member named %.128q", *name)
 	}
 	return nil, nil
 }

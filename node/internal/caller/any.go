@@ -111,7 +111,7 @@ func (cc *clientCall) withoutTried(set *balance.Set) *balance.Set {
 func (c *Caller) candidates(v *routing.View, policy rpc.Balancer, spec *rpc.Spec) (*balance.Set, balance.Balancer, error) {
 	balancer := balance.ByName(string(policy))
 	if balancer == nil || policy == dispatch.Bounded {
-		return nil, nil, rpc.Errorf(rpc.InvalidArgument, "no policy for calls to any node is called %q; there are %v", policy, dispatch.Policies())
+		return nil, nil, rpc.Errorf(rpc.InvalidArgument, "unknown balancer %q for rpc.Any; want one of %v", policy, dispatch.Policies())
 	}
 	set := v.Of(spec.ServiceID()).Set
 	if len(set.Nodes) == 0 {

@@ -287,7 +287,7 @@ func (cc *clientCall) expired(cause error) error {
 
 // unknown returns the error of a call that may have been executed and is not idempotent.
 func (cc *clientCall) unknown(err error) error {
-	return rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %v (it is not tried again, because it is not declared idempotent)",
+	return rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %v (the call is not retried because the method is not declared idempotent)",
 		cc.call.Spec.Name(), err)
 }
 

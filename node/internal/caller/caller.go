@@ -229,7 +229,7 @@ func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 		return names, nil
 	case rpc.ToOwners:
 		if dest.N < 1 {
-			return nil, rpc.Errorf(rpc.InvalidArgument, "%d owners asked for; want 1 or more", dest.N)
+			return nil, rpc.Errorf(rpc.InvalidArgument, "rpc.Owners needs a count of 1 or more, not %d", dest.N)
 		}
 		table := v.Of(wire.ServiceID(dest.Service)).Table
 		owners := table.Owners(table.Partition(dest.Key), dest.N, nil)

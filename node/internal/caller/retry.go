@@ -87,7 +87,7 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 	case !e.idempotent && !e.identified:
 		return giveUp, cc.unknown(cause)
 	case do == giveUp:
-		failure := rpc.Errorf(rpc.Unavailable, "outcome of %s unknown, and it is not tried again, as %s: %v",
+		failure := rpc.Errorf(rpc.Unavailable, "outcome of %s unknown; the call is not retried because %s: %v",
 			cc.call.Spec.Name(), why, cause)
 		if cc.nested && cc.crashes != nil { // an earlier try may have crashed another process
 			failure = failure.After(rpc.NeverRetry)

@@ -100,7 +100,7 @@ func (cc *clientCall) spillTo(ctx context.Context, v *routing.View, partition ui
 
 func checkPolicy(call *rpc.Call) error {
 	if p := call.Dest.Balancer; p != "" && p != dispatch.Bounded {
-		return rpc.Errorf(rpc.InvalidArgument, "no policy for calls with a key is called %q; there is %q", p, dispatch.Bounded)
+		return rpc.Errorf(rpc.InvalidArgument, "unknown balancer %q for a keyed call; want %q", p, dispatch.Bounded)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ type arrival struct {
 func (set *Set) Register(r rpc.Registrar, self Process) {
 	checkReceiver := func(h *Header) error {
 		if h.To != self {
-			return rpc.Errorf(rpc.FailedPrecondition, "node %s is not the process that the message is for", self.Name)
+			return rpc.Errorf(rpc.FailedPrecondition, "node %s received a handoff message that is addressed to another process", self.Name)
 		}
 		return nil
 	}

@@ -21,13 +21,13 @@ func (c *conn) begin(r *request) (refused *rpc.Error, err error) {
 	case c.err != nil || c.drainErr != nil:
 		return nil, cmp.Or(c.err, c.drainErr)
 	case c.calls >= limits.MaxCalls:
-		return rpc.Errorf(rpc.ResourceExhausted, "%d calls are in flight on this connection, as many as may be", c.calls), nil
+		return rpc.Errorf(rpc.ResourceExhausted, "this connection has reached its limit of %d in-flight calls", c.calls), nil
 	case c.g.inFlight.Add(1) > int64(limits.MaxAllCalls):
 		c.g.inFlight.Add(-1)
 		return rpc.Errorf(rpc.ResourceExhausted, "too many calls of MessagePack-RPC clients are in flight"), nil
 	case !c.holdLocked(r.size):
 		c.g.inFlight.Add(-1)
-		return rpc.Errorf(rpc.ResourceExhausted, "too many bytes of MessagePack-RPC clients are held"), nil
+		return rpc.Errorf(rpc.ResourceExhausted, "too many bytes are buffered for MessagePack-RPC clients; retry later"), nil
 	}
 	c.calls++
 	c.used.Store(true)

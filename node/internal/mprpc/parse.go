@@ -156,7 +156,7 @@ func (o *options) set(name string, value []byte) error {
 	case "meta":
 		return o.setMeta(value)
 	}
-	return rpc.Errorf(rpc.InvalidArgument, "no option is called %.64q; there are key, peer, timeout_ms, raw, errors and meta", name)
+	return rpc.Errorf(rpc.InvalidArgument, "unknown option %.64q; want key, peer, timeout_ms, raw, errors or meta", name)
 }
 
 // reservedMeta is the prefix of metadata keys that clients may not set.
@@ -169,7 +169,7 @@ func (o *options) setMeta(value []byte) error {
 		text, ok := wire.Text(value)
 		switch {
 		case !named || !ok:
-			return rpc.Errorf(rpc.InvalidArgument, "option meta: want strings, by name")
+			return rpc.Errorf(rpc.InvalidArgument, "option meta: want a map of strings to strings")
 		case strings.HasPrefix(string(name), reservedMeta):
 			return rpc.Errorf(rpc.InvalidArgument, "option meta: %.64q: the prefix %s is reserved", name, reservedMeta)
 		}
@@ -191,7 +191,7 @@ func (o *options) setDest(dest rpc.Dest, name string, ok bool) error {
 		return rpc.Errorf(rpc.InvalidArgument, "option %s: want a string", name)
 	}
 	if o.dest.Kind != rpc.ToAny {
-		return rpc.Errorf(rpc.InvalidArgument, "a call goes to a key or to a peer, and to one of them")
+		return rpc.Errorf(rpc.InvalidArgument, "a call has one destination: set either the option key or the option peer")
 	}
 	o.dest = dest
 	return nil

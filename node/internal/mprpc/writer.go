@@ -43,7 +43,7 @@ func (c *conn) respond(id uint64, r reply) {
 	}
 	if !c.holdLocked(r.size()) {
 		c.g.stats.add(overLimit)
-		r = reply{err: rpc.Errorf(rpc.ResourceExhausted, "the answer does not fit beside those that the client has not read yet")}
+		r = reply{err: rpc.Errorf(rpc.ResourceExhausted, "the reply was dropped because unread replies have filled the buffer; read replies sooner")}
 		c.forceLocked(r.size())
 	}
 	c.out.queue = r.append(c.out.queue, id)

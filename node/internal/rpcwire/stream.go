@@ -91,7 +91,7 @@ func RecvError(err error) error {
 	case err == nil || err == io.EOF:
 		return err
 	case err == transport.ErrBodyTooLarge:
-		return rpc.Errorf(rpc.ResourceExhausted, "a message exceeds what one of the nodes accepts")
+		return rpc.Errorf(rpc.ResourceExhausted, "a message exceeds the size limit of the sender or the receiver")
 	case err == transport.ErrStreamEnded: // this side closed it, or its handler returned
 		return rpc.Errorf(rpc.Canceled, "the stream was closed locally")
 	case errors.Is(err, transport.ErrStopped):
