@@ -29,7 +29,7 @@ import (
 )
 
 const rootLong = `meshnode lets a service's processes discover each other and agree on who owns which
-key, so that every request for a key reaches the one live process that owns it.
+key, so that a request for a key goes straight to the process that owns it.
 There is no coordinator: nodes gossip, and each computes the same routing table.
 
 Try it with a local cluster of five processes:

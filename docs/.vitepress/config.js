@@ -14,7 +14,7 @@ function guidesOf(title, reader) {
 
 // The sidebar, in reading order. Titles come from the pages.
 const sections = [
-  ["Start here", "start", "mesh apps operate"],
+  ["Start here", "start", "mesh entities apps operate"],
   [
     "Tutorials",
     "tutorials",

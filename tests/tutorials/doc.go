@@ -1,4 +1,4 @@
-// Package tutorials executes the tutorials and the README's demo from their Markdown. It needs Linux,
+// Package tutorials executes the tutorials and the README from their Markdown. It needs Linux,
 // bash, curl, Python, Node.js, the npm and Go registries, and meshnode's default ports:
 //
 //	.ci/run tutorials

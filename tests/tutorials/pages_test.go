@@ -5,14 +5,12 @@ package tutorials
 import (
 	"cmp"
 	"context"
-	"flag"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"strings"
 	"syscall"
@@ -21,27 +19,10 @@ import (
 )
 
 const (
-	root        = "../.."
-	demoHeading = "## State survives kill -9\n"
-	meshHeading = "## Use the mesh\n"
+	root = "../.."
 	// curlrc hides the progress meter, as a terminal does, and allows for a loaded machine.
 	curlrc = "silent\nshow-error\nnoproxy = *\nheader = \"Mesh-Timeout: 60s\"\n"
 )
-
-// goProgram is a script that runs the statements of the README's Go fence, and checks their reply.
-const goProgram = `cat >~/main.go <<'EOF'
-package main
-import ("context"; "log"; "github.com/meshnode/meshnode/node"; "github.com/meshnode/meshnode/rpc")
-func main() {
-	ctx := context.Background()
-	$1
-	if err != nil || *reply != "hello Alice" { log.Fatal(reply, err) }
-}
-EOF
-go run ~/main.go
-`
-
-var readme = flag.String("readme", root+"/README.md", "the file that contains the demo")
 
 // The pages run one at a time, because they use the same ports.
 func TestPages(t *testing.T) {
@@ -57,20 +38,23 @@ func TestPages(t *testing.T) {
 			t.Run(filepath.Join(filepath.Base(path), label), func(t *testing.T) { runPage(ctx, t, env, page) })
 		}
 	}
-	for name, heading := range map[string]string{"demo": demoHeading, "mesh": meshHeading} {
-		t.Run("README.md/"+name, func(t *testing.T) { runPage(ctx, t, env, readmeSection(t, heading)) })
+	for name, page := range map[string]string{
+		"README.md":   read(t, root+"/README.md"),
+		"entities.md": section(t, "docs/start/entities.md", "State survives kill -9"),
+		"template":    section(t, "docs/how-to/install.md", "The mesh") + read(t, root+"/cmd/meshnode/internal/initcmd/templates/mesh/README.md.tmpl"),
+	} {
+		t.Run(name, func(t *testing.T) { runPage(ctx, t, env, page) })
 	}
 }
 
-func readmeSection(t *testing.T, heading string) string {
-	before, section, found := strings.Cut(read(t, *readme), heading)
+func section(t *testing.T, file, heading string) string {
+	before, text, found := strings.Cut(read(t, root+"/"+file), "## "+heading+"\n")
 	if !found {
 		t.Fatalf("found no heading %q", heading)
 	}
-	section, _, _ = strings.Cut(section, "\n## ")
-	section = regexp.MustCompile("(?s)```go\n(.*?)```").ReplaceAllString(section, "```sh\n"+goProgram+"```")
-	// Pad with newlines, so that failures report the README's line numbers.
-	return strings.Repeat("\n", strings.Count(before, "\n")+1) + section
+	text, _, _ = strings.Cut(text, "\n## ")
+	// Pad with newlines, so that failures report the page's line numbers.
+	return strings.Repeat("\n", strings.Count(before, "\n")+1) + text
 }
 
 // environment keeps the caches and settings that Go and npm would otherwise look for in HOME.

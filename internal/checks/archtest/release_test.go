@@ -52,11 +52,11 @@ func repositoryFile(t *testing.T, name string) string {
 	return strings.ReplaceAll(string(text), "\r\n", "\n")
 }
 
-// The README quotes the counters verbatim, because ".ci/run sdk" tests those files.
-func TestReadmeShowsTheCounters(t *testing.T) {
+// The page on entities quotes the counters verbatim, because ".ci/run sdk" tests those files.
+func TestEntitiesPageShowsTheCounters(t *testing.T) {
 	for _, file := range []string{"examples/counter/counter.py", "examples/counter/counter.mjs"} {
-		if !strings.Contains(repositoryFile(t, "README.md"), repositoryFile(t, file)) {
-			t.Errorf("README.md differs from %s", file)
+		if !strings.Contains(repositoryFile(t, "docs/start/entities.md"), repositoryFile(t, file)) {
+			t.Errorf("entities.md differs from %s", file)
 		}
 	}
 }
