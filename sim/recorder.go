@@ -156,6 +156,8 @@ func (p *processRecorder) follow(n *node.Node) {
 	members := n.Members()
 	tables := map[string]*router.Table{"": n.ClusterTable()}
 	p.event(p.name, scenario.MembershipEvent, "started, and sees "+strings.Join(members.Names(), ", "))
+	var merged uint64
+	var afterHandoff <-chan time.Time // A merge follows a change of the view, but causes none.
 	for {
 		changed := n.Changed()
 		latest := n.Members()
@@ -168,6 +170,12 @@ func (p *processRecorder) follow(n *node.Node) {
 		tables = p.recordOwnership(n, tables)
 		select {
 		case <-changed:
+			afterHandoff = time.After(2 * time.Second)
+		case <-afterHandoff:
+			if total := n.Stats()["partitions_merged"]; total > merged {
+				p.event(p.name, scenario.OwnershipEvent, fmt.Sprintf("has merged second copies of %d partitions in a handoff", total-merged))
+				merged = total
+			}
 		case <-n.Done():
 			p.event(p.name, scenario.MembershipEvent, "exited")
 			return

@@ -28,6 +28,7 @@ func TestUsageErrors(t *testing.T) {
 	}{
 		{"serve", `unknown command "serve" (did you mean "run"?)`, ""},
 		{"start", `unknown command "start" (did you mean "run"?)`, ""},
+		{"run -name=a", "needs two dashes", "run"},
 		{"rum", `unknown command "rum" (did you mean "run"?)`, ""},
 		{"-o json nothing", `unknown command "nothing"`, ""},
 		{"--no-such-flag", "unknown flag: --no-such-flag", ""},

@@ -67,7 +67,7 @@ type rotatingAuthenticator struct {
 func newRotatingAuthenticator(cred *auth.Cred, _ *http.Client) (auth.Authenticator, error) {
 	passwords, err := password.Open(cred.Props[fileProperty])
 	a := &rotatingAuthenticator{user: *cred, mechanisms: []string{cred.Props[mechanismProperty]}, passwords: passwords}
-	if a.mechanisms[0] == "" { // The driver negotiates only for its own default, and a user may lack either.
+	if a.mechanisms[0] == "" { // The driver does not negotiate for a custom mechanism, so try both SCRAM versions.
 		a.mechanisms = []string{auth.SCRAMSHA256, auth.SCRAMSHA1}
 	}
 	a.user.Props = maps.Clone(cred.Props)

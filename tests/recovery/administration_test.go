@@ -134,7 +134,7 @@ func TestDatabaseMovedByLogicalReplication(t *testing.T) {
 func TestPasswordRotationFailsNoCall(t *testing.T) {
 	withPostgres(t, func(s *site, db *pgtest.Server) {
 		t.Setenv("DATABASE", db.URL())
-		t.Setenv("PASSWORD", "new")
+		t.Setenv("PASSWORD", "it's new")
 		for _, step := range s.guide("use-postgres.md", "Rotate the password") {
 			s.sh(step)
 			db.Await("SELECT min(backend_start) > '" + db.Query("SELECT now()") + "' FROM pg_stat_activity WHERE usename = 'meshnode'")

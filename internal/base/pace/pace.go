@@ -44,7 +44,7 @@ func (p *Pacer) Batch() int {
 	return idleBatch
 }
 
-// Weight returns how many of a Batch's entities one with this many bytes counts as.
+// Weight returns how much an entity of this size counts toward Batch. A small entity counts as 1.
 func Weight(bytes int) int { return 1 + bytes/entityBytes }
 
 // Cooldown sleeps after a batch of items. busy says whether calls have arrived since the previous one. It returns false once ctx is done.

@@ -74,7 +74,7 @@ func (d *decisionRecords) add(item store.Item) error {
 	return nil
 }
 
-// restoreDecisions must precede the deletion of the marker, which lets calls and timers run.
+// restoreDecisions restores pauses and blocks. Call it before deleting the marker, because calls and timers then resume.
 func (re *restorer) restoreDecisions(ctx context.Context) error {
 	d := &re.decisions
 	var result Decisions

@@ -22,8 +22,8 @@ var (
 	salvageStream = rpc.NewStream[struct{}, Chunk]("mesh.StoreSalvage", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 )
 
-// EndOfLine returns the store time of the last scheduled backup with a store id in its name, in Unix microseconds, or 0.
-// Only a daemon with --backup-to serves it.
+// EndOfLine returns the store time of a line's last backup, in Unix microseconds, or 0. A line is the series of scheduled
+// backups whose names have the requested store id. Only a daemon with --backup-to serves it.
 var EndOfLine = rpc.NewMethod[string, int64]("mesh.EndOfBackups", rpc.MethodTimeout(30*time.Second), rpc.Requires(rpc.RoleRead))
 
 // Chunk is a part of a backup. The first chunk of a restore has no Data.

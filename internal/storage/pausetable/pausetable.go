@@ -134,6 +134,11 @@ func (t *Table) Adopt(backup, own *Table, now time.Time) (kinds []string) {
 			kinds = append(kinds, kind)
 		}
 	}
+	for kind := range t.Entries { // A pause of All has also paused the kinds that were resumed later.
+		if kind != All && own.supersedes(kind, backup.Of(kind)) && !before.Of(kind).Active(now) {
+			t.Resume(kind, now)
+		}
+	}
 	for kind, saved := range backup.Entries {
 		if wasExempt := kind != All && !saved.Active(now); wasExempt && !before.Of(kind).Active(now) {
 			t.Resume(kind, now)
@@ -142,7 +147,7 @@ func (t *Table) Adopt(backup, own *Table, now time.Time) (kinds []string) {
 	return kinds
 }
 
-// supersedes reports whether t has the saved pause of a kind itself, or a later decision. A later pause of All is none.
+// supersedes reports whether t has an entry for this very kind that is no older than saved, or has resumed the kind since.
 func (t *Table) supersedes(kind string, saved Entry) bool {
 	e := t.Of(kind)
 	_, isNamed := t.Entries[kind]

@@ -33,6 +33,7 @@ func TestNewerDecisionWinsInARestore(t *testing.T) {
 		{"+a", "+a -a", 50, "a"},
 		{"+a", "+* -*", 200, ""},
 		{"+*", "+* -b", 100, "ac"},
+		{"+*", "+b -b", 200, "ac"},
 		{"+a -a", "+a", 200, "a"},
 		{"+* -b", "+*", 200, "abc"},
 	} {

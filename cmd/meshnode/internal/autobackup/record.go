@@ -38,7 +38,7 @@ type record struct {
 	Bytes int64   `json:"bytes,omitempty"`
 	Error string  `json:"error,omitempty"`
 	Full  bool    `json:"full,omitempty"` // Error is a lack of space
-	// Recipients is the Config.recipients of Last. It is empty if release 0.4 has written that.
+	// Recipients lists the public keys of Last: "[]" if there are none, and "" if release 0.4 wrote the record.
 	Recipients string `json:"recipients,omitempty"`
 	// To is the location of Last, and ListError says why that cannot be listed now.
 	To        string `json:"to,omitempty"`

@@ -45,6 +45,11 @@ func (a *App) Execute(ctx context.Context, root *cobra.Command, args []string) i
 	if len(args) > 0 && args[0] == "--version" {
 		args[0] = "version"
 	}
+	if cmd, _, err := root.Find(args); err == nil {
+		if err := checkDashes(cmd, args); err != nil {
+			return a.report(cmd, err)
+		}
+	}
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
 	return a.report(cmd, err)

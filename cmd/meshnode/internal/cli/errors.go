@@ -145,6 +145,23 @@ func unknownCommand(parent *cobra.Command, name string) error {
 	return fmt.Errorf("unknown command %q", name)
 }
 
+// checkDashes rejects a long flag with one dash, as Go's own tools take it. pflag would read -name=a as -n "ame=a".
+func checkDashes(cmd *cobra.Command, args []string) error {
+	mayBeValue := false
+	for _, arg := range args {
+		if arg == "--" {
+			break
+		}
+		flag, _, hasValue := strings.Cut(arg, "=")
+		name, hasDash := strings.CutPrefix(flag, "-")
+		if hasDash && !mayBeValue && len(name) > 1 && cmd.Flags().Lookup(name) != nil {
+			return fmt.Errorf("%s needs two dashes: --%s", flag, name)
+		}
+		mayBeValue = hasDash && !hasValue
+	}
+	return nil
+}
+
 // flagError rewords pflag's errors to say how to correct the flag.
 func flagError(err error) error {
 	var invalid *pflag.InvalidValueError

@@ -31,7 +31,7 @@ func newHelp(a *App) *cobra.Command {
 // summary annotates a command with the text of its short help.
 const summary = "meshnode_summary"
 
-// ShortenHelp makes --help print only text and the LeadFlags, which cmd must have. The command help prints the rest.
+// ShortenHelp makes --help print only text and the LeadFlags, which cmd must have. 'meshnode help' prints the rest.
 func ShortenHelp(cmd *cobra.Command, text string) { cmd.Annotations[summary] = text }
 
 func (a *App) help(cmd *cobra.Command, _ []string) {

@@ -66,7 +66,8 @@ type explanation struct {
 	Agree  bool         `json:"agree"`
 	Groups []viewGroup  `json:"groups"` // largest group first
 	Silent []silentNode `json:"silent"` // members that did not answer
-	// ByService has an explanation for each table, unless all services have the cluster-wide one. Only those have Services.
+	// ByService has one explanation per routing table. It is nil if all services use the cluster-wide table.
+	// Services is set only in the elements of ByService.
 	ByService []*explanation `json:"by_service,omitempty"`
 	Services  serviceGroup   `json:"services,omitempty"`
 }
@@ -97,8 +98,10 @@ func runExplain(ctx context.Context, a *cli.App, c rpc.Caller, key string, timeo
 		}
 	}
 	var lines []string
-	if !x.Agree || x.ByService == nil {
+	if x.ByService == nil {
 		lines = append(x.lines(all), "")
+	} else if !x.Agree {
+		lines = slices.Concat([]string{"built-in methods:"}, x.lines(all), []string{""})
 	}
 	problem := x.disagreement()
 	for _, one := range x.ByService {
@@ -126,7 +129,8 @@ func explain(ctx context.Context, c rpc.Caller, key, service string, timeout tim
 }
 
 func explainServices(ctx context.Context, c rpc.Caller, key string, timeout time.Duration) (all []*explanation, _ error) {
-	for _, group := range groupServices(ctx, c) {
+	groups, _ := groupServices(ctx, c) // explain reports the silent members
+	for _, group := range groups {
 		x, err := explain(ctx, c, key, group[0], timeout)
 		if err != nil {
 			return nil, err

@@ -54,7 +54,10 @@ type ownerRow struct {
 func runOwner(ctx context.Context, a *cli.App, c rpc.Caller, keys []string, owners int, service string) error {
 	var groups []serviceGroup
 	if service == "" {
-		groups = groupServices(ctx, c)
+		var silent []string
+		if groups, silent = groupServices(ctx, c); len(silent) > 0 && !a.JSON() {
+			fmt.Fprintf(a.Stderr, "%s did not answer, so a service may be missing; name yours with --service\n", render.Join(silent, render.MaxNames))
+		}
 	}
 	showsServices := groups != nil
 	if !showsServices {

@@ -21,10 +21,10 @@ type serviceGroup []string
 func (g serviceGroup) String() string { return render.OneLine(render.Join(g, render.MaxNames)) }
 
 // groupServices returns the cluster's services by their tables. It returns nil if all have the cluster-wide table, or if the
-// node cannot list them, as while it joins.
-func groupServices(ctx context.Context, c rpc.Caller) (groups []serviceGroup) {
+// node cannot list them, as while it joins. Gossip has only hashes of the names, so a service is missing if all its servers are silent.
+func groupServices(ctx context.Context, c rpc.Caller) (groups []serviceGroup, silent []string) {
 	answers, _ := broadcast(ctx, c, adminrpc.Methods.Name(), &adminrpc.MethodsRequest{}, listTimeout)
-	methods, _ := serversOf(answers, false)
+	methods, silent := serversOf(answers, false)
 	services := map[string]bool{}
 	for method := range methods {
 		services[wire.ServiceOf(method)] = true
@@ -40,9 +40,9 @@ func groupServices(ctx context.Context, c rpc.Caller) (groups []serviceGroup) {
 		}
 	}
 	if len(tables) == 1 && tables[0] == fingerprintOf(ctx, c, "") {
-		return nil
+		return nil, silent
 	}
-	return groups
+	return groups, silent
 }
 
 // fingerprintOf returns "" if the node has no table for the service.
@@ -56,7 +56,7 @@ func fingerprintOf(ctx context.Context, c rpc.Caller, service string) string {
 
 // serviceShareLines follows a table of the cluster-wide shares with those of each service, if they differ.
 func serviceShareLines(ctx context.Context, c rpc.Caller) []string {
-	groups := groupServices(ctx, c)
+	groups, _ := groupServices(ctx, c)
 	if groups == nil {
 		return nil
 	}

@@ -84,7 +84,7 @@ func Commands(a *cli.App) []*cobra.Command {
 		Use:        "run [-- COMMAND...]",
 		Short:      "Run a node",
 		Long:       runLong,
-		SuggestFor: []string{"serve", "server", "start", "agent", "daemon", "up"},
+		SuggestFor: []string{"serve", "server", "start", "agent", "daemon", "up", "join"},
 		Example:    runExample,
 		Args:       f.app.afterDash,
 		RunE: cli.Action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {

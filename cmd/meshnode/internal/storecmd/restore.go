@@ -189,7 +189,7 @@ func describeDecisions(d *backup.Decisions) (lines []string) {
 		return []string{"blocks and pauses were not restored, because the backup or the node is from a release before 0.5"}
 	}
 	if d.BlocksError != "" {
-		lines = append(lines, "some blocks are lost: "+render.OneLine(d.BlocksError))
+		lines = append(lines, "some users may no longer be blocked; block them again: "+render.OneLine(d.BlocksError))
 	}
 	if d.BlockedUsers > 0 {
 		lines = append(lines, render.Plural(d.BlockedUsers, "user stays", "users stay")+" blocked")

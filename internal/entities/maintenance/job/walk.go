@@ -97,7 +97,7 @@ func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
 	var listed int64
 	var next string
 	pacer := pace.New(w.rate)
-	// A listing has no sizes, so each entity is taken to weigh as much as the previous batch's. The first one goes alone.
+	// A listing has no sizes, so estimate each entity's weight from the previous batch. The first batch has one entity.
 	weight := pacer.Batch()
 	flush := func() (goOn bool, _ error) {
 		progress, err := r.visitAll(ctx, batch, w.request)
