@@ -24,6 +24,7 @@ const (
 	mechanismProperty = "mechanism" // that of the URL
 )
 
+//nolint:gochecknoinits // The driver's registry has no lock, so a later write could race with another client.
 func init() { auth.RegisterAuthenticatorFactory(rotatingMechanism, newRotatingAuthenticator) }
 
 // applyCredentials makes each new connection use the current password and certificate.

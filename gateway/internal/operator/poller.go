@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -59,7 +60,7 @@ func (s *pollers) subscribe(n Node, who rpc.Identity) (p *poller, unsubscribe fu
 			s.byIdentity = make(map[rpc.Identity]*poller)
 		}
 		s.byIdentity[who] = p
-		source := overview.New(overview.Config{Caller: n, Node: n.Name(), Options: []rpc.CallOption{rpc.OnBehalf(who)}})
+		source := overview.New(overview.Config{Caller: n, Node: n.Name(), Catalog: entityrpc.KindLister{}, Options: []rpc.CallOption{rpc.OnBehalf(who)}})
 		go p.run(ctx, source)
 	}
 	p.subscribers++

@@ -6,7 +6,6 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/messages"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -19,9 +18,20 @@ type Features struct {
 	Users     bool `json:"users"` // a gateway accepts end users; release 0.4 does not report this
 }
 
+// Catalog describes the kinds of the layer above, which this package does not import.
+type Catalog interface {
+	// Service names the service that every host of kinds announces.
+	Service() string
+	// Hosts reports what one member hosts.
+	Hosts(ctx context.Context, c rpc.Caller, opts ...rpc.CallOption) (entities, workflows bool, _ error)
+}
+
 // features returns Mesh.Uses. An outage must not hide a feature, so the Poller remembers the features
 // that it has seen, and assumes entities and workflows while a member's kinds are unknown.
 func (p *Poller) features(ctx context.Context, m *Mesh, results []result, contact rpc.CallOption) Features {
+	if p.cfg.Catalog == nil {
+		return Features{}
+	}
 	kindsUnknown := !p.learnKinds(ctx, results)
 	for _, r := range results {
 		if r.reply != nil {
@@ -33,7 +43,7 @@ func (p *Poller) features(ctx context.Context, m *Mesh, results []result, contac
 	if slices.ContainsFunc(m.Members, func(one Member) bool { return !one.Answered }) {
 		p.seen.Store = p.seen.Store || p.onlyAbsentServe(ctx, m, messages.Service, contact)
 		if !p.seen.Entities && !p.seen.Workflows {
-			kindsUnknown = kindsUnknown || p.onlyAbsentServe(ctx, m, entityrpc.Service, contact)
+			kindsUnknown = kindsUnknown || p.onlyAbsentServe(ctx, m, p.cfg.Catalog.Service(), contact)
 		}
 	}
 	uses := p.seen
@@ -57,26 +67,26 @@ func (p *Poller) learnKinds(ctx context.Context, results []result) (complete boo
 	var hosts []*adminrpc.ActivityReply
 	for _, r := range results {
 		switch host := r.reply; {
-		case host == nil || !slices.Contains(host.Services, entityrpc.Service):
+		case host == nil || !slices.Contains(host.Services, p.cfg.Catalog.Service()):
 		case slices.Equal(p.listed[host.Node], host.Services):
 			listed[host.Node] = host.Services
 		default:
 			hosts = append(hosts, host)
 		}
 	}
-	replies := make([]*[]entityrpc.Kind, len(hosts))
+	replies := make([]*Features, len(hosts))
 	forEach(len(hosts), func(i int) {
-		replies[i], _ = entityrpc.Kinds.Call(ctx, p.cfg.Caller, nil, p.options(rpc.Peer(hosts[i].Node))...)
+		if entities, workflows, err := p.cfg.Catalog.Hosts(ctx, p.cfg.Caller, p.options(rpc.Peer(hosts[i].Node))...); err == nil {
+			replies[i] = &Features{Entities: entities, Workflows: workflows}
+		}
 	})
 	for i, kinds := range replies {
 		if kinds == nil {
 			continue
 		}
 		listed[hosts[i].Node] = hosts[i].Services
-		for _, kind := range *kinds {
-			p.seen.Entities = p.seen.Entities || !kind.Workflow
-			p.seen.Workflows = p.seen.Workflows || kind.Workflow
-		}
+		p.seen.Entities = p.seen.Entities || kinds.Entities
+		p.seen.Workflows = p.seen.Workflows || kinds.Workflows
 	}
 	p.listed = listed
 	return !slices.Contains(replies, nil)

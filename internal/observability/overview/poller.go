@@ -31,6 +31,8 @@ type Config struct {
 	Node string
 	// Options are added to every call.
 	Options []rpc.CallOption
+	// Catalog is needed for Mesh.Uses, which is otherwise zero.
+	Catalog Catalog
 }
 
 // Poller takes successive snapshots of a cluster, and keeps the history needed to compute rates.

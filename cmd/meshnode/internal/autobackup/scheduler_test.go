@@ -310,7 +310,7 @@ func TestUnreachableDestinationIsCreditedOnlyWithItsOwnBackup(t *testing.T) {
 func TestNewKeyCausesABackupAndAWarningUntilThen(t *testing.T) {
 	withScheduler(t, func(t *testing.T, f *fixture) {
 		replaceKey := func() {
-			key, err := age.GenerateX25519Identity()
+			key, err := age.GenerateHybridIdentity()
 			must(t, err)
 			f.cfg.Recipients = []age.Recipient{key.Recipient()}
 		}

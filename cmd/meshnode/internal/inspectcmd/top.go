@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
@@ -79,7 +80,7 @@ type topView func(m *overview.Mesh, rows int) []render.Line
 func runTop(ctx context.Context, a *cli.App, c rpc.Caller, once bool, view topView) error {
 	canRefresh := a.JSON() || render.IsTerminal(a.Stdout)
 	once = once || !canRefresh
-	survey := overview.New(overview.Config{Caller: c})
+	survey := overview.New(overview.Config{Caller: c, Catalog: entityrpc.KindLister{}})
 	screen := &render.Canvas{Out: a.Stdout, Color: render.UseColor(a.Stdout)}
 	for {
 		began := time.Now()
