@@ -105,7 +105,8 @@ class Scheduler:
             self._soon(self._begin_laps)
         for name, tasks in laps:
             for task in tasks:
-                task.run()
+                if not task.is_canceled():  # An earlier answer may have finished its call.
+                    task.run()
             self._soon(self._end_turn if tasks is laps[-1][1] else self._end_lap, name, len(tasks))
         self._lap_began = time.perf_counter()
         has_large = any(name is None for name, _ in laps)
