@@ -70,16 +70,18 @@ func (c Call) MarkOrdered() {
 // MarkCrashed records that the app has crashed during a message or a timer, so that fewer of those run at once. The call must
 // then release its slot instead of retrying. For any other call, MarkCrashed does nothing and returns false.
 func (c Call) MarkCrashed() (isBackground bool) {
-	c.state.Crashed = c.state.Origin == wire.Background
-	return c.state.Crashed
+	if c.state.Origin == wire.Background {
+		c.state.MarkCrashed()
+	}
+	return c.state.Crashed()
 }
 
 // MarkShed records that the call fails for overload, and that none of the application's code has run for it. Its
 // caller then learns that it was not executed.
-func (c Call) MarkShed() { c.state.Shed = true }
+func (c Call) MarkShed() { c.state.MarkShed() }
 
 // Shed reports whether MarkShed was called.
-func (c Call) Shed() bool { return c.state.Shed }
+func (c Call) Shed() bool { return c.state.Shed() }
 
 // Lane returns where the call waits for a resource that it shares with others.
 func (c Call) Lane(priority rpc.Priority) admission.Lane {

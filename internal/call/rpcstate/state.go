@@ -135,14 +135,30 @@ type InfoState struct {
 	Origin wire.Origin
 	// HoldsSlot means that the call has a slot of an admission queue, or runs on behalf of one that has.
 	HoldsSlot bool
-	// Shed means that the call has failed for overload, before any of the application's code has run.
-	Shed    bool
-	Crashed bool // see inbound.Call.MarkCrashed
 
+	failure     failureFlags
 	refused     bool
 	keyBorrowed bool // key points into a buffer that is reused after the call
 	key         string
 }
+
+// failureFlags share a byte, because one more would put each call into a larger size class.
+type failureFlags uint8
+
+const (
+	shed failureFlags = 1 << iota
+	crashed
+)
+
+// Shed reports whether the call has failed for overload, before any of the application's code has run.
+func (s *InfoState) Shed() bool { return s.failure&shed != 0 }
+
+func (s *InfoState) MarkShed() { s.failure |= shed }
+
+// Crashed reports whether the app has crashed during a message or a timer.
+func (s *InfoState) Crashed() bool { return s.failure&crashed != 0 }
+
+func (s *InfoState) MarkCrashed() { s.failure |= crashed }
 
 // Key returns the call's key. It copies a borrowed key.
 func (s *InfoState) Key() string {

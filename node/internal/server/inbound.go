@@ -187,7 +187,7 @@ func (c *inboundCall) finish(_ any, e *rpc.Error) {
 		_ = in.Reply(uint64(e.Code), refusal, nil)
 	case e != nil && rpcstate.OfInfo(&c.ctx.Info).Refused():
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.router.View(), "%s", e.Message), nil)
-	case e != nil && rpcstate.OfInfo(&c.ctx.Info).Shed:
+	case e != nil && rpcstate.OfInfo(&c.ctx.Info).Shed():
 		s.replyOverloaded(in, e)
 	case e != nil:
 		meta := errorMeta(c.key, e)
@@ -233,7 +233,7 @@ func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info) {
 func (t *handlerTimer) stop(e *rpc.Error) {
 	state := rpcstate.OfInfo(t.info)
 	if state.Origin == wire.Background {
-		if state.Shed {
+		if state.Shed() {
 			return // The message only goes back to the store.
 		}
 		t.start += state.Waited // No caller feels that wait.

@@ -101,7 +101,7 @@ func (c *localCall) Run() {
 		case c.waiter == nil:
 		case e != nil && rpcstate.OfInfo(&c.Info).Refused():
 			c.waiter.result <- LocalResult{Outcome: Refused, Err: rpc.Errorf(rpc.NotOwner, "%s", e.Message)}
-		case e != nil && (!decoded || rpcstate.OfInfo(&c.Info).Shed):
+		case e != nil && (!decoded || rpcstate.OfInfo(&c.Info).Shed()):
 			c.waiter.result <- LocalResult{Outcome: Refused, Err: copyError(e, s.codec.Limit)}
 		case e != nil && s.aborts(c.h):
 			c.waiter.result <- LocalResult{Outcome: Abandoned, Stopping: true}

@@ -36,7 +36,7 @@ func releasePlace(ctx *callContext) {
 
 // failedOneWay reports a one-way call as dropped if it failed before the app's handler ran.
 func (s *Server) failedOneWay(ctx *callContext, decoded bool, e *rpc.Error) {
-	dropped := !decoded || rpcstate.OfInfo(&ctx.Info).Refused() || rpcstate.OfInfo(&ctx.Info).Shed || ctx.Runs.Abandoned()
+	dropped := !decoded || rpcstate.OfInfo(&ctx.Info).Refused() || rpcstate.OfInfo(&ctx.Info).Shed() || ctx.Runs.Abandoned()
 	if q, ok := rpcstate.OfInfo(&ctx.Info).Queued.(*queuedCall); ok {
 		dropped = !q.executed
 	}

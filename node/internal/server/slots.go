@@ -93,7 +93,7 @@ func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req 
 
 // releaseSlot frees a slot that the call has got after it had waited for waitedBefore in all.
 func releaseSlot(slot admission.Slot, state *rpcstate.InfoState, waitedBefore time.Duration, result *error) {
-	if state.Shed || state.Refused() || *result == errRequeue {
+	if state.Shed() || state.Refused() || *result == errRequeue {
 		slot.Abandon()
 	} else {
 		slot.Release(state.Waited-waitedBefore, *result)
@@ -101,7 +101,7 @@ func releaseSlot(slot admission.Slot, state *rpcstate.InfoState, waitedBefore ti
 }
 
 func (s *Server) releaseBackgroundSlot(slot admission.Slot, info *rpc.Info, waitedBefore time.Duration, result *error) {
-	if state := rpcstate.OfInfo(info); !state.Crashed {
+	if state := rpcstate.OfInfo(info); !state.Crashed() {
 		releaseSlot(slot, state, waitedBefore, result)
 	} else if limit := slot.Crashed(); limit > 0 {
 		s.log.Warn().Str("method", info.Method).Int("limit", limit).
@@ -115,7 +115,7 @@ func (s *Server) recordWait(h *handler, state *rpcstate.InfoState) {
 		h.load.background.record(state)
 	case !h.Spec.Unlimited():
 		h.load.calls.record(state)
-		if state.Shed {
+		if state.Shed() {
 			s.stats.Add(stats.Shed)
 		}
 	}
@@ -179,7 +179,7 @@ func (s *Server) waitError(ctx *callContext, err error) error {
 		return err
 	}
 
-	state.Shed = true
+	state.MarkShed()
 	if state.Origin != wire.Background { // A message only goes back to the store, which is routine.
 		s.overloadLog.Warn().Str("method", ctx.Info.Method).Str("reason", rejection.Reason).
 			Msg("a method is overloaded; rejecting the calls that would be late")
