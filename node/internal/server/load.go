@@ -45,7 +45,7 @@ type classStats struct {
 
 // record counts a call that has ended.
 func (c *classStats) record(call *rpcstate.InfoState) {
-	if call.Shed {
+	if call.Shed() {
 		c.shed.Add(1)
 	} else if call.Waited > 0 {
 		c.wait.Observe(call.Waited)
