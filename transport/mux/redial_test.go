@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// TestRedialIgnoresBackoff checks that Probe dials even if an earlier dial failed a moment ago.
+// TestRedialIgnoresBackoff checks that Redial dials even if an earlier dial failed a moment ago.
 func TestRedialIgnoresBackoff(t *testing.T) {
 	_, n, _, p := peerHarness(t, memnet.New(1000), echo{})
 	broken := errors.New("no route")
@@ -33,7 +33,7 @@ func TestRedialIgnoresBackoff(t *testing.T) {
 	same(t, "error", err, nil)
 }
 
-// TestRedialDuringBlockedDial checks that Probe does not wait for a dial that hangs. If that dial
+// TestRedialDuringBlockedDial checks that Redial does not wait for a dial that hangs. If that dial
 // succeeds later, its connection must not replace the one in use.
 func TestRedialDuringBlockedDial(t *testing.T) {
 	for name, network := range networks(t) {
@@ -69,8 +69,7 @@ func TestRedialDuringBlockedDial(t *testing.T) {
 	}
 }
 
-// TestCloseCancelsProbe checks that Close also cancels the dials of Probe.
-func TestCloseCancelsProbe(t *testing.T) {
+func TestCloseCancelsRedial(t *testing.T) {
 	_, n, _, p := peerHarness(t, memnet.New(1000), echo{})
 	dialling := make(chan struct{}, 10)
 	n.set(func(ctx context.Context, _ string) error {
