@@ -78,11 +78,13 @@ func newRotatingAuthenticator(cred *auth.Cred, _ *http.Client) (auth.Authenticat
 }
 
 // Auth tries both passwords during a rotation.
-func (a *rotatingAuthenticator) Auth(ctx context.Context, conn *driver.AuthConfig) error {
-	first := a.passwords.Get()
-	err := a.logIn(ctx, conn, first)
-	if isUnauthenticated(err) && a.passwords.Reject(first) {
-		return a.logIn(ctx, conn, a.passwords.Get())
+func (a *rotatingAuthenticator) Auth(ctx context.Context, conn *driver.AuthConfig) (err error) {
+	for range password.MaxLogins {
+		tried := a.passwords.Get()
+		err = a.logIn(ctx, conn, tried)
+		if !isUnauthenticated(err) || !a.passwords.Reject(tried) {
+			break
+		}
 	}
 	return err
 }

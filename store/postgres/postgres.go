@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/rs/zerolog"
 
@@ -59,6 +60,8 @@ type Store struct {
 	log       zerolog.Logger
 	cfg       Config
 	passwords *password.File // nil without a PasswordFile
+	// connConfig has the latest valid contents of the files that the URL names.
+	connConfig atomic.Pointer[pgx.ConnConfig]
 
 	// closed is done once Close has called stop.
 	closed  context.Context
@@ -99,12 +102,6 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf(
 			"postgres: invalid schema %q; want 1 to 63 of a-z, 0-9, - and _, without the prefix pg_", schema)
 	}
-	poolConfig, err := parseURL(cfg.URL)
-	if err != nil {
-		return nil, err
-	}
-	applyDefaults(poolConfig, cfg)
-
 	s := &Store{
 		schema:   `"` + schema + `"`,
 		log:      cfg.Logger,
@@ -112,14 +109,15 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 		clock:    clockSync{lock: make(chan struct{}, 1)},
 		failover: failover{acked: map[uint32]uint64{}},
 	}
+	poolConfig, err := s.loadConfig()
+	if err != nil {
+		return nil, err
+	}
 	if cfg.PasswordFile != "" {
 		if s.passwords, err = password.Open(cfg.PasswordFile); err != nil {
 			return nil, fmt.Errorf("postgres: %w", err)
 		}
 	}
-	poolConfig.BeforeConnect = s.beforeConnect
-	poolConfig.ConnConfig.ValidateConnect = s.requirePrimary
-	poolConfig.ConnConfig.OnNotice = onNotice
 
 	s.closed, s.stop = context.WithCancel(context.WithoutCancel(ctx))
 	s.pool, err = pgxpool.NewWithConfig(s.closed, poolConfig)

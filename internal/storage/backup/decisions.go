@@ -90,7 +90,7 @@ func (re *restorer) restoreDecisions(ctx context.Context) error {
 		return nil
 	}
 	if err := re.registers.Import(ctx, policy.BlockKind, d.blocks); err != nil {
-		result.BlocksError = err.Error() // A repeat would fail too, and the store would stay unusable.
+		result.BlocksError = err.Error() // Do not fail the restore: a repeat would fail too, and leave the store unusable.
 	}
 	result.BlockedUsers = len(re.registers.Values(policy.BlockKind))
 	re.report.Decisions = &result

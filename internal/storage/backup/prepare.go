@@ -63,7 +63,7 @@ func (re *restorer) planClock(clock storeclient.Clock, now, resultsExpire time.T
 		re.report.Late = age - re.maxDowntime
 		backupNow = taken.Add(re.maxDowntime)
 	}
-	target = latest(now, backupNow, resultsExpire, re.lineEnd)
+	target = latest(now, backupNow, resultsExpire, re.afterBackups)
 
 	next = clock
 	next.Offset -= target.Sub(now)

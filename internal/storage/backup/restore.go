@@ -70,10 +70,10 @@ type restorer struct {
 	shift       time.Duration // from the store time of the backup to that of the store
 	announces   bool          // it must call announceClock
 	maxDowntime time.Duration // how much of the backup's age may count toward its delays
-	// lineEnd is the store time that the restore must reach, so that new backups sort after those of any abandoned history.
-	lineEnd   time.Time
-	registers Registers // nil: blocks are not restored
-	decisions decisionRecords
+	// afterBackups is the store time that the restore must reach, so that new backups sort after those of any abandoned history.
+	afterBackups time.Time
+	registers    Registers // nil: blocks are not restored
+	decisions    decisionRecords
 
 	batch   []store.Item // all of one type
 	size    int          // of batch, in bytes

@@ -22,9 +22,9 @@ var (
 	salvageStream = rpc.NewStream[struct{}, Chunk]("mesh.StoreSalvage", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 )
 
-// EndOfLine returns the store time of a line's last backup, in Unix microseconds, or 0. A line is the series of scheduled
+// LastBackupTime returns the store time of a line's last backup, in Unix microseconds, or 0. A line is the series of scheduled
 // backups whose names have the requested store id. Only a daemon with --backup-to serves it.
-var EndOfLine = rpc.NewMethod[string, int64]("mesh.EndOfBackups", rpc.MethodTimeout(30*time.Second), rpc.Requires(rpc.RoleRead))
+var LastBackupTime = rpc.NewMethod[string, int64]("mesh.EndOfBackups", rpc.MethodTimeout(30*time.Second), rpc.Requires(rpc.RoleRead))
 
 // Chunk is a part of a backup. The first chunk of a restore has no Data.
 type Chunk struct {
@@ -65,7 +65,7 @@ func Serve(n Node, s store.Store, registers Registers, shared func(context.Conte
 		}
 		re := &restorer{store: s, Options: first.Options, maxDowntime: maxDowntime, registers: registers}
 		if re.Continue && !re.DryRun {
-			re.lineEnd = findLineEnd(ctx, n, &first.Summary)
+			re.afterBackups = timeAfterBackups(ctx, n, &first.Summary)
 		}
 		report, err := re.run(ctx, NewChunkReader(stream.Recv), first.Summary)
 		if err != nil {
@@ -75,11 +75,11 @@ func Serve(n Node, s store.Store, registers Registers, shared func(context.Conte
 	})
 }
 
-// findLineEnd returns a store time after all scheduled backups of b's line. A destination that cannot be listed does not
+// timeAfterBackups returns a store time after all scheduled backups of b's line. A destination that cannot be listed does not
 // fail the restore: whoever later picks the newest backup there notices two histories.
-func findLineEnd(ctx context.Context, n Node, b *Summary) (end time.Time) {
+func timeAfterBackups(ctx context.Context, n Node, b *Summary) (end time.Time) {
 	const maxLead = 10 * 365 * 24 * time.Hour // Store time never goes back, so ignore an absurd file name.
-	results, _ := EndOfLine.Gather(ctx, dispatch.IsolatedCaller{Caller: n}, new(cmp.Or(b.Line, b.Store)))
+	results, _ := LastBackupTime.Gather(ctx, dispatch.IsolatedCaller{Caller: n}, new(cmp.Or(b.Line, b.Store)))
 	for _, r := range results {
 		if r.Err == nil && *r.Reply-b.Taken < maxLead.Microseconds() {
 			end = latest(end, time.UnixMicro(*r.Reply+1))

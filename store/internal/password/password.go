@@ -8,6 +8,10 @@ import (
 	"sync"
 )
 
+// MaxLogins limits the logins for one connection. It allows both passwords, and then the first one again, because the database
+// may change to that password between the other two logins.
+const MaxLogins = 3
+
 // File supplies the password for each new connection. It also remembers the previous password, so an operator may change the
 // file before the database. It is safe for concurrent use.
 //

@@ -130,7 +130,7 @@ func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.R
 		}
 		return st.status(&cfg), nil
 	})
-	backup.EndOfLine.Handle(n, sch.endOfLine)
+	backup.LastBackupTime.Handle(n, sch.lastBackupTime)
 	ctx, cancel := context.WithCancel(ctx)
 	eligible := func(m member.Info) bool { return canUpload(ctx, n, m) }
 	sch.job = &singleton.Job{Node: n, Registers: registers, Service: "mesh", Key: uploaderKey, Eligible: eligible}
@@ -146,9 +146,12 @@ func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.R
 	}
 }
 
-// endOfLine serves backup.EndOfLine.
-func (s *scheduler) endOfLine(ctx context.Context, line *string) (*int64, error) {
+// lastBackupTime serves backup.LastBackupTime.
+func (s *scheduler) lastBackupTime(ctx context.Context, line *string) (*int64, error) {
 	entries, err := archive.List(ctx, s.cfg.Folder)
+	if err != nil {
+		s.log.Warn().Err(err).Msg("cannot list the backups for a restore; new backups may sort before those of an abandoned history")
+	}
 	var end int64
 	for _, e := range entries {
 		if e.Store == *line {

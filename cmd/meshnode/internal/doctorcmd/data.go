@@ -63,7 +63,7 @@ func storeFix(warning admin.WarningType) string {
 	case admin.ReadOnly:
 		return "promote the standby, or add the primary to the store's URL"
 	case admin.CredentialsRejected:
-		return "write the current password into each node's store-password-file, which needs no restart; check that the database user may log in"
+		return "write the current password into each node's store-password-file, or renew its client certificate, which needs no restart; check that the database user may log in"
 	case admin.Restoring:
 		return "wait for the restore, or repeat its command"
 	case admin.ReplicaDamaged:
