@@ -68,6 +68,7 @@ func (p *Purge) Run(ctx context.Context) (*entityrpc.Purged, error) {
 func (p *Purge) purgeUntilEmpty(ctx context.Context) (err error) {
 	var left []string
 	for range maxRounds {
+		clear(p.refused) // Each round tries those keys again.
 		if err := p.purgeAll(ctx); err != nil || p.DryRun {
 			return err
 		}

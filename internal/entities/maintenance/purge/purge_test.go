@@ -62,3 +62,17 @@ func TestKeyThatKeepsReturningIsNamed(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestKeyThatRefusesOnlyInTheFirstRoundIsNoFailure(t *testing.T) {
+	hasRefused := false
+	left, err := run(t, func(key string) (string, error) {
+		if key == "acme/0" && !hasRefused {
+			hasRefused = true
+			return "", rpc.Errorf(rpc.FailedPrecondition, "it keeps getting messages")
+		}
+		return map[string]string{"acme/99": "acme/1"}[key], nil
+	})
+	if len(left) != 0 || err != nil {
+		t.Errorf("%v are left: %v", left, err)
+	}
+}
