@@ -1,6 +1,7 @@
 """One table of awkward values, on every path that carries a value. Needs pydantic 2."""
 
 import dataclasses
+import json
 import math
 from datetime import date, datetime, timedelta
 from decimal import Decimal
@@ -205,3 +206,74 @@ class ValuesTest(NodeTest):
         handle.result()
         self.assertEqual(seen, [seen[0]] * max(len(seen), 2))
         self.assertEqual((seen[-1][0].lines[0].name, seen[-1][1].code.count("!")), ("a!", 1))
+
+    def test_a_replay_keeps_a_secret_beside_a_generated_default(self):
+        class Session(BaseModel):
+            id: UUID = Field(default_factory=uuid4)
+            token: SecretStr = SecretStr("hunter2")
+
+        class Job(BaseModel):
+            session: Session = Field(default_factory=Session)
+
+        @workflow("job")
+        async def job(run, input: Job):
+            await run.sleep("a", "1h")
+            return input.session.token.get_secret_value()
+
+        self.assertEqual(self.start(job, faults=True).workflow(job, "r").run({}), "hunter2")
+
+    def test_a_replay_keeps_a_renamed_default_from_the_clock(self):
+        clock = [1_800_000_000]
+
+        class Job(BaseModel):
+            at: int = Field(default_factory=lambda: clock[0], validation_alias="createdAt")
+
+        @workflow("job")
+        async def job(run, input: Job):
+            await run.signal("go")
+            return input.at
+
+        mesh = self.start(job, faults=True)
+        handle = mesh.workflow(job, "r")
+        handle.start({})
+        mesh.advance("1h")
+        clock[0] += 5
+        handle.signal("go")
+        self.assertEqual(handle.result(), 1_800_000_000)
+
+    def test_a_call_that_a_deploy_adds_to_a_replayed_reaction_is_checked(self):
+        is_deployed = False
+
+        @workflow("job")
+        async def job(run):
+            waits = [run.signal("go"), run.signal("replay")]
+            if is_deployed:
+                await run.call("c", "box.Take", "to", REFUSED["secret"])
+            for wait in waits:
+                await wait
+
+        mesh = self.start(box, job, faults=True)
+        handle = mesh.workflow(job, "r")
+        handle.start()
+        mesh.advance("1h")
+        is_deployed = True
+        handle.signal("go")
+        handle.signal("replay")
+        self.assertRaisesRegex(Exception, "paused.*a secret", handle.result)
+
+    def test_a_set_has_the_same_order_in_every_process(self):
+        class Tagged(BaseModel):
+            tags: dict[str, list[set[str]]] = Field(serialization_alias="labels")
+
+        tags = [f"tag-{i:02}" for i in range(20)]
+        sent = json.loads(encode_request(None, Tagged(tags={"all": [set(tags)]})))
+        self.assertEqual(sent, {"labels": {"all": [tags]}})
+
+    def test_an_excluded_field_is_refused_beside_an_alias(self):
+        class Renamed(BaseModel):
+            user_id: int = Field(serialization_alias="userId")
+            note: str = Field("", exclude=True)
+
+        self.assertTrue(encode_request(None, Renamed(user_id=1)))
+        lossy = Renamed(user_id=1, note="lost")
+        self.assertRaisesRegex(JsonError, "note", encode_request, None, lossy)

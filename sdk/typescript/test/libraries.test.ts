@@ -97,6 +97,19 @@ test("nothing is committed if a handler or its interceptor fails", async (t) => 
   }
 });
 
+test("a handler keeps its own scope if another call's context calls next", async (t) => {
+  const waiting: (() => void)[] = [];
+  const inPairs: Interceptor = (_, next) =>
+    new Promise((resolve) => {
+      waiting.push(() => resolve(next()));
+      if (waiting.length === 2) for (const resume of waiting.splice(0)) resume();
+    });
+  const sdk = (globalThis as any)[Symbol.for("meshnode.shared")];
+  const kind = entity("x", { state: 0, methods: { Owner: () => sdk.current.getStore().key } });
+  const mesh = await start(t, [kind], { interceptors: [inPairs], faults: false });
+  assert.deepEqual(await Promise.all(["a", "b"].map((k) => mesh.call("x.Owner", k))), ["a", "b"]);
+});
+
 function block(milliseconds: number) {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, milliseconds);
 }
@@ -165,6 +178,29 @@ test("generated defaults keep their values in a replay", async (t) => {
 });
 
 for (const object of [z.object, z.strictObject]) {
+  test(`a renamed default from the clock keeps its value: ${object.name}`, async (t) => {
+    const first = Date.now();
+    let now = first;
+    const input = object({
+      created_at: z.number().default(() => now),
+      due_at: z.date().default(() => new Date(now)),
+    }).transform((o) => ({ createdAt: o.created_at, dueAt: o.due_at }));
+    const order = workflow(
+      "order",
+      async (run, { createdAt, dueAt }) => {
+        await run.sleep("later", "1d");
+        return [createdAt, dueAt.getTime()];
+      },
+      { input },
+    );
+    const mesh = await start(t, [order], { faults: true });
+    const handle = mesh.workflow(order, "r");
+    await handle.start({});
+    await mesh.settle();
+    now += 5000;
+    assert.deepEqual(await handle.result(), [first, first]);
+  });
+
   test(`a derived field is not taken for a default: ${object.name}`, async (t) => {
     let factor = 1;
     const input = object({ price: z.number() }).transform((o) => ({ amount: o.price * factor }));

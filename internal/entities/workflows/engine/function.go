@@ -29,7 +29,7 @@ const TurnSlice = 100 * time.Millisecond
 // ErrLost means that an instance is gone, or that its app is not running. The engine replays the journal to a new one.
 var ErrLost = errors.New("the app is not running, or has restarted")
 
-// ErrCrashed is ErrLost for a step that was running when its process exited unexpectedly.
+// ErrCrashed is ErrLost for a step that was running when its process exited unexpectedly. It has the same text.
 var ErrCrashed = fmt.Errorf("%w", ErrLost)
 
 // ErrBusy means that an instance has not started a turn or a step, because its process has too much other work. The

@@ -66,6 +66,8 @@ type Command struct {
 	Request wf.Value   `json:"request"`
 	// Join accepts a child that exists already. It may have other parents, so it is never canceled.
 	Join bool `json:"join"`
+	// Invalid says why the operation must not begin. It pauses the run, unless the journal already has the operation.
+	Invalid string `json:"invalid"`
 }
 
 // Outcome is the end of a function, or of a step's attempt.

@@ -123,6 +123,9 @@ func (m *Machine) begin(now Instant, event *Event, c Command) error {
 		return err
 	}
 
+	if c.Invalid != "" {
+		return errors.New(c.Invalid)
+	}
 	if err := m.checkRoom(); err != nil {
 		return err
 	}

@@ -4,7 +4,7 @@ from importlib import import_module
 from typing import Any, Literal
 
 from .codec import MAX_ISSUES, Codec, Invalid, expect
-from .roundtrip import check_no_secret, check_same
+from .roundtrip import check_no_hidden_field, check_same, sort_sets
 
 Use = Literal["request", "sent", "reply", "state"]
 """Encoding an outgoing request ("sent") or a "state" fails if the JSON would lose a part of it.
@@ -27,6 +27,7 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
     pydantic = import_module("pydantic")
     to_json = import_module("pydantic_core").to_json
     adapter = pydantic.TypeAdapter(hint)
+    has_sets = "set'" in repr(adapter.core_schema)  # Other types need no slow search for them.
 
     def load(data: Any) -> Any:
         try:
@@ -45,11 +46,14 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
         if wants_model and not isinstance(value, hint):
             expect(hint, value)
         try:
-            return adapter.dump_python(
+            data = adapter.dump_python(
                 value, mode="json", by_alias=True, round_trip=use != "reply", warnings="error"
             )
         except ValueError as error:
             raise Invalid(" ".join(str(error).split())) from None
+        if has_sets:
+            sort_sets(value, data)
+        return data
 
     def load_state(data: Any) -> Any:
         value = load(data)
@@ -66,7 +70,7 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
         try:
             received = load(data)
         except Invalid:  # It may be meant for another type, as with a serialization_alias.
-            check_no_secret(value)
+            check_no_hidden_field(value)
         else:
             check_same(value, received, converts=True)
         return data

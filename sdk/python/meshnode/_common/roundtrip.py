@@ -1,12 +1,14 @@
-"""Finds the part of a pydantic value that its JSON has changed."""
+"""Compares a pydantic value with its JSON, to find what that has changed."""
 
 import dataclasses
 from collections import deque
 from datetime import datetime
 from importlib import import_module
 from typing import Any
+from uuid import UUID
 
 from .codec import Invalid
+from .json import python_name
 
 _CHANGED = (
     "it would not come back as it is; look for a subclass, or an excluded, private or secret field"
@@ -49,6 +51,69 @@ def check_no_secret(value: Any) -> None:
         raise Invalid(_SECRET)
     for part in value if isinstance(value, set | frozenset) else (_parts_of(value) or {}).values():
         check_no_secret(part)
+
+
+def check_no_hidden_field(value: Any) -> None:
+    """Raise Invalid, with a path, if value has a secret, or a field that its JSON omits.
+
+    It stands in for check_same if the value's own type cannot read that JSON.
+    """
+    parts = _parts_of(value)
+    if parts is None:
+        check_no_secret(value)
+        return
+    hidden = _hidden_defaults_of(value)
+    for key, part in parts.items():
+        try:
+            if key in hidden and part != hidden[key]:
+                raise Invalid(_CHANGED)
+            check_no_hidden_field(part)
+        except Invalid as error:
+            error.prepend(key if type(key) is int else str(key))
+            raise
+
+
+def _hidden_defaults_of(value: Any) -> dict[str, Any]:
+    """Return the defaults of a model's excluded and private fields."""
+    if not isinstance(value, import_module("pydantic").BaseModel):
+        return {}
+    blank = type(value).model_construct()
+    excluded = [name for name, field in type(value).model_fields.items() if field.exclude]
+    return {name: vars(blank).get(name) for name in excluded} | (blank.__pydantic_private__ or {})
+
+
+def sort_sets(value: Any, data: Any) -> None:
+    """Sort those lists in data, the JSON form of value, whose order differs between processes.
+
+    A replay compares lists by index. The order of a set of numbers or UUIDs is already stable, and
+    journals depend on it.
+    """
+    if isinstance(value, set | frozenset):
+        is_stable = all(type(item) in (int, float, bool, UUID) for item in value)
+        if type(data) is list and not is_stable:
+            data.sort(key=repr)
+    elif getattr(value, "__pydantic_root_model__", False):
+        sort_sets(value.root, data)
+    elif isinstance(value, list | tuple | deque) and type(data) is list:
+        for part, item in zip(value, data, strict=False):
+            sort_sets(part, item)
+    elif isinstance(value, dict) and type(data) is dict:
+        for part, item in zip(value.values(), data.values(), strict=False):
+            sort_sets(part, item)
+    elif type(data) is dict:
+        for name, key in fields_of(value).items():
+            sort_sets(getattr(value, name, None), data.get(key))
+
+
+def fields_of(value: Any) -> dict[str, str]:
+    """Return the JSON names of a model's or a dataclass's fields, by their attributes."""
+    kind = type(value)
+    if fields := getattr(kind, "model_fields", None) or getattr(kind, "__pydantic_fields__", None):
+        return {name: field.serialization_alias or name for name, field in fields.items()}
+    if not dataclasses.is_dataclass(kind):
+        return {}
+    names = (field.name for field in dataclasses.fields(kind))
+    return {name: name[:-1] if python_name(name[:-1]) == name else name for name in names}
 
 
 def _parts_of(value: Any) -> dict[Any, Any] | None:

@@ -1,7 +1,7 @@
 """A type may generate defaults, such as an id or the time. A replay must see the same ones."""
 
 import copy
-import dataclasses
+import re
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
@@ -12,12 +12,16 @@ from typing import Any
 
 from .._common.codec import Codec, Invalid
 from .._common.hints import cached_codec_of, export
-from .._common.json import loads, python_name
+from .._common.json import loads
+from .._common.roundtrip import fields_of
 
 Path = tuple[Any, ...]
 
+_ISO_DATE = re.compile(r"\d{4}-\d\d-\d\d")
+_MIN_UNIX_TIME = 1e9  # the year 2001 in seconds
 
-def plain(codec: Codec, value: Any) -> Any:
+
+def json_of(codec: Codec, value: Any) -> Any:
     return loads(export(codec.dump(value), "value"))
 
 
@@ -25,8 +29,11 @@ def load_again(codec: Codec, value: Any, given: Any, recorded: Any) -> Any:
     """Return value, which codec has loaded from given, with the recorded defaults.
 
     A part that a changed validator derives from given keeps its new value, so the run pauses.
+
+    There are two candidates. "rebuilt" is loaded from given and the recorded parts, so its private
+    fields match too. "patched" is value with those parts replaced, so no validator runs twice.
     """
-    fresh = plain(codec, value)
+    fresh = json_of(codec, value)
     if fresh == recorded:
         return value
     patched = value
@@ -36,12 +43,39 @@ def load_again(codec: Codec, value: Any, given: Any, recorded: Any) -> Any:
         rebuilt = codec.load(_fill(given, fresh, recorded))
     except Invalid:
         return patched
-    data = plain(codec, rebuilt)
+    data = json_of(codec, rebuilt)
     wrong = list(_changed_paths(data, recorded))
     if not wrong:  # Only rebuilt has matching private fields, and only patched keeps time zones.
-        return patched if patched == rebuilt else rebuilt
-    is_derived = any(reduce(_at, path, data) == reduce(_at, path, fresh) for path in wrong)
-    return value if is_derived else patched
+        return patched if patched == rebuilt or _masks_secret(patched, rebuilt) else rebuilt
+
+    def is_derived(path: Path) -> bool:
+        first, second, old = (reduce(_at, path, whole) for whole in (fresh, data, recorded))
+        return bool(first == second) and not _is_later_time(first, old)
+
+    return value if any(map(is_derived, wrong)) else patched
+
+
+def _is_later_time(fresh: Any, recorded: Any) -> bool:
+    """Two loads agree on a default from the clock, as they do on a part that is derived."""
+    if type(fresh) is str and type(recorded) is str:
+        return bool(_ISO_DATE.match(recorded)) and fresh > recorded
+    are_numbers = type(fresh) in (int, float) and type(recorded) in (int, float)
+    return are_numbers and _MIN_UNIX_TIME <= recorded < fresh < 2 * recorded
+
+
+def _masks_secret(patched: Any, rebuilt: Any) -> bool:
+    """Report whether rebuilt has loaded a secret from the journal, which holds only the mask."""
+    if hasattr(patched, "get_secret_value"):
+        return bool(patched != rebuilt)
+    return any(map(_masks_secret, _members(patched), _members(rebuilt)))
+
+
+def _members(value: Any) -> list[Any]:
+    if isinstance(value, dict):
+        return list(value.values())
+    if isinstance(value, list | tuple | deque):
+        return list(value)
+    return [getattr(value, name) for name in fields_of(value)]
 
 
 def _fill(given: Any, fresh: Any, recorded: Any) -> Any:
@@ -85,7 +119,7 @@ def _patch(value: Any, data: Any, given: Any, recorded: Any) -> Any:
         return value
     if getattr(value, "__pydantic_root_model__", False):
         return value.model_copy(update={"root": _patch(value.root, data, given, recorded)})
-    if fields := _fields_of(value):
+    if fields := fields_of(value):
         result = copy.copy(value)  # It may be frozen, or be a default that all runs share.
         for name, key in fields.items():
             object.__setattr__(result, name, member(getattr(value, name), key))
@@ -107,17 +141,6 @@ def _at(data: Any, key: Any) -> Any:
     if type(data) is list and type(key) is int:
         return data[key] if key < len(data) else None
     return data.get(key) if type(data) is dict else None
-
-
-def _fields_of(value: Any) -> dict[str, str]:
-    """Return the JSON names of a model's or a dataclass's fields, by their attributes."""
-    kind = type(value)
-    if fields := getattr(kind, "model_fields", None) or getattr(kind, "__pydantic_fields__", None):
-        return {name: field.serialization_alias or name for name, field in fields.items()}
-    if not dataclasses.is_dataclass(kind):
-        return {}
-    names = (field.name for field in dataclasses.fields(kind))
-    return {name: name[:-1] if python_name(name[:-1]) == name else name for name in names}
 
 
 def _load_like(value: Any, data: Any) -> Any:

@@ -20,7 +20,7 @@ from .._entity.context import encode_request, running_loop
 from .._entity.entity import Entity, present
 from .attempt import Attempt, StopReason, current_attempt, invoke
 from .branch import Branch
-from .defaults import load_again, plain
+from .defaults import json_of, load_again
 from .futures import Future
 from .guards import check_comprehension, check_loops
 from .loop import Loop
@@ -243,10 +243,10 @@ class Instance:
         """
         if codec is not ANY and not codec.plain:
             with suppress(Exception):
-                self._reaction["seen"] = plain(codec, value)
+                self._reaction["seen"] = json_of(codec, value)
                 if "seen" in self.event:
                     kept = load_again(codec, value, self.event.get("value"), self.event["seen"])
-                    self._reaction["seen"] = plain(codec, kept)
+                    self._reaction["seen"] = json_of(codec, kept)
                     return kept
         return value
 

@@ -1,6 +1,7 @@
 """The operations of a run. See docs/how-to/run-workflows.md."""
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from contextlib import suppress
 from datetime import datetime, timezone
 from typing import Any, TypeVar, cast, overload
 from uuid import UUID
@@ -10,6 +11,7 @@ from .._common.duration import Duration, milliseconds
 from .._common.errors import JsonError
 from .._common.hints import cached_codec_of
 from .._common.json import ABSENT, loads
+from .._common.pydantic import Use
 from .._entity.context import encode_request, reply_codec
 from .._entity.entity import present
 from .._entity.method import Method, result_hint
@@ -173,16 +175,29 @@ class Run:
         elif not is_child and (join or not isinstance(id, str)):
             invalid(f"the call {name}: want the entity's key as the third argument, and no join")
         members = present(target=present(**target, key=id), join=join or None)
-        is_journaled = self._instance.event.get("replay")  # An older release may have accepted it.
-        try:
-            if text := encode_request(declared, request, "request" if is_journaled else "sent"):
-                members["request"] = loads(text)
-        except JsonError as error:
-            invalid(f"the request of the call {name} cannot be encoded: {error}")
+        members |= self._encode_call(name, declared, request)
         codec = reply_codec(declared, without_bytes(returns))
         operation = self._begin("call", name, key, shield, members, codec)
         operation.needs_await = is_child
         return operation
+
+    def _encode_call(self, name: str, declared: Method | None, request: Any) -> dict[str, Any]:
+        """Return the members of a call's command that describe its request."""
+
+        def encode(use: Use) -> dict[str, Any]:
+            text = encode_request(declared, request, use)
+            return {"request": loads(text)} if text else {}
+
+        try:
+            return encode("sent")
+        except JsonError as error:
+            reason = f"the request of the call {name} cannot be encoded: {error}"
+        if self._instance.event.get("replay"):
+            # An older release may have accepted the request. Only the node knows the journal.
+            with suppress(JsonError):
+                return {**encode("request"), "invalid": reason}
+        self._instance.loop.invalid(reason)
+        return {}
 
     def sleep(
         self, name: str, duration: Duration, *, key: Key | None = None, shield: bool = False

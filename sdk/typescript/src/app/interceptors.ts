@@ -1,3 +1,5 @@
+import { shared } from "../common/shared.js";
+
 /** What an interceptor knows about the code that it surrounds. */
 export interface CallInfo {
   readonly type: "method" | "query" | "step";
@@ -32,12 +34,14 @@ export async function intercept<T>(
   work: () => T | Promise<T>,
 ): Promise<T> {
   if (!interceptor) return work();
+  const scope = shared.current!.getStore()!;
   let result: Promise<T> | undefined;
   let hasReturned = false;
   const next = () => {
     if (hasReturned) return Promise.resolve(); // The call has ended. Throwing could end the process.
     if (result) throw new TypeError(`an interceptor of ${info.method} has called next twice`);
-    result = intercept(inner, info, work);
+    // A queue or a pool may call next from another call's async context.
+    result = shared.current!.run(scope, () => intercept(inner, info, work));
     const done = result.then(() => {});
     done.catch(() => {}); // The interceptor need not await it.
     return done;

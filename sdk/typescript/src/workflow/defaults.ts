@@ -14,6 +14,9 @@ type Path = string[];
 /**
  * Converts a run's input again, with the defaults that the first execution has `recorded`. A part
  * that a changed transform derives from the input keeps its new value, so the node pauses the run.
+ *
+ * There are two candidates. `rebuilt` is converted from the input and the recorded parts. `patched`
+ * is the new output with those parts replaced, so no transform runs twice.
  */
 export async function convertAgain(
   convert: (input: unknown) => Promise<unknown>,
@@ -41,8 +44,21 @@ export async function convertAgain(
   // The schema's own result is best, because its closures and private fields match too.
   const json = jsonOf(rebuilt);
   const wrong = changedPaths(json, recorded);
-  const isDerived = (path: Path) => comparable(at(json, path)) === comparable(at(fresh, path));
+  const isDerived = (path: Path) =>
+    comparable(at(json, path)) === comparable(at(fresh, path)) &&
+    !isLaterTime(at(fresh, path), at(recorded, path));
   return wrong.length === 0 || wrong.some(isDerived) ? rebuilt : patched;
+}
+
+const MIN_UNIX_TIME = 1e9; // the year 2001 in seconds
+
+/** Two conversions agree on a default from the clock, as they do on a part that is derived. */
+function isLaterTime(fresh: unknown, recorded: unknown): boolean {
+  if (typeof fresh === "string" && typeof recorded === "string") {
+    return /^\d{4}-\d\d-\d\d/.test(recorded) && fresh > recorded;
+  }
+  const areNumbers = typeof fresh === "number" && typeof recorded === "number";
+  return areNumbers && MIN_UNIX_TIME <= recorded && recorded < fresh && fresh < 2 * recorded;
 }
 
 function jsonOf(value: unknown): unknown {
