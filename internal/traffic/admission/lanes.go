@@ -23,6 +23,11 @@ const (
 // laneOrder is the order in which the lanes are served.
 var laneOrder = [laneCount]Lane{NestedLane, CriticalLane, DefaultLane, SheddableLane, BackgroundLane}
 
+// precedes reports whether l is served before other.
+func (l Lane) precedes(other Lane) bool {
+	return slices.Index(laneOrder[:], l) < slices.Index(laneOrder[:], other)
+}
+
 // backgroundTurn is how often the background lane goes first while other lanes wait too.
 const backgroundTurn = 8
 

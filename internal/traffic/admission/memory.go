@@ -69,6 +69,7 @@ func (q *Queue) refundLocked(w *Waiter) {
 
 // evictForLocked makes room for w by rejecting the newest waiters of the largest backlog, so that one sender's burst does not
 // fail the others (buffer stealing; McKenney, 1990). It returns false if that would only make the backlog of w the larger one.
+// It never rejects a waiter of a higher priority than w.
 func (q *Queue) evictForLocked(w *Waiter) bool {
 	wanted := w.bytes()
 	if own := q.backlogs[w.work.Sender]; own != nil {
@@ -80,12 +81,21 @@ func (q *Queue) evictForLocked(w *Waiter) bool {
 			largest = b
 		}
 	}
-	keep := largest.bytes - w.bytes()
-	if keep < wanted {
+	if largest.bytes-w.bytes() < wanted {
 		return false
 	}
-	for largest.bytes > keep {
-		q.removeLocked(largest.waiters.Back().Value.(*Waiter), q.rejectionLocked(memoryFull))
+	var evicted []*Waiter
+	for e, freed := largest.waiters.Back(), 0; freed < w.bytes(); e = e.Prev() {
+		if e == nil {
+			return false
+		}
+		if other := e.Value.(*Waiter); !other.work.Lane.precedes(w.work.Lane) {
+			evicted = append(evicted, other)
+			freed += other.bytes()
+		}
+	}
+	for _, other := range evicted {
+		q.removeLocked(other, q.rejectionLocked(memoryFull))
 	}
 	return true
 }

@@ -207,3 +207,26 @@ func TestFullQueueSharesMemoryAmongSenders(t *testing.T) {
 		}
 	})
 }
+
+func TestFullQueueEvictsNoWorkOfAHigherPriority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, _ := fullQueue(&account{limit: 10 << 20})
+		enqueue := func(sender uint64, lane Lane) *Waiter {
+			w := q.Enqueue(Work{Sender: sender, Lane: lane, Bytes: 1<<20 - waiterBytes, Deadline: time.Now().Add(callTimeout)})
+			t.Cleanup(w.Cancel)
+			return w
+		}
+		var critical []*Waiter
+		for range 10 {
+			critical = append(critical, enqueue(1, CriticalLane))
+		}
+		for range 10 {
+			enqueue(2, SheddableLane)
+		}
+		for i, w := range critical {
+			if w.err != nil {
+				t.Errorf("critical call %d was rejected for a sheddable one: %v", i, w.err)
+			}
+		}
+	})
+}
