@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node"
@@ -85,6 +86,39 @@ func TestLossWithholdsAtMostAThirdOfTheServers(t *testing.T) {
 			wantServers(t, c, 5)
 			time.Sleep(time.Second)
 		}
+	})
+}
+
+func TestLossyMemberReturnsOnlyIfItsPeersMissAServerToo(t *testing.T) {
+	sim.Test(t, sim.Config{Nodes: 3, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+		lossy := c.Node(1)
+		serves := func() bool { return lossy.TableOf("values").Has(lossy.Name()) }
+		sees := func(i int) bool {
+			_, ok := lossy.Members().Find(c.Member(i).Name)
+			return ok
+		}
+		lose(c, 0.5, 1)
+		testkit.Eventually(t, time.Hour, "it gives up its keys", func() bool { return !serves() })
+
+		c.Link(1, 2).Cut() // Only node 0 can now confirm that node 2 is alive, and many of those answers are lost.
+		wasWithheld := false
+		testkit.Eventually(t, 24*time.Hour, "it declares node 2 dead", func() bool {
+			if sees(0) == sees(2) {
+				wasWithheld = sees(0) && !serves()
+			}
+			return wasWithheld && !sees(2)
+		})
+		for range 100 {
+			if time.Sleep(10 * time.Millisecond); !sees(0) {
+				break
+			}
+			if serves() && lossOf(c, 1) > 0 {
+				t.Fatal("it has taken its keys back, although node 2 serves")
+			}
+		}
+
+		c.Crash(2)
+		testkit.Eventually(t, 5*time.Minute, "it serves beside the last other server", serves)
 	})
 }
 

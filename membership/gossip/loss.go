@@ -21,6 +21,16 @@ type lossMonitor struct {
 	mu       sync.Mutex
 	detector loss.Detector
 	lastAck  time.Time
+	// peerMembers is the Members of the latest answer.
+	peerMembers int
+}
+
+// MembersSeenByPeer returns how many live members a peer has seen when it last answered a probe for loss. It is current only
+// while this member's LossPercent is above 0.
+func (c *Cluster) MembersSeenByPeer() int {
+	c.loss.mu.Lock()
+	defer c.loss.mu.Unlock()
+	return c.loss.peerMembers
 }
 
 // noteAck wakes lossLoop if two direct acks are too far apart. memberlist does not report a probe that has succeeded only
@@ -116,6 +126,7 @@ func (d delegate) OnMessage(b []byte) {
 		return
 	}
 	if answer, isDue := d.c.loss.receive(msg); isDue {
+		answer.Members = uint32(d.c.roster.Others(d.c.cfg.Name) + 1)
 		d.c.sendLossMessage(answer, msg.From)
 	}
 }
@@ -125,6 +136,7 @@ func (m *lossMonitor) receive(msg loss.Message) (answer loss.Message, isDue bool
 	defer m.mu.Unlock()
 	if msg.Type == loss.Answer {
 		m.detector.Record(msg)
+		m.peerMembers = int(msg.Members)
 		return loss.Message{}, false
 	}
 	if msg.Type == loss.ProbeForReport {

@@ -9,7 +9,7 @@
 //     and reports whether its other links are clean. Reports travel in the UDP answers, because TCP could stall.
 //  4. After lossyPeriods in a row, the member concludes that its own network is at fault, if the peers on the lossy
 //     links report that their other links are clean.
-//  5. The member withdraws that verdict after cleanPeriods in a row.
+//  5. The member withdraws that verdict after cleanPeriods in a row in which its links are clean, or those of its peers are lossy too.
 package loss
 
 import (
@@ -41,6 +41,8 @@ const (
 	// lossyPeriods exceeds reportPeriods. If all members start to lose packets, the old clean reports thus expire before any verdict.
 	lossyPeriods = 4
 	cleanPeriods = 4
+	// silentPeriods without any answer end a verdict, so that a member without peers stops measuring.
+	silentPeriods = 45
 	// minPercentChange keeps the noise of the measurement out of gossip.
 	minPercentChange = 15
 )
@@ -74,10 +76,11 @@ type Detector struct {
 	isStalled bool // this process has missed a tick
 	isAsked   bool // a peer wants a report
 
-	history     [][]link // the latest periods of this measurement, without silent peers
-	lossyStreak int
-	cleanStreak int
-	percent     int
+	history      [][]link // the latest periods of this measurement, without silent peers
+	lossyStreak  int
+	cleanStreak  int // periods in which this member's network was no worse than that of its peers
+	silentStreak int
+	percent      int
 }
 
 // Percent returns how many of its probes this member loses by its own fault, or 0 if it does not blame itself.
@@ -111,7 +114,7 @@ func (d *Detector) Tick(elapsed time.Duration) (probe Message, isDue bool) {
 	const maxElapsed = 4 * TickInterval
 	d.isStalled = d.isStalled || elapsed > maxElapsed
 	probe = Message{Type: Probe, Period: d.period, Index: uint8(d.ticks)}
-	if d.lossyStreak > 0 && d.percent == 0 {
+	if d.lossyStreak > 0 || d.percent > 0 {
 		probe.Type = ProbeForReport
 	}
 	d.ticks++
@@ -163,10 +166,12 @@ func (d *Detector) End() (goesOn bool) {
 
 	lossy := filter(links, link.isLossy)
 	d.lossyStreak = extend(d.lossyStreak, len(lossy) >= MinPeers && 2*len(lossy) > len(links) && !d.isStalled)
-	// A period without any answer counts as clean, so that a member without peers stops measuring.
-	d.cleanStreak = extend(d.cleanStreak, 2*len(filter(links, link.isClean)) >= len(links))
+	d.silentStreak = extend(d.silentStreak, len(links) == 0)
+	isClean := len(links) > 0 && 2*len(filter(links, link.isClean)) >= len(links)
+	peersLoseToo := 2*len(filter(links, func(l link) bool { return l.report == LossyLinks })) > len(links)
+	d.cleanStreak = extend(d.cleanStreak, isClean || peersLoseToo)
 	switch {
-	case d.cleanStreak >= cleanPeriods:
+	case d.cleanStreak >= cleanPeriods, d.silentStreak >= silentPeriods:
 		d.percent = 0
 	case d.lossyStreak < lossyPeriods:
 	case d.percent == 0 && peersAreClean(lossy):

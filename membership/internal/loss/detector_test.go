@@ -52,6 +52,8 @@ func TestTranscripts(t *testing.T) {
 	}
 	for name, steps := range map[string][]step{
 		"own loss, and its repair": {{3, "l+ l+", 0}, {2, "l+ l+", 50}, {1, "h h", 75}, {3, "c c", 75}, {1, "h h", 75}, {3, "c c", 75}, {1, "c c", 0}},
+		"silence after a verdict":  {{3, "l+ l+", 0}, {1, "l+ l+", 50}, {silentPeriods - 1, "s s", 50}, {1, "s s", 0}},
+		"loss that spreads":        {{3, "l+ l+", 0}, {1, "l+ l+", 50}, {3, "l- l-", 50}, {9, "l- l-", 0}},
 		"two lossy members":        {{3, "l l l l l", 0}, {1, "l+ l+ l+ l+ l-", 50}},
 		"silent peers beside it":   {{3, "l l s s s", 0}, {1, "l+ l+ s s s", 50}},
 		"interrupted loss":         {{3, "l+ l+", 0}, {1, "c+ c+", 0}, {3, "l+ l+", 0}},
@@ -95,7 +97,7 @@ func TestReportOmitsTheMemberThatAsks(t *testing.T) {
 }
 
 func TestMessageFormat(t *testing.T) {
-	if got := (Message{Answer, 258, 31, CleanLinks, "a"}).Encode(); string(got) != "\x03\x00\x00\x01\x02\x1f\x01a" {
+	if got := (Message{Answer, 258, 31, CleanLinks, 6, "a"}).Encode(); string(got) != "\x03\x00\x00\x01\x02\x1f\x01\x00\x00\x00\x06a" {
 		t.Errorf("got %x", got)
 	}
 }

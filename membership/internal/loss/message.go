@@ -8,7 +8,9 @@ type Message struct {
 	Period uint32 // of the member that probes
 	Index  uint8  // of the probe in that period
 	Report Report // in an Answer
-	From   string // the sender's name
+	// Members is how many live members the sender of an Answer sees, including itself.
+	Members uint32
+	From    string // the sender's name
 }
 
 // Type is the first byte of a Message.
@@ -31,12 +33,13 @@ const (
 	LossyLinks
 )
 
-const headerBytes = 7
+const headerBytes = 11
 
-// Encode returns the fields in their order. Period is big-endian, and From takes the rest.
+// Encode returns the fields in their order. Numbers are big-endian, and From takes the rest.
 func (m Message) Encode() []byte {
 	b := binary.BigEndian.AppendUint32([]byte{byte(m.Type)}, m.Period)
 	b = append(b, m.Index, byte(m.Report))
+	b = binary.BigEndian.AppendUint32(b, m.Members)
 	return append(b, m.From...)
 }
 
@@ -45,6 +48,13 @@ func Decode(b []byte) (m Message, ok bool) {
 	if len(b) <= headerBytes {
 		return Message{}, false
 	}
-	m = Message{Type: Type(b[0]), Period: binary.BigEndian.Uint32(b[1:]), Index: b[5], Report: Report(b[6]), From: string(b[headerBytes:])}
+	m = Message{
+		Type:    Type(b[0]),
+		Period:  binary.BigEndian.Uint32(b[1:]),
+		Index:   b[5],
+		Report:  Report(b[6]),
+		Members: binary.BigEndian.Uint32(b[7:]),
+		From:    string(b[headerBytes:]),
+	}
 	return m, m.Type >= Probe && m.Type <= Answer && m.Index < probesPerPeriod && m.Report <= LossyLinks
 }

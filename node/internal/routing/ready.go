@@ -168,7 +168,8 @@ func (v *View) HasOtherServer(service string) bool {
 // member counts as a server of every service, because it has not announced its own yet. A member that loses packets never counts
 // as serving, or two of them would take turns in withholding a service.
 func (v *View) HasEnoughOtherServers(service string) bool {
-	serving, live := 0, 1
+	serving := 0
+	live := 1 // this node
 	for _, m := range v.Members.Members {
 		has, can := m.Services.Has(wire.ServiceID(service))
 		if service == MeshName {

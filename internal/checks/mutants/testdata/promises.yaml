@@ -239,3 +239,14 @@
     - file: membership/internal/loss/detector.go
       old: 'case d.percent == 0 && peersAreClean(lossy):'
       new: 'case d.percent == 0:'
+
+- name: lossy-member-trusts-its-view
+  why: Every member decides by its own view.
+  package: sim
+  test: TestLossyMemberReturnsOnlyIfItsPeersMissAServerToo
+  runs: 5
+  reports: taken its keys back
+  edits:
+    - file: node/internal/join/loss.go
+      old: 'cluster.MembersSeenByPeer() > len(v.Members.Members)'
+      new: 'false'
