@@ -34,6 +34,7 @@ const (
 	invCodes      = "outages-return-unavailable"
 	invEviction   = "no-false-eviction"
 	invDamping    = "majority-keeps-its-keys"
+	invServing    = "most-servers-serve"
 	invLoss       = "only-lossy-members-yield"
 	invQuorum     = "quorums-answer"
 	invShardOnce  = "shard-keys-run-once"
@@ -55,6 +56,7 @@ func Invariants() []scenario.CheckCount {
 		{Invariant: invCodes, Meaning: "a dead peer, or a known service without a live member, is Unavailable"},
 		{Invariant: invEviction, Meaning: "without packet loss, no member is dropped by one that could reach it throughout"},
 		{Invariant: invDamping, Meaning: "a process that has always reached most members is never held down"},
+		{Invariant: invServing, Meaning: "once the faults have ended, at most a third of a service's running servers are held down"},
 		{Invariant: invLoss, Meaning: "a member withholds services for loss only if its own network loses packets: not for loss everywhere, one bad link, a partition or a busy processor"},
 		{Invariant: invQuorum, Meaning: "a quorum of two succeeds while two of its servers are up"},
 		{Invariant: invShardOnce, Meaning: "without crashes, freezes or partitions, a key of a shard group never runs twice at once"},
@@ -92,6 +94,8 @@ type Workload struct {
 	processes int                    // started so far
 	acked     map[write]int          // the process that has answered each successful write, if writes are ordered
 	database  map[string][]time.Time // when each version of a key was written, from version 1 on
+
+	enoughServedAt map[string]time.Time // by service, when two thirds of its servers last served; only Run uses it
 }
 
 // New returns a workload that makes no calls before Start.
@@ -101,6 +105,7 @@ func New(cfg Config) (*Workload, error) {
 		return nil, err
 	}
 	w := &Workload{cfg: cfg, options: set, started: make(chan struct{}), ended: make(chan struct{}), acked: map[write]int{}, database: map[string][]time.Time{}}
+	w.enoughServedAt = map[string]time.Time{}
 	w.conditions = newConditions(&w.cfg)
 	w.pool = newPool(w)
 	w.jobs = newJobs()
@@ -164,6 +169,7 @@ func (w *Workload) Run(ctx context.Context) {
 	for pause.Sleep(ctx, sampleInterval) {
 		w.conditions.sampleLinks()
 		w.checkIdleJobs()
+		w.checkHoldDowns()
 	}
 }
 

@@ -90,10 +90,18 @@
   package: sim
   test: TestDampingLeavesAServiceTwoThirdsOfItsServers
   reports: four replicas serve
-  edits:
+  edits: &one-server-is-enough
     - file: node/internal/routing/ready.go
       old: '3*serving >= 2*live'
       new: 'serving > 0 && live > 0'
+
+- name: one-server-is-enough-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke (most-servers-serve|quorums-answer)
+  edits: *one-server-is-enough
 
 - name: any-member-may-damp
   why: A member asks for a hold-down only after it has seen failures.
