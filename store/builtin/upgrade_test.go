@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
+	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
 const oldRelease, newRelease = clusterversion.Oldest, clusterversion.Oldest + 1
@@ -137,6 +138,17 @@ func TestComparisonNamesADivergedReplicaUntilItIsReplaced(t *testing.T) {
 		c.awaitHealthy()
 		if s := c.scrub("x"); len(s.Warnings) > 0 {
 			t.Errorf("after the replacement: %v", s.Warnings)
+		}
+	})
+}
+
+func TestFollowerRelaysTheRequestsOfThePreviousRelease(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		follower := c.create("a", "b", "c", "x")[1]
+		c.fill("x", 1)
+		request := state.Request{Op: state.Load, Reads: []store.Read{{Entity: entityID("key1")}}}
+		if _, err := c.store("x").AskToRelay(t.Context(), follower, request.Encode()); err != nil {
+			t.Error(err)
 		}
 	})
 }
