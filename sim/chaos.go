@@ -21,6 +21,7 @@ import (
 )
 
 // Fault is a kind of fault that Chaos can inject. Every fault except FaultJoin is reverted, and stopped nodes restart.
+// "go doc sim.FaultJoin" describes all kinds.
 type Fault string
 
 const (

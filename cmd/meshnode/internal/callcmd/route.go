@@ -8,13 +8,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 const routeLong = `Sends a call for every key in a file, concurrently, through the node at --addr. It
@@ -89,8 +89,8 @@ func runRoute(ctx context.Context, a *cli.App, f *routeFlags) error {
 		return cli.Failf(rpc.InvalidArgument, "%s contains no keys", f.keys)
 	}
 	report := t.report(elapsed, keys.empty)
-	if shares, err := admin.Members.Call(ctx, c, &admin.MembersRequest{}); err == nil {
-		report.setShares(shares.Members)
+	if ring, err := adminrpc.Ring.Call(ctx, c, &adminrpc.RingRequest{Service: wire.ServiceOf(f.method)}); err == nil {
+		report.setShares(ring.Shares)
 	}
 	if err := a.Print(report, report.lines()...); err != nil {
 		return err

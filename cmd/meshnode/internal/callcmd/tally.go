@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -89,12 +89,12 @@ func (t *tally) report(elapsed time.Duration, skipped int) *routeReport {
 	}
 }
 
-// setShares records each member's share of the key space according to the routing table.
-func (r *routeReport) setShares(members []admin.MemberInfo) {
+// setShares records each member's share of the key space according to the service's routing table.
+func (r *routeReport) setShares(shares []adminrpc.ShareInfo) {
 	r.Shares = make(map[string]float64)
-	for _, m := range members {
-		if m.Share > 0 {
-			r.Shares[m.Name] = m.Share
+	for _, s := range shares {
+		if s.Fraction > 0 {
+			r.Shares[s.Name] = s.Fraction
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/nodeinfo"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -168,7 +169,9 @@ func (f *facts) checkSettings(c *check) {
 	appVersions := nodesByValue{}
 	settings := map[string]nodesByValue{}
 	for _, m := range f.answering(c) {
-		versions.add(m.ping.Version, m.Name)
+		if m.ping.Version != version.Unknown {
+			versions.add(m.ping.Version, m.Name)
+		}
 		if m.ping.AppVersion != "" {
 			appVersions.add(m.ping.AppVersion, m.Name)
 		}

@@ -56,7 +56,7 @@ func runOwner(ctx context.Context, a *cli.App, c rpc.Caller, keys []string, owne
 	if service == "" {
 		var silent []string
 		if groups, silent = groupServices(ctx, c); len(silent) > 0 && !a.JSON() {
-			fmt.Fprintf(a.Stderr, "%s did not answer, so a service may be missing; name yours with --service\n", render.Join(silent, render.MaxNames))
+			fmt.Fprintf(a.Stderr, "%s did not answer, and may be down; if a service is missing below, name it with --service\n", render.Join(silent, render.MaxNames))
 		}
 	}
 	showsServices := groups != nil

@@ -230,6 +230,10 @@ func (t *tester) keep(ctx context.Context, f *finding) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("interrupted; the failing schedule is in %s: %w", file, ctx.Err())
 	}
+	if !t.app.JSON() { // The first exact run takes minutes.
+		t.progress.clear()
+		fmt.Fprintf(t.app.Stderr, "%s fails: %s\nlooking for an exact replay of %s; Ctrl-C keeps that file\n", schedule.Test, schedule.Failure, file)
+	}
 	if err := t.reproduce(ctx, schedule, f, file); err != nil || schedule.Scheduler == 0 {
 		return err
 	}
