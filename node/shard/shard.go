@@ -108,7 +108,7 @@ func New(n *node.Node, name string, run func(ctx context.Context, key string) er
 		all.groups.Delete(name)
 		return nil, fmt.Errorf("shard: %s: %w", name, err)
 	}
-	inside.Announcer.Pin(name)
+	inside.Announcer.NeverWithhold(name)
 	// Stop fails by its drain timeout if a function does not return.
 	n.OnDrain(func(ctx context.Context) { _ = g.awaitIdle(ctx) })
 	inside.OnCordon(g.awaitIdle)

@@ -21,10 +21,10 @@ type route struct {
 
 // searchResult is the outcome of one search for the leader.
 type searchResult struct {
-	answered   bool  // the leader has answered
-	exists     bool  // some node holds the known store
-	isFollowed bool  // the leader has not answered this node, but a follower is in contact with it
-	outage     error // why no leader can be elected; nil if one can
+	answered              bool  // the leader has answered
+	exists                bool  // some node holds the known store
+	followerReachesLeader bool  // the leader has not answered this node, but a follower is in contact with it
+	outage                error // why no leader can be elected; nil if one can
 }
 
 // locator tracks which store this node uses, and its leader.
@@ -139,7 +139,7 @@ func (l *locator) target() (route, error) {
 	}
 	pause.Wake(l.wanted)
 	switch missing := l.searched.Sub(l.missingSince); {
-	case l.latest.isFollowed: // Either the transport finds a relay, or the followers elect another leader.
+	case l.latest.followerReachesLeader: // Either the transport finds a relay, or the followers elect another leader.
 	case missing >= noQuorumAfter*l.grace && l.latest.outage != nil:
 		return l.route, noQuorum{l.latest.outage}
 	case missing >= l.grace:

@@ -273,6 +273,6 @@ func (s *Store) search(ctx context.Context) searchResult {
 		return r.Condition == running && r.Status.Group == v.route.Group && r.Status.Leader != 0 && r.Status.Term == v.route.Term
 	})
 	followers = slices.DeleteFunc(followers, func(name string) bool { return name == s.node.Name() })
-	f.isFollowed = len(followers) > 0 && v.reports[v.route.Leader] == nil
+	f.followerReachesLeader = len(followers) > 0 && v.reports[v.route.Leader] == nil
 	return f
 }

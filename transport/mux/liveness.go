@@ -158,7 +158,7 @@ func (q *livenessProbe) refreshTimeout() {
 
 // measureIfDue asks for a ping of a responsive peer, so that the timeout follows its latency in both directions.
 func (q *livenessProbe) measureIfDue(now int64, last uint64) probeAction {
-	if last == q.last || now-q.pingedAt < int64(measureInterval) || q.isFarFromTimeout() {
+	if last == q.last || now-q.pingedAt < int64(measureInterval) || q.canSkipMeasurement() {
 		return probeNone
 	}
 	q.last = last
@@ -166,10 +166,10 @@ func (q *livenessProbe) measureIfDue(now int64, last uint64) probeAction {
 	return probePing
 }
 
-// isFarFromTimeout reports whether a measurement would change nothing: the timeouts are at their minimums, and the
+// canSkipMeasurement reports whether a measurement would change nothing: the timeouts are at their minimums, and the
 // latest calls were answered well within those. In a large cluster, most connections carry less than a call per second, and
 // a ping for each call would double their packets.
-func (q *livenessProbe) isFarFromTimeout() bool {
+func (q *livenessProbe) canSkipMeasurement() bool {
 	const margin = 4
 	isAtMinimum := q.after == q.minAfter && q.lease == int64(minLease)
 	callsTook := q.lastRead.Load() - q.from // at most

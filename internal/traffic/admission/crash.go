@@ -17,7 +17,7 @@ const (
 type crashLimit struct {
 	slots     float64
 	crashedAt time.Duration
-	running   int // at that crash
+	running   int // how much work was running at crashedAt
 }
 
 func (c *crashLimit) limit(now pressure) int {

@@ -43,7 +43,7 @@ type Work struct {
 // Queue hands out a limited number of slots. Work that finds none waits, unless it would then miss its deadline.
 // Create it with NewMethod, NewBackgroundQueue or NewWindow. It is safe for concurrent use.
 //
-// Invariant: work waits only while all slots are taken or its lease has lapsed, and new work bypasses only the latter.
+// Invariant: work waits only while all slots are taken, or while its lease has lapsed. New work passes only waiters with a lapsed lease.
 type Queue struct {
 	// These three let work pass without mu while nothing waits. Only running changes without it.
 	running atomic.Int64

@@ -64,8 +64,8 @@ type announcement struct {
 	withdrawn          serviceNames // services that it does not announce at all, because it cannot hand off their state
 	retired            serviceNames // likewise, because it is leaving and has nothing left of them
 
-	withheld serviceNames // services that count as down because the node loses packets
-	pinned   serviceNames // services that are never withheld
+	withheld      serviceNames // services that count as down because the node loses packets
+	neverWithheld serviceNames
 
 	appUnhealthy bool
 	cordoned     bool
@@ -199,20 +199,20 @@ func (an *Announcer) SetUnreachableInbound(unreachableInbound bool, withdrawn []
 	})
 }
 
-// Withhold replaces the set of services that the node announces as down because it loses packets. It skips pinned services. The names must be sorted.
+// Withhold replaces the set of services that the node announces as down because it loses packets. It skips those of NeverWithhold. The names must be sorted.
 func (an *Announcer) Withhold(services []string) {
 	_ = an.publish(func(a *announcement) { // fails only after the node has left
 		a.withheld = serviceNames(strings.Join(services, " "))
-		for _, service := range a.pinned.all() {
+		for _, service := range a.neverWithheld.all() {
 			a.withheld = a.withheld.with(service, false)
 		}
 	})
 }
 
-// Pin implements extension.Announcer.
-func (an *Announcer) Pin(service string) {
+// NeverWithhold implements extension.Announcer.
+func (an *Announcer) NeverWithhold(service string) {
 	_ = an.publish(func(a *announcement) { // fails only after the node has left
-		a.pinned = a.pinned.with(service, true)
+		a.neverWithheld = a.neverWithheld.with(service, true)
 		a.withheld = a.withheld.with(service, false)
 	})
 }

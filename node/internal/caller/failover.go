@@ -85,7 +85,7 @@ func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition u
 	return f, "", err
 }
 
-// needsConfirmation reports whether this node's own failed probe of an owner is too little for a takeover. rank is the number of
+// needsConfirmation reports whether a second node must confirm an owner's failure before this node takes over. rank is the number of
 // owners before this node.
 func (cc *clientCall) needsConfirmation(ctx context.Context, v *routing.View, rank int, owner *routing.Peer) bool {
 	links := cc.caller.router.Links

@@ -125,7 +125,7 @@ func (m Machine) Latest() Probe { return m.latest }
 
 // State returns the state without a new probe. That is enough to choose a route, but not to take over a key.
 func (m Machine) State(at Paths) State {
-	switch verdict := m.Verdict(at.Now); {
+	switch verdict := m.ProbedState(at.Now); {
 	case at.Relayed:
 		return Relayed
 	case verdict == Down: // even with an open connection, which may not have been used since the failure
@@ -140,8 +140,8 @@ func (m Machine) State(at Paths) State {
 	return Unknown
 }
 
-// Verdict returns the state according to the latest probe and confirmation, whatever connections are open.
-func (m Machine) Verdict(now time.Duration) State {
+// ProbedState returns the state according to the latest probe and confirmation, whatever connections are open.
+func (m Machine) ProbedState(now time.Duration) State {
 	switch {
 	case now < m.downUntil:
 		return Down

@@ -33,7 +33,7 @@ func (ls *Links) newPinger(p *Peer, timeout time.Duration) *pinger {
 	return &pinger{links: ls, peer: p, timeout: timeout, began: ls.router.Now(), wasSendOnly: wasSendOnly}
 }
 
-// probe tries all paths that calls use, but searches for no relay. The result lacks Ended.
+// probe tries all paths that calls use, but searches for no relay. The caller sets Probe.Ended.
 func (pg *pinger) probe(ctx context.Context) reach.Probe {
 	if conn := pg.peer.Current(); conn != nil {
 		conn.MeasureRoundTrip() // Unlike the ping, it still gives a sample if the answer is too late.

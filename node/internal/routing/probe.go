@@ -37,7 +37,7 @@ func (ls *Links) paths(p *Peer) reach.Paths {
 func (ls *Links) Probe(ctx context.Context, p *Peer) (reach.State, error) {
 	asked := ls.router.Now() // A confirmation must not expire because the probe is slow.
 	m, err := ls.probeSince(ctx, p, 0)
-	return m.Verdict(asked), err
+	return m.ProbedState(asked), err
 }
 
 // Takeover is the result of probing the owners that rank before this node.
@@ -59,7 +59,7 @@ func (ls *Links) ProbeOwners(ctx context.Context, v *View, owners []string) (t T
 			continue // no longer a live member
 		}
 		m, err := ls.probeSince(ctx, p, 0)
-		switch state := m.Verdict(asked); {
+		switch state := m.ProbedState(asked); {
 		case err != nil:
 			return Takeover{}, err
 		case state.IsReachable():

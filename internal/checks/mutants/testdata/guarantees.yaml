@@ -266,7 +266,7 @@
     - file: store/builtin/locator.go
       old: 'case missing >= l.grace:'
       new: |-
-        case !l.latest.isFollowed:
+        case !l.latest.followerReachesLeader:
           return l.route, noQuorum{store.ErrUnavailable}
         case missing >= l.grace:
 
