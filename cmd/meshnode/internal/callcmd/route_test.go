@@ -22,6 +22,16 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
+func TestRouteComparesWithTheTableOfItsService(t *testing.T) {
+	nodes := clitest.StartCluster(t, 2)
+	rpc.NewMethod[any, any]("cart.Get").Handle(nodes[0], func(context.Context, *any) (*any, error) { return nil, nil })
+	clitest.WaitFor(t, func() bool { return nodes[0].TableOf("cart").Len() == 1 })
+	r := meshnode.Run(t, "a\n", "route", "--keys", "-", "--method", "cart.Get", "--addr", nodes[0].Addr().String(), "-o", "json")
+	if shares := clitest.Decode[routeReport](t, r.Stdout).Shares; len(shares) != 1 || shares["n1"] != 1 {
+		t.Errorf("the shares are %v", shares)
+	}
+}
+
 func testRoute(t *testing.T, nodes []*node.Node) {
 	const keys = 2000
 	var text strings.Builder

@@ -45,6 +45,17 @@ func TestHealthyClusterHasNoFindings(t *testing.T) {
 	}
 }
 
+func TestOnlyKnownVersionsCanDiffer(t *testing.T) {
+	for other, warns := range map[string]bool{"(devel)": false, "v0.4.0": true} {
+		f := healthy()
+		f.members[0].ping.Version = "v0.5.0"
+		f.members[1].ping.Version = other
+		if text := strings.Join(diagnose(f).lines(), "\n"); strings.Contains(text, "finish the upgrade") != warns {
+			t.Errorf("beside %s:\n%s", other, text)
+		}
+	}
+}
+
 func warn(of adminrpc.MeshWarningType) func(*facts, *member) {
 	return func(_ *facts, m *member) {
 		m.warnings = []adminrpc.MeshWarning{{Type: of, Node: "a", Peer: "b", Service: "cart"}}
