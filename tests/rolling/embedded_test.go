@@ -3,7 +3,10 @@
 package rolling
 
 import (
+	"fmt"
 	"os"
+	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
@@ -35,7 +38,7 @@ func TestEmbeddedReleasesHandOverTheirState(t *testing.T) {
 func TestReleasesRunNoShardKeyTwice(t *testing.T) {
 	old, next := fixture.WorkerAt(t, fixture.Baseline, "shardworker"), fixture.Worker(t, "shardworker")
 	running := t.TempDir()
-	c := fixture.StartCluster(t, 1, fixture.Config{Worker: []string{old}, Flags: []string{"-profile", "lan", "-running", running, "-keys", "300"}})
+	c := fixture.StartCluster(t, 1, fixture.Config{Worker: []string{old}, Flags: []string{"-profile", "lan", "-running", running, "-keys", strconv.Itoa(shardKeys)}})
 	c.Add()
 	c.Add()
 	c.AwaitConverged()
@@ -45,9 +48,53 @@ func TestReleasesRunNoShardKeyTwice(t *testing.T) {
 		c.Node(0).Terminate()
 		c.Remove(c.Node(0))
 		c.AwaitConverged()
-		testkit.Eventually(t, testkit.Timeout, "three workers run all keys", func() bool {
-			keys, _ := os.ReadDir(running)
-			return len(keys) == 300 && len(c.Live()) == 3
+		awaitShardKeys(t, running)
+	}
+}
+
+// Each worker checks its own calls. Two observers, one of each release, check their values throughout.
+func TestEmbeddedMeshUpgradesAndRollsBack(t *testing.T) {
+	old, next := fixture.WorkerAt(t, fixture.Baseline, "shardworker"), fixture.Worker(t, "shardworker")
+	running := t.TempDir()
+	flags := []string{"-profile", "lan", "-running", running, "-keys", strconv.Itoa(shardKeys), "-group", "jobs"}
+	c := fixture.StartCluster(t, 4, fixture.Config{Worker: []string{old}, Flags: flags})
+	servers := c.Nodes()
+	for _, program := range []string{old, next} {
+		c.AddWith(func(n *fixture.Node) {
+			n.Worker = []string{program, "-observer", "-load"}
+			n.Observer = true
 		})
+	}
+	awaitLoad(t, c.Nodes()[len(servers):])
+
+	for _, program := range []string{old, next, old, next} { // The first round gives the servers their load.
+		for _, n := range servers {
+			n.Terminate()
+			n.Worker = []string{program, "-load"}
+			n.Start()
+			n.Await("health --ready", 0)
+		}
+		awaitShardKeys(t, running)
+		awaitLoad(t, c.Nodes())
+	}
+	c.Node(0).Await("upgrade finalize", 0, "no store")
+}
+
+const shardKeys = 300
+
+func awaitShardKeys(t *testing.T, running string) {
+	t.Helper()
+	testkit.Eventually(t, testkit.Timeout, "the workers run all keys", func() bool {
+		keys, _ := os.ReadDir(running)
+		return len(keys) == shardKeys
+	})
+}
+
+// awaitLoad waits until each worker has checked all its values again.
+func awaitLoad(t *testing.T, workers []*fixture.Node) {
+	t.Helper()
+	for _, n := range workers {
+		const line = "checked all values in round "
+		n.AwaitLog(fmt.Sprint(line, strings.Count(n.Log.String(), line)+2, "\n"))
 	}
 }

@@ -53,7 +53,7 @@ func withShop(t *testing.T, store string, test func(*upgrade)) {
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		seed := fixture.Seed(t)
 		u := &upgrade{next: fixture.Meshnode(t), random: rand.New(rand.NewPCG(seed, 0))}
-		u.Deployment = shopload.StartAt(t, fixture.Baseline, network, emptyStore(t, store), "--damping", "0")
+		u.Deployment = shopload.StartAt(t, fixture.Baseline, network, emptyStore(t, store))
 		u.old = u.Binary
 		var requests shopload.Requests
 		s := u.NewShop(shop.Config{Seed: seed, Rate: 10, Release: shopload.FirstRelease, Done: func(took time.Duration, err error) {
@@ -125,8 +125,10 @@ func (u *upgrade) startCallers() {
 	}
 }
 
+// upgradeAndRollBack follows docs/how-to/upgrade.md.
 func upgradeAndRollBack(u *upgrade) {
 	u.startCallers()
+	u.Node(0).MustRun("store backup " + u.T.TempDir() + "/before.backup")
 	for _, binary := range []string{u.next, u.old, u.next} {
 		u.roll(binary, u.Nodes())
 	}

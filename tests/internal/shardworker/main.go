@@ -1,7 +1,8 @@
 //go:build process && linux
 
-// Command shardworker runs a shard group in a service with a handoff. While a key runs, a file of that name exists in a
-// directory that all workers share. It uses only what release 0.4 has, so that tests can build it with either release.
+// Command shardworker runs a shard group, a service with a handoff, and a replicated service. While a key of the group runs, a
+// file of that name exists in a directory that all workers share. The worker exits with an error if a key runs twice, or if its
+// load meets a failure. It uses only what release 0.4 has, so that tests can build it with either release.
 package main
 
 import (
@@ -25,12 +26,16 @@ func main() {
 	flags := workerflags.Add(flag.CommandLine)
 	dir := flag.String("running", "", "the shared directory")
 	count := flag.Int("keys", 100, "number of keys")
+	service := flag.String("group", "values", `the name of the shard group; "values" is the service with the handoff`)
+	hasLoad := flag.Bool("load", false, "call the other two services until SIGTERM")
+	flag.BoolVar(&flags.Node.Observer, "observer", false, "own no keys")
 	flag.Parse()
 
 	n, err := node.New(flags.Node)
 	must(err)
 	values.ServeWithHandoff(0, n)
-	group, err := shard.New(n, "values", func(ctx context.Context, key string) error {
+	putReplica.Handle(n, func(context.Context, *int) (*struct{}, error) { return nil, nil })
+	group, err := shard.New(n, *service, func(ctx context.Context, key string) error {
 		file, err := os.OpenFile(filepath.Join(*dir, key), os.O_CREATE|os.O_EXCL, 0o600)
 		must(err) // The key runs twice.
 		must(file.Close())
@@ -46,7 +51,12 @@ func main() {
 	group.Set(keys)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	must(n.Run(ctx))
+	must(n.Start(ctx))
+	if *hasLoad {
+		runLoad(ctx, n)
+	}
+	<-ctx.Done()
+	must(n.Stop(context.Background()))
 }
 
 func must(err error) {
