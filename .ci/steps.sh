@@ -16,7 +16,7 @@ step mesh               2     yes  wamerican                            'joins, 
 step chaos              2     yes  network                              'kills, freezes, restarts and partitions under plain calls'
 step sidecar            2     no   'node ruby'                          'apps without an SDK, and their supervision'
 step proxy              2     yes  node                                 'HTTP apps behind the proxy; long: express-session, MCP and gRPC'
-step postgres           2     yes  postgres                             'the store on PostgreSQL; long: PgBouncer and outages'
+step postgres           2     yes  'postgres openssl'                   'the store on PostgreSQL; long: PgBouncer and outages'
 step shop               3     yes  'node network databases'             'all features in both SDKs, under overlapping faults and operations'
 step linearizable       3     yes  'network databases'                  'entities stay linearizable under every fault; poison calls'
 step runs               3     yes  node                                 'workflows in both SDKs through kills and deploys'
@@ -270,7 +270,7 @@ run_benchmarks() {
   mkdir "$work/python" && ln -s /usr/bin/python3 "$work/python" # Another Python on the PATH may lack aiohttp.
   local PATH=$work/python:$PATH
   go build -o "$work/bench" .
-  for name in calls clients builtin postgres timers workflows capacity growth sockets watches users backup; do "$work/bench" "$name" --quick; done
+  for name in calls cluster quorum scaling clients builtin postgres timers workflows capacity growth sockets watches users backup; do "$work/bench" "$name" --quick; done
   "$work/bench" mongodb --quick --stores 2,postgres,builtin
   "$work/bench" apps --quick --cases memory,large-python,neighbor
   "$work/bench" overload --quick --handlers 100ms --shapes pool --loads 0.5,2 --plot "$work/overload.svg"
