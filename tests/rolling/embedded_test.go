@@ -7,6 +7,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
@@ -78,6 +79,9 @@ func TestEmbeddedMeshUpgradesAndRollsBack(t *testing.T) {
 		awaitLoad(t, c.Nodes())
 	}
 	c.Node(0).Await("upgrade finalize", 0, "no store")
+	for _, n := range c.Nodes() {
+		n.Signal(syscall.SIGSTOP) // Otherwise its load would fail while the test's cleanup kills the others.
+	}
 }
 
 const shardKeys = 300

@@ -58,7 +58,7 @@ func withShop(t *testing.T, store string, test func(*upgrade)) {
 		var requests shopload.Requests
 		s := u.NewShop(shop.Config{Seed: seed, Rate: 10, Release: shopload.FirstRelease, Done: func(took time.Duration, err error) {
 			if requests.Add(took, err); err != nil {
-				u.failed.Store(&err)
+				u.failed.Store(new(fmt.Errorf("at %s, after %v: %w", time.Now().Format(time.TimeOnly), took, err)))
 			}
 		}})
 		s.Open(t.Context())
