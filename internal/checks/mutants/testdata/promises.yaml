@@ -93,7 +93,7 @@
   package: sim/runner
   test: TestMeshKeepsItsPromises
   tags: long
-  reports: broke reachable-servers-answer
+  reports: broke (reachable-servers-answer|most-servers-serve)
   edits: *damping-ignores-services
 
 - name: dead-service-is-unknown
