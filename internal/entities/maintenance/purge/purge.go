@@ -5,6 +5,7 @@ package purge
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -65,18 +66,28 @@ func (p *Purge) Run(ctx context.Context) (*entityrpc.Purged, error) {
 }
 
 // purgeUntilEmpty repeats the purge, because an entity that is purged late may send a message to one that was purged early.
+// That receiver either returns, or refuses its deletion. So the rounds also go on while fewer keys refuse than before.
 func (p *Purge) purgeUntilEmpty(ctx context.Context) (err error) {
 	var left []string
+	refusedBefore := math.MaxInt
 	for range maxRounds {
-		clear(p.refused) // Each round tries those keys again.
+		clear(p.refused)
 		if err := p.purgeAll(ctx); err != nil || p.DryRun {
 			return err
 		}
-		if left, err = p.listRemaining(ctx); err != nil || len(left) == 0 {
+		if left, err = p.listRemaining(ctx); err != nil {
 			return err
 		}
+		fewerRefuse := len(p.refused) > 0 && len(p.refused) < refusedBefore
+		if len(left) == 0 && !fewerRefuse {
+			break
+		}
+		refusedBefore = len(p.refused)
 	}
-	return rpc.Errorf(rpc.FailedPrecondition, "keys keep returning, such as %.128q; stop the callers, timers and runs that write them", left)
+	if len(left) > 0 {
+		return rpc.Errorf(rpc.FailedPrecondition, "keys keep returning, such as %.128q; stop the callers, timers and runs that write them", left)
+	}
+	return nil
 }
 
 // listRemaining returns some keys that exist, although they have not refused their deletion. One page is enough: if that

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -63,14 +64,14 @@ func TestKeyThatKeepsReturningIsNamed(t *testing.T) {
 	}
 }
 
-func TestKeyThatRefusesOnlyInTheFirstRoundIsNoFailure(t *testing.T) {
-	hasRefused := false
+func TestKeyThatRefusesUntilItsSenderIsGoneIsPurged(t *testing.T) {
+	var isSenderGone atomic.Bool
 	left, err := run(t, func(key string) (string, error) {
-		if key == "acme/0" && !hasRefused {
-			hasRefused = true
+		if key == "acme/0" && !isSenderGone.Load() {
 			return "", rpc.Errorf(rpc.FailedPrecondition, "it keeps getting messages")
 		}
-		return map[string]string{"acme/99": "acme/1"}[key], nil
+		isSenderGone.CompareAndSwap(false, key == "acme/99")
+		return "", nil
 	})
 	if len(left) != 0 || err != nil {
 		t.Errorf("%v are left: %v", left, err)
