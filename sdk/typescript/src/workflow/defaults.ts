@@ -36,10 +36,12 @@ export async function convertAgain(
     rebuilt = await convertWith(patched);
   } catch {
     // Either a default's transform changes its type, or a strict schema has no such field.
-    return convertWith(undefined).then(
-      () => patched,
-      () => convert(input),
+    const hasFields = await convertWith(undefined).then(
+      () => true,
+      () => false,
     );
+    if (hasFields) return patched;
+    rebuilt = await convert(input);
   }
   // The schema's own result is best, because its closures and private fields match too.
   const json = jsonOf(rebuilt);
