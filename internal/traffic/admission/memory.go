@@ -19,7 +19,13 @@ type Memory interface {
 	Add(bytes int)
 }
 
-// backlog holds the waiters of one Work.Sender that count towards the Memory, in the order of their arrival.
+// backlogKey names the work of one sender in one lane.
+type backlogKey struct {
+	sender uint64
+	lane   Lane
+}
+
+// backlog holds the waiters with one backlogKey that count towards the Memory, in the order of their arrival.
 //
 // Invariant: a backlog in Queue.backlogs is not empty, and bytes is the sum over its waiters.
 type backlog struct {
@@ -28,6 +34,8 @@ type backlog struct {
 }
 
 func (w *Waiter) bytes() int { return w.work.Bytes + waiterBytes }
+
+func (w *Waiter) backlogKey() backlogKey { return backlogKey{w.work.Sender, w.work.Lane} }
 
 // chargeLocked counts the memory of a new waiter, or returns a *Rejection.
 func (q *Queue) chargeLocked(w *Waiter) error {
@@ -42,10 +50,10 @@ func (q *Queue) chargeLocked(w *Waiter) error {
 	default:
 		return q.rejectionLocked(memoryFull)
 	}
-	own := q.backlogs[w.work.Sender]
+	own := q.backlogs[w.backlogKey()]
 	if own == nil {
 		own = new(backlog)
-		q.backlogs[w.work.Sender] = own
+		q.backlogs[w.backlogKey()] = own
 	}
 	w.charge = own.waiters.PushBack(w)
 	own.bytes += w.bytes()
@@ -58,9 +66,9 @@ func (q *Queue) refundLocked(w *Waiter) {
 	if w.charge == nil {
 		return
 	}
-	own := q.backlogs[w.work.Sender]
+	own := q.backlogs[w.backlogKey()]
 	if own.waiters.Remove(w.charge); own.waiters.Len() == 0 {
-		delete(q.backlogs, w.work.Sender)
+		delete(q.backlogs, w.backlogKey())
 	}
 	own.bytes -= w.bytes()
 	q.bytes -= w.bytes()
@@ -72,30 +80,20 @@ func (q *Queue) refundLocked(w *Waiter) {
 // It never rejects a waiter of a higher priority than w.
 func (q *Queue) evictForLocked(w *Waiter) bool {
 	wanted := w.bytes()
-	if own := q.backlogs[w.work.Sender]; own != nil {
+	if own := q.backlogs[w.backlogKey()]; own != nil {
 		wanted += own.bytes
 	}
 	largest := new(backlog)
-	for _, b := range q.backlogs {
-		if b.bytes > largest.bytes {
+	for key, b := range q.backlogs {
+		if b.bytes > largest.bytes && !key.lane.precedes(w.work.Lane) {
 			largest = b
 		}
 	}
 	if largest.bytes-w.bytes() < wanted {
 		return false
 	}
-	var evicted []*Waiter
-	for e, freed := largest.waiters.Back(), 0; freed < w.bytes(); e = e.Prev() {
-		if e == nil {
-			return false
-		}
-		if other := e.Value.(*Waiter); !other.work.Lane.precedes(w.work.Lane) {
-			evicted = append(evicted, other)
-			freed += other.bytes()
-		}
-	}
-	for _, other := range evicted {
-		q.removeLocked(other, q.rejectionLocked(memoryFull))
+	for rest := largest.bytes - w.bytes(); largest.bytes > rest; {
+		q.removeLocked(largest.waiters.Back().Value.(*Waiter), q.rejectionLocked(memoryFull))
 	}
 	return true
 }

@@ -25,7 +25,7 @@ type Work struct {
 	Flow string
 	// Bytes is the size of its request.
 	Bytes int
-	// Sender identifies the process that has sent it. When the Memory is full, senders get equal shares.
+	// Sender identifies the process that has sent it. When the Memory is full, the senders of a lane get equal shares.
 	Sender uint64
 	// Deadline is when it must be complete. Work without one waits for as long as it takes, is never
 	// rejected, and does not count towards the Memory.
@@ -64,9 +64,9 @@ type Queue struct {
 	cohorts   map[time.Duration]*cohort // by leaksAt
 	lanes     lanes
 	parked    map[Lease]*parkedWaiters
-	arrivals  uint64              // of waiters, so far
-	bytes     int                 // of the waiters
-	backlogs  map[uint64]*backlog // by Work.Sender
+	arrivals  uint64 // of waiters, so far
+	bytes     int    // of the waiters
+	backlogs  map[backlogKey]*backlog
 	pace      pace
 	overload  overload
 	busySince time.Duration // work has been waiting since then
@@ -89,7 +89,7 @@ func NewWindow() *Queue { return newQueue(newStartWindow(), nil) }
 func newQueue(p policy, memory Memory) *Queue {
 	q := &Queue{
 		created: time.Now(), memory: memory, policy: p,
-		cohorts: map[time.Duration]*cohort{}, parked: map[Lease]*parkedWaiters{}, backlogs: map[uint64]*backlog{},
+		cohorts: map[time.Duration]*cohort{}, parked: map[Lease]*parkedWaiters{}, backlogs: map[backlogKey]*backlog{},
 	}
 	q.limit.Store(int64(p.limit(pressure{})))
 	return q

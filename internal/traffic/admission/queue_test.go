@@ -211,17 +211,12 @@ func TestFullQueueSharesMemoryAmongSenders(t *testing.T) {
 func TestFullQueueEvictsNoWorkOfAHigherPriority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, _ := fullQueue(&account{limit: 10 << 20})
-		enqueue := func(sender uint64, lane Lane) *Waiter {
-			w := q.Enqueue(Work{Sender: sender, Lane: lane, Bytes: 1<<20 - waiterBytes, Deadline: time.Now().Add(callTimeout)})
-			t.Cleanup(w.Cancel)
-			return w
-		}
 		var critical []*Waiter
 		for range 10 {
-			critical = append(critical, enqueue(1, CriticalLane))
+			critical = append(critical, enqueueMebibyte(t, q, 1, CriticalLane))
 		}
 		for range 10 {
-			enqueue(2, SheddableLane)
+			enqueueMebibyte(t, q, 2, SheddableLane)
 		}
 		for i, w := range critical {
 			if w.err != nil {
@@ -229,4 +224,25 @@ func TestFullQueueEvictsNoWorkOfAHigherPriority(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestFullQueueEvictsBesideALargerBacklogOfAHigherPriority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, _ := fullQueue(&account{limit: 10 << 20})
+		for range 6 {
+			enqueueMebibyte(t, q, 1, CriticalLane)
+		}
+		for range 4 {
+			enqueueMebibyte(t, q, 2, DefaultLane)
+		}
+		if w := enqueueMebibyte(t, q, 3, DefaultLane); w.err != nil {
+			t.Errorf("a sender's only call was rejected beside another's four: %v", w.err)
+		}
+	})
+}
+
+func enqueueMebibyte(t *testing.T, q *Queue, sender uint64, lane Lane) *Waiter {
+	w := q.Enqueue(Work{Sender: sender, Lane: lane, Bytes: 1<<20 - waiterBytes, Deadline: time.Now().Add(callTimeout)})
+	t.Cleanup(w.Cancel)
+	return w
 }
