@@ -13,7 +13,15 @@ from zoneinfo import ZoneInfo
 
 from meshnode import CallError, Entity, JsonError, workflow
 from meshnode._entity.context import encode_request
-from pydantic import AfterValidator, BaseModel, Field, PrivateAttr, SecretBytes, SecretStr
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    Field,
+    PrivateAttr,
+    SecretBytes,
+    SecretStr,
+    create_model,
+)
 from support import NodeTest
 
 Marked = Annotated[str, AfterValidator(lambda text: text + "!")]
@@ -266,8 +274,28 @@ class ValuesTest(NodeTest):
             tags: dict[str, list[set[str]]] = Field(serialization_alias="labels")
 
         tags = [f"tag-{i:02}" for i in range(20)]
-        sent = json.loads(encode_request(None, Tagged(tags={"all": [set(tags)]})))
+        with mock.patch.dict("os.environ", PYTHONHASHSEED="random"):
+            sent = json.loads(encode_request(None, Tagged(tags={"all": [set(tags)]})))
         self.assertEqual(sent, {"labels": {"all": [tags]}})
+
+    def test_a_set_keeps_an_order_that_is_already_stable(self):
+        class Point(BaseModel, frozen=True):
+            x: int
+
+        def check(kind, make, seed="random"):
+            model = create_model("Holder", items=(set[kind], ...))
+            value = model(items={make(i * 37) for i in range(20)})
+            with self.subTest(kind), mock.patch.dict("os.environ", PYTHONHASHSEED=seed):
+                sent = json.loads(encode_request(None, value))
+                self.assertEqual(sent, value.model_dump(mode="json"))
+
+        check(int, int)
+        check(Decimal, Decimal)
+        check(timedelta, timedelta)
+        check(datetime, lambda i: datetime.fromtimestamp(i, ZoneInfo("UTC")))
+        check(tuple[int, float], lambda i: (i, i / 2))
+        check(Point, lambda i: Point(x=i))
+        check(str, str, seed="1")
 
     def test_an_excluded_field_is_refused_beside_an_alias(self):
         class Renamed(BaseModel):

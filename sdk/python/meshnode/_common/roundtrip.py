@@ -1,9 +1,11 @@
 """Compares a pydantic value with its JSON, to find what that has changed."""
 
 import dataclasses
+import os
 from collections import deque
-from datetime import datetime
+from datetime import datetime, timedelta
 from importlib import import_module
+from numbers import Number
 from typing import Any
 from uuid import UUID
 
@@ -85,11 +87,11 @@ def _hidden_defaults_of(value: Any) -> dict[str, Any]:
 def sort_sets(value: Any, data: Any) -> None:
     """Sort those lists in data, the JSON form of value, whose order differs between processes.
 
-    A replay compares lists by index. The order of a set of numbers or UUIDs is already stable, and
-    journals depend on it.
+    A replay compares lists by index. An order that is already stable stays as it is, because the
+    journals of 0.4 depend on it.
     """
     if isinstance(value, set | frozenset):
-        is_stable = all(type(item) in (int, float, bool, UUID) for item in value)
+        is_stable = _has_fixed_hash_seed() or all(map(_has_stable_hash, value))
         if type(data) is list and not is_stable:
             data.sort(key=repr)
     elif getattr(value, "__pydantic_root_model__", False):
@@ -103,6 +105,20 @@ def sort_sets(value: Any, data: Any) -> None:
     elif type(data) is dict:
         for name, key in fields_of(value).items():
             sort_sets(getattr(value, name, None), data.get(key))
+
+
+def _has_fixed_hash_seed() -> bool:
+    return os.environ.get("PYTHONHASHSEED", "").isdigit()
+
+
+def _has_stable_hash(value: Any) -> bool:
+    """Report whether value has the same hash in each process. Python salts that of a string."""
+    if isinstance(value, tuple | frozenset):
+        return all(map(_has_stable_hash, value))
+    if fields := fields_of(value):
+        return all(_has_stable_hash(getattr(value, name, None)) for name in fields)
+    is_instant = isinstance(value, datetime) and value.tzinfo is not None
+    return is_instant or isinstance(value, Number | UUID | timedelta)
 
 
 def fields_of(value: Any) -> dict[str, str]:
