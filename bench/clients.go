@@ -53,6 +53,8 @@ type clientRun struct {
 	Rate  float64 // per second
 	P50   float64 // in milliseconds
 	CPU   float64 // of the client, in microseconds per call
+
+	nodesCPU float64 // in microseconds per call; measureBuild adds it
 }
 
 // clientsComparison holds the flags and the state of "bench clients".
@@ -100,14 +102,20 @@ func (r *clientsComparison) run(ctx context.Context, out io.Writer) {
 
 	for round := range r.o.rounds {
 		fmt.Fprintln(r.stderr, "round", round+1)
-		runs := r.measureBuild(ctx, current, false)
 		var before map[clientCase]clientRun
-		if r.baseline != "" {
+		// The builds take turns to go first, so that the order favours neither.
+		isBaselineFirst := round%2 == 1
+		if r.baseline != "" && isBaselineFirst {
+			before = r.measureBuild(ctx, baseline, true)
+		}
+		runs := r.measureBuild(ctx, current, false)
+		if r.baseline != "" && !isBaselineFirst {
 			before = r.measureBuild(ctx, baseline, true)
 		}
 		for _, c := range clientCases() {
 			if old, ok := before[c]; ok {
 				r.addRatio(c, "baseline", runs[c], old)
+				r.table.add(c.name+": CPU of the nodes / baseline", runs[c].nodesCPU/old.nodesCPU)
 			}
 			if ours, ok := runs[c]; ok && c.peer != "" {
 				r.addRatio(c, c.peer, ours, r.load(ctx, current, c.peer, c, []string{r.db.URL()}, func() {}))
@@ -174,12 +182,14 @@ func (r *clientsComparison) measureBuild(ctx context.Context, b build, isBaselin
 				r.check(r.profileNodes(ctx, c.name, s.urls, r.o.window))
 			}
 		})
+		after := cpuTimes(s.nodes)
+		run.nodesCPU = micros(after.nodes-before.nodes) / run.Calls
 		runs[c] = run
-		if after := cpuTimes(s.nodes); !isBaseline {
+		if !isBaseline {
 			r.table.add(c.name+": calls/s", run.Rate)
 			r.table.add(c.name+": p50, ms", run.P50)
 			r.table.add(c.name+": CPU of the client, µs", run.CPU)
-			r.table.add(c.name+": CPU of the nodes, µs", micros(after.nodes-before.nodes)/run.Calls)
+			r.table.add(c.name+": CPU of the nodes, µs", run.nodesCPU)
 			r.table.add(c.name+": CPU of the apps, µs", micros(after.apps-before.apps)/run.Calls)
 		}
 	}
