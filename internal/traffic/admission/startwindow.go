@@ -31,10 +31,11 @@ type startWindow struct {
 
 	// lag is the least delay of the rounds since the window was last at its minimum, so a larger window cannot have caused it.
 	// A round lasts for at least one lag and one call, and its delay is that of its slowest call.
-	lag        time.Duration
-	measuredAt time.Duration // when the window was last at its minimum
-	roundBegan time.Duration
-	roundDelay time.Duration
+	lag            time.Duration
+	measuredAt     time.Duration // when the window was last at its minimum
+	roundBegan     time.Duration
+	roundDelay     time.Duration
+	lastRoundDelay time.Duration
 }
 
 func newStartWindow() *startWindow { return &startWindow{size: initialStartWindow} }
@@ -52,13 +53,15 @@ func (w *startWindow) observe(s sample) {
 	}
 	w.observeLag(s)
 	allowed := min(max(startDelay, 2*w.lag), maxStartDelay)
-	fitting := int(time.Duration(s.concurrency) * allowed / max(s.took, 1))
+	fittingAt := func(delay time.Duration) int { return int(time.Duration(s.concurrency) * allowed / max(delay, 1)) }
 	if s.took > allowed {
-		w.size = max(min(w.size, fitting), minStartWindow)
+		w.size = max(min(w.size, fittingAt(s.took)), minStartWindow)
 	} else {
-		w.size = max(w.size, min(fitting, 2*s.concurrency, maxStartWindow))
+		// A few quick calls among slow ones must not open the window, because slow ones would fill it.
+		slowest := max(w.roundDelay, w.lastRoundDelay)
+		w.size = max(w.size, min(fittingAt(slowest), 2*s.concurrency, maxStartWindow))
 	}
-	w.cannotGrow = fitting < 2*s.concurrency || w.size == maxStartWindow
+	w.cannotGrow = fittingAt(s.took) < 2*s.concurrency || w.size == maxStartWindow
 }
 
 func (w *startWindow) observeLag(s sample) {
@@ -73,6 +76,7 @@ func (w *startWindow) observeLag(s sample) {
 	if s.began >= w.roundBegan && s.ended-w.roundBegan >= w.lag {
 		w.lag = min(w.lag, w.roundDelay)
 		w.roundBegan = s.ended
+		w.lastRoundDelay = w.roundDelay
 		w.roundDelay = 0
 	}
 }

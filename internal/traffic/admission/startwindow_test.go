@@ -33,3 +33,23 @@ func TestStartWindowGrowsOnlyIfTheCallsAreNotTheCauseOfTheirDelay(t *testing.T) 
 		}
 	}
 }
+
+func TestQuickCallsAmongSlowOnesDoNotOpenTheStartWindow(t *testing.T) {
+	const quick, slow = time.Millisecond, 20 * time.Millisecond
+	w := newStartWindow()
+	w.size = minStartWindow
+	var now time.Duration
+	for round := range 20 {
+		// The quick calls have priority, and the slow ones fill the rest of the window.
+		size := w.size
+		for range min(round, size/2) {
+			w.observe(sample{began: now, ended: now + quick, concurrency: size, took: quick})
+		}
+		if isSettled := round > 2; isSettled && w.size > 4 {
+			t.Fatalf("the window is %d in round %d; 4 slow calls already take twice the lag", w.size, round)
+		}
+		took := time.Duration(size) * slow
+		w.observe(sample{began: now, ended: now + took, concurrency: size, took: took})
+		now += took
+	}
+}
