@@ -5,7 +5,6 @@ package purge
 import (
 	"context"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -66,23 +65,22 @@ func (p *Purge) Run(ctx context.Context) (*entityrpc.Purged, error) {
 }
 
 // purgeUntilEmpty repeats the purge, because an entity that is purged late may send a message to one that was purged early.
-// That receiver either returns, or refuses its deletion. So the rounds also go on while fewer keys refuse than before.
+// That receiver either returns, or refuses its deletion. So a key that has refused gets another round after each that purges others.
 func (p *Purge) purgeUntilEmpty(ctx context.Context) (err error) {
 	var left []string
-	refusedBefore := math.MaxInt
 	for range maxRounds {
 		clear(p.refused)
+		purgedBefore := p.counts.Entities
 		if err := p.purgeAll(ctx); err != nil || p.DryRun {
 			return err
 		}
 		if left, err = p.listRemaining(ctx); err != nil {
 			return err
 		}
-		fewerRefuse := len(p.refused) > 0 && len(p.refused) < refusedBefore
-		if len(left) == 0 && !fewerRefuse {
+		mayStopRefusing := len(p.refused) > 0 && p.counts.Entities > purgedBefore
+		if len(left) == 0 && !mayStopRefusing {
 			break
 		}
-		refusedBefore = len(p.refused)
 	}
 	if len(left) > 0 {
 		return rpc.Errorf(rpc.FailedPrecondition, "keys keep returning, such as %.128q; stop the callers, timers and runs that write them", left)
@@ -142,7 +140,10 @@ func (p *Purge) purgeExisting(ctx context.Context) error {
 			keys = append(keys, e.Key)
 			from = e.Key + "\x00"
 		}
-		if err := p.purgeKeys(ctx, keys); err != nil || len(page) < entityrpc.PageSize {
+		refusedBefore := len(p.refused)
+		err = p.purgeKeys(ctx, keys)
+		p.counts.Entities -= len(p.refused) - refusedBefore
+		if err != nil || len(page) < entityrpc.PageSize {
 			return err
 		}
 	}

@@ -6,19 +6,20 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// run purges 100 keys. onDelete can refuse a deletion, or name a key that it recreates.
+// run purges 100 keys. onDelete can refuse a deletion, or name a key that it recreates. A successful purge must
+// count each deletion once.
 func run(t *testing.T, onDelete func(key string) (recreated string, _ error)) (left []entityrpc.Summary, _ error) {
 	for i := range 100 {
 		left = append(left, entityrpc.Summary{Key: fmt.Sprint("acme/", i)})
 	}
 	var mu sync.Mutex
+	deletions := 0
 	p := Purge{
 		PurgeRequest: entityrpc.PurgeRequest{Prefix: true},
 		List:         func(context.Context, string) ([]entityrpc.Summary, error) { return slices.Clone(left), nil },
@@ -28,13 +29,19 @@ func run(t *testing.T, onDelete func(key string) (recreated string, _ error)) (l
 			defer mu.Unlock()
 			recreated, err := onDelete(key)
 			left = slices.DeleteFunc(left, func(e entityrpc.Summary) bool { return err == nil && e.Key == key })
+			if err == nil {
+				deletions++
+			}
 			if recreated != "" {
 				left = append(left, entityrpc.Summary{Key: recreated})
 			}
 			return err
 		},
 	}
-	_, err := p.Run(t.Context())
+	counts, err := p.Run(t.Context())
+	if err == nil && counts.Entities != deletions {
+		t.Errorf("the purge has counted %d entities, and deleted %d", counts.Entities, deletions)
+	}
 	return left, err
 }
 
@@ -64,13 +71,18 @@ func TestKeyThatKeepsReturningIsNamed(t *testing.T) {
 	}
 }
 
-func TestKeyThatRefusesUntilItsSenderIsGoneIsPurged(t *testing.T) {
-	var isSenderGone atomic.Bool
+func TestKeyThatRefusesWhileOthersArePurgedIsTriedAgain(t *testing.T) {
+	tries := map[string]int{}
 	left, err := run(t, func(key string) (string, error) {
-		if key == "acme/0" && !isSenderGone.Load() {
+		tries[key]++
+		switch {
+		case key == "acme/99": // Both keys appear only in the second round.
+			return "acme/sender", nil
+		case key == "acme/98":
+			return "acme/receiver", nil
+		case key == "acme/receiver" && tries[key] == 1:
 			return "", rpc.Errorf(rpc.FailedPrecondition, "it keeps getting messages")
 		}
-		isSenderGone.CompareAndSwap(false, key == "acme/99")
 		return "", nil
 	})
 	if len(left) != 0 || err != nil {
