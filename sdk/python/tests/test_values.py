@@ -21,6 +21,7 @@ from pydantic import (
     SecretBytes,
     SecretStr,
     create_model,
+    field_serializer,
 )
 from support import NodeTest
 
@@ -272,11 +273,24 @@ class ValuesTest(NodeTest):
     def test_a_set_has_the_same_order_in_every_process(self):
         class Tagged(BaseModel):
             tags: dict[str, list[set[str]]] = Field(serialization_alias="labels")
+            groups: set[frozenset[str]]
 
         tags = [f"tag-{i:02}" for i in range(20)]
         with mock.patch.dict("os.environ", PYTHONHASHSEED="random"):
-            sent = json.loads(encode_request(None, Tagged(tags={"all": [set(tags)]})))
-        self.assertEqual(sent, {"labels": {"all": [tags]}})
+            value = Tagged(tags={"all": [set(tags)]}, groups={frozenset(tags)})
+            sent = json.loads(encode_request(None, value))
+        self.assertEqual(sent, {"labels": {"all": [tags]}, "groups": [tags]})
+
+    def test_a_set_keeps_the_order_of_its_serializer(self):
+        class Tagged(BaseModel):
+            tags: set[str]
+
+            @field_serializer("tags")
+            def descending(self, tags):
+                return sorted(tags, reverse=True)
+
+        sent = json.loads(encode_request(None, Tagged(tags=set("abc"))))
+        self.assertEqual(sent, {"tags": ["c", "b", "a"]})
 
     def test_a_set_keeps_an_order_that_is_already_stable(self):
         class Point(BaseModel, frozen=True):
@@ -302,6 +316,11 @@ class ValuesTest(NodeTest):
             user_id: int = Field(serialization_alias="userId")
             note: str = Field("", exclude=True)
 
-        self.assertTrue(encode_request(None, Renamed(user_id=1)))
-        lossy = Renamed(user_id=1, note="lost")
-        self.assertRaisesRegex(JsonError, "note", encode_request, None, lossy)
+        class Checked(Renamed):
+            def model_post_init(self, _):
+                assert self.user_id > 0
+
+        for kind in (Renamed, Checked):
+            self.assertTrue(encode_request(None, kind(user_id=1)))
+            lossy = kind(user_id=1, note="lost")
+            self.assertRaisesRegex(JsonError, "note", encode_request, None, lossy)

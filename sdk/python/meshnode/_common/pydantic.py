@@ -4,7 +4,7 @@ from importlib import import_module
 from typing import Any, Literal
 
 from .codec import MAX_ISSUES, Codec, Invalid, expect
-from .roundtrip import check_no_hidden_field, check_same, sort_sets
+from .roundtrip import check_no_hidden_field, check_same, needs_sorting, sort_sets
 
 Use = Literal["request", "sent", "reply", "state"]
 """Encoding an outgoing request ("sent") or a "state" fails if the JSON would lose a part of it.
@@ -27,7 +27,7 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
     pydantic = import_module("pydantic")
     to_json = import_module("pydantic_core").to_json
     adapter = pydantic.TypeAdapter(hint)
-    has_sets = "set'" in repr(adapter.core_schema)  # Other types need no slow search for them.
+    sorts_sets = needs_sorting(adapter.core_schema)
 
     def load(data: Any) -> Any:
         try:
@@ -51,7 +51,7 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
             )
         except ValueError as error:
             raise Invalid(" ".join(str(error).split())) from None
-        if has_sets:
+        if sorts_sets:
             sort_sets(value, data)
         return data
 

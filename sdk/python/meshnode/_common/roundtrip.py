@@ -3,6 +3,7 @@
 import dataclasses
 import os
 from collections import deque
+from contextlib import suppress
 from datetime import datetime, timedelta
 from importlib import import_module
 from numbers import Number
@@ -29,14 +30,14 @@ def check_same(value: Any, received: Any, *, converts: bool) -> None:
         raise Invalid(_CHANGED)
     parts, received_parts = _parts_of(value), _parts_of(received)
     if parts is None or received_parts is None:
-        check_no_secret(value)
+        _check_no_secret(value)
         # Python finds a time in the repeated hour of daylight saving unequal to any other.
         may_convert = converts or isinstance(value, datetime)
         if not may_convert or not _have_same_json(value, received):
             raise Invalid(_CHANGED)
         return
     if converts and isinstance(value, dict) and _has_converted_keys(parts, received_parts):
-        check_no_secret(list(parts))
+        _check_no_secret(list(parts))
         received_parts = dict(zip(parts, received_parts.values(), strict=True))
     for key in parts | received_parts:
         try:
@@ -48,11 +49,11 @@ def check_same(value: Any, received: Any, *, converts: bool) -> None:
             raise
 
 
-def check_no_secret(value: Any) -> None:
+def _check_no_secret(value: Any) -> None:
     if hasattr(value, "get_secret_value"):
         raise Invalid(_SECRET)
     for part in value if isinstance(value, set | frozenset) else (_parts_of(value) or {}).values():
-        check_no_secret(part)
+        _check_no_secret(part)
 
 
 def check_no_hidden_field(value: Any) -> None:
@@ -62,7 +63,7 @@ def check_no_hidden_field(value: Any) -> None:
     """
     parts = _parts_of(value)
     if parts is None:
-        check_no_secret(value)
+        _check_no_secret(value)
         return
     hidden = _hidden_defaults_of(value)
     for key, part in parts.items():
@@ -79,9 +80,29 @@ def _hidden_defaults_of(value: Any) -> dict[str, Any]:
     """Return the defaults of a model's excluded and private fields."""
     if not isinstance(value, import_module("pydantic").BaseModel):
         return {}
-    blank = type(value).model_construct()
-    excluded = [name for name, field in type(value).model_fields.items() if field.exclude]
-    return {name: vars(blank).get(name) for name in excluded} | (blank.__pydantic_private__ or {})
+    excluded = {name: field for name, field in type(value).model_fields.items() if field.exclude}
+    defaults = {name: field.default for name, field in excluded.items() if not field.default_factory}
+    with suppress(Exception):  # model_post_init may need the fields that a blank model lacks.
+        blank = type(value).model_construct()
+        defaults = {name: vars(blank).get(name) for name in excluded}
+        defaults |= blank.__pydantic_private__ or {}
+    return defaults
+
+
+def needs_sorting(schema: Any) -> bool:
+    """Report whether a core schema has sets, and leaves their order to Python."""
+    return _has_sets(schema) and not _serializes_sets(schema)
+
+
+def _has_sets(schema: Any) -> bool:
+    return any(f"'type': '{kind}'" in repr(schema) for kind in ("set", "frozenset"))
+
+
+def _serializes_sets(schema: Any) -> bool:
+    if type(schema) is not dict:
+        return type(schema) in (list, tuple) and any(map(_serializes_sets, schema))
+    has_serializer = "serialization" in schema and _has_sets(schema)
+    return has_serializer or any(map(_serializes_sets, schema.values()))
 
 
 def sort_sets(value: Any, data: Any) -> None:
@@ -90,9 +111,9 @@ def sort_sets(value: Any, data: Any) -> None:
     A replay compares lists by index. An order that is already stable stays as it is, because the
     journals of 0.4 depend on it.
     """
-    if isinstance(value, set | frozenset):
-        is_stable = _has_fixed_hash_seed() or all(map(_has_stable_hash, value))
-        if type(data) is list and not is_stable:
+    if isinstance(value, set | frozenset) and type(data) is list:
+        if not _has_fixed_hash_seed() and not all(map(_has_stable_hash, value)):
+            sort_sets(list(value), data)
             data.sort(key=repr)
     elif getattr(value, "__pydantic_root_model__", False):
         sort_sets(value.root, data)

@@ -28,7 +28,8 @@ def json_of(codec: Codec, value: Any) -> Any:
 def load_again(codec: Codec, value: Any, given: Any, recorded: Any) -> Any:
     """Return value, which codec has loaded from given, with the recorded defaults.
 
-    A part that a changed validator derives from given keeps its new value, so the run pauses.
+    A part that a changed validator derives from given keeps its new value, so the run pauses. One
+    that looks like a later time counts as a default.
 
     There are two candidates. "rebuilt" is loaded from given and the recorded parts, so its private
     fields match too. "patched" is value with those parts replaced, so no validator runs twice.

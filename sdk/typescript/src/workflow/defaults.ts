@@ -14,6 +14,7 @@ type Path = string[];
 /**
  * Converts a run's input again, with the defaults that the first execution has `recorded`. A part
  * that a changed transform derives from the input keeps its new value, so the node pauses the run.
+ * One that looks like a later time counts as a default.
  *
  * There are two candidates. `rebuilt` is converted from the input and the recorded parts. `patched`
  * is the new output with those parts replaced, so no transform runs twice.
