@@ -84,6 +84,13 @@ func TestVersionRisesOnlyOnFinalize(t *testing.T) {
 	})
 }
 
+func TestFinalizeFailsIfNoHostUsesTheStore(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		c.create("a", "b", "c")
+		wantText(t, fmt.Sprint(c.finalize()), "entity.WithStore")
+	})
+}
+
 func TestStoreRefusesAnOldNodeThatWasCutOff(t *testing.T) {
 	scenario(t, func(t *testing.T, c *cluster) {
 		c.createOld("b", "c", "x")

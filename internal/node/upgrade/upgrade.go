@@ -86,7 +86,22 @@ func (c Cluster) askStore(ctx context.Context) (s Store, via string, err error) 
 			err = rpc.Errorf(rpc.Unavailable, "cannot read the cluster version on %s: %s", r.Peer, rpc.AsError(r.Err).Message)
 		}
 	}
-	return s, "", err
+	if err != nil {
+		return s, "", err
+	}
+	return s, "", c.checkNoStore(ctx)
+}
+
+// checkNoStore fails if a member has opened the built-in store without an entity host, which would serve StoreVersion.
+func (c Cluster) checkNoStore(ctx context.Context) error {
+	results, _ := admin.StoreStatus.Gather(ctx, c.Caller, nil, rpc.Timeout(askTimeout))
+	for _, r := range results {
+		if r.Err == nil {
+			return rpc.Errorf(rpc.FailedPrecondition, "%s has a store, but no member has an entity host that manages its version; "+
+				"pass the store to entity.NewHost with entity.WithStore", r.Peer)
+		}
+	}
+	return nil
 }
 
 // status also returns a member that can use the store.

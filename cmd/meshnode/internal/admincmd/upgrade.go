@@ -45,7 +45,11 @@ func newUpgrade(a *cli.App) *cobra.Command {
 
 func upgradeLines(u *admin.Upgrade) []string {
 	table := render.NewTable("NODE", "RELEASE", "SUPPORTS")
+	var outdated []string // Only the store refuses a node, so these have none.
 	for _, m := range u.Members {
+		if m.Supports != 0 && m.Supports < u.Active {
+			outdated = append(outdated, m.Name)
+		}
 		if m.Supports == 0 {
 			table.Add(m.Name, "silent", "-")
 		} else {
@@ -60,6 +64,8 @@ func upgradeLines(u *admin.Upgrade) []string {
 		verdict += fmt.Sprintf("; version %d waits for %s", u.Target, render.OneLine(strings.Join(u.Blockers, ", ")))
 	case u.Active < u.Target:
 		verdict += fmt.Sprintf("; you can still roll back; 'meshnode upgrade finalize' raises it to %d", u.Target)
+	case len(outdated) > 0:
+		verdict += "; upgrade these nodes without a store, which still run an older release: " + render.OneLine(strings.Join(outdated, ", "))
 	default:
 		verdict += "; there is nothing more to finalize"
 	}

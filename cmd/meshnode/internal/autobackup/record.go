@@ -122,13 +122,18 @@ func (st *state) status(cfg *Config) *admin.BackupStatus {
 		MaxAge:      max(st.ageAtTick(cfg.Schedule.periodic, 2), 2*retryInterval).Seconds(),
 		Error:       cmp.Or(st.Error, st.ListError),
 		Full:        st.Full,
-		KeysChanged: st.Last != "" && st.Recipients != "" && st.Recipients != cfg.recipients(),
+		KeysChanged: st.keysChanged(cfg),
 	}
 }
 
 // isDue reports whether the schedule or a change of the keys calls for a backup.
 func (st *state) isDue(cfg *Config) bool {
-	return st.Last == "" || st.untilTick(cfg) <= 0 || st.Recipients != cfg.recipients()
+	return st.Last == "" || st.untilTick(cfg) <= 0 || st.keysChanged(cfg)
+}
+
+// keysChanged is false for a record of 0.4. Otherwise an upgrade would cause a backup, which could prune the last one before it.
+func (st *state) keysChanged(cfg *Config) bool {
+	return st.Last != "" && st.Recipients != "" && st.Recipients != cfg.recipients()
 }
 
 func (st *state) untilTick(cfg *Config) time.Duration {

@@ -329,3 +329,17 @@ func TestNewKeyCausesABackupAndAWarningUntilThen(t *testing.T) {
 		}
 	})
 }
+
+func TestRecordOfAnOlderReleaseCausesNoBackup(t *testing.T) {
+	withScheduler(t, func(t *testing.T, f *fixture) {
+		f.create("cart")
+		old := f.run(5 * time.Minute)
+		st, err := load(t.Context(), f.store)
+		must(t, err)
+		st.Recipients = ""
+		must(t, st.save(t.Context(), f.store))
+		if s := f.run(30 * time.Minute); s.Last != old.Last {
+			t.Errorf("%s has followed %s", s.Last, old.Last)
+		}
+	})
+}
