@@ -105,7 +105,7 @@ func (c *Cluster) publishLoss(percent int) {
 	case was == 0:
 		c.log.Warn().Int("loss_percent", percent).Msg("this node loses many packets, and its peers do not; check its network interface and its link")
 	case percent == 0:
-		c.log.Info().Msg("this node no longer loses packets")
+		c.log.Info().Msg("this node no longer loses more packets than its peers")
 	}
 	_ = c.UpdateMeta(func(m *member.Meta) { m.LossPercent = percent }) // fails only after the node has left
 }

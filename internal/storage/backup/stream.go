@@ -24,7 +24,7 @@ var (
 
 // LastBackupTime returns the store time of a line's last backup, in Unix microseconds, or 0. A line is the series of scheduled
 // backups whose names have the requested store id. Only a daemon with --backup-to serves it.
-var LastBackupTime = rpc.NewMethod[string, int64]("mesh.EndOfBackups", rpc.MethodTimeout(30*time.Second), rpc.Requires(rpc.RoleRead))
+var LastBackupTime = rpc.NewMethod[string, int64]("mesh.LastBackupTime", rpc.MethodTimeout(30*time.Second), rpc.Requires(rpc.RoleRead))
 
 // Chunk is a part of a backup. The first chunk of a restore has no Data.
 type Chunk struct {

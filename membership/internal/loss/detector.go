@@ -10,6 +10,7 @@
 //  4. After lossyPeriods in a row, the member concludes that its own network is at fault, if the peers on the lossy
 //     links report that their other links are clean.
 //  5. The member withdraws that verdict after cleanPeriods in a row in which its links are clean, or those of its peers are lossy too.
+//     It also does so after silentPeriods without any answer.
 package loss
 
 import (
