@@ -41,7 +41,7 @@ func wantPromptCalls(t *testing.T, c *sim.Cluster) {
 
 func TestLossyMemberGivesUpItsKeysAndReturns(t *testing.T) {
 	for _, nodes := range []int{3, 6} {
-		for _, share := range []float64{0.3, 0.5} {
+		for _, share := range testkit.Size([]float64{0.3}, []float64{0.3, 0.5}) {
 			t.Run(fmt.Sprint(nodes, " nodes, ", share), func(t *testing.T) {
 				sim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 					repair := lose(c, share, 1)

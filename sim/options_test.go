@@ -153,7 +153,7 @@ func TestDampingLeavesAServiceTwoThirdsOfItsServers(t *testing.T) {
 }
 
 func TestMajorityIsNeverHeldDown(t *testing.T) {
-	for seed := range testkit.Size[uint64](3, 20) {
+	for seed := range testkit.Size[uint64](1, 20) {
 		sim.Test(t, sim.Config{Nodes: 9, Seed: seed + 1, Table: testTable}, func(t *testing.T, c *sim.Cluster) {
 			majority := []int{0, 1, 3, 4, 6, 7}
 			for _, i := range majority {

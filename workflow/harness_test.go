@@ -23,7 +23,7 @@ import (
 	"github.com/meshnode/meshnode/workflow"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, 5*time.Second)) }
+func TestMain(m *testing.M) { os.Exit(testkit.RunSimulations(m, 5*time.Second)) }
 
 type function = func(run *workflow.Run, input int) (string, error)
 

@@ -134,7 +134,7 @@ func (w workload) check(t *testing.T) {
 }
 
 func TestLimitsDoNoHarm(t *testing.T) {
-	drawn := testkit.Size(24, 500)
+	drawn := testkit.Size(10, 500)
 	checked := 0
 	for seed := range drawn {
 		w := drawWorkload(uint64(seed))

@@ -2,7 +2,6 @@ package runner
 
 import (
 	"os"
-	"runtime"
 	"testing"
 	"time"
 
@@ -11,10 +10,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// A small cluster in virtual time rarely has two runnable goroutines, so further processors only
-	// spin. The long tests use all of them, to cover parallel execution.
-	runtime.GOMAXPROCS(testkit.Size(1, runtime.GOMAXPROCS(0)))
-	os.Exit(testkit.Run(m, 5*time.Second))
+	os.Exit(testkit.RunSimulations(m, 5*time.Second))
 }
 
 // scaled reduces the call rate and the table size of s, except in the long tests.

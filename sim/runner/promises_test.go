@@ -14,7 +14,7 @@ import (
 // The mutants in promises.yaml and options.yaml rely on this search, from its first seed on.
 func TestMeshKeepsItsPromises(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // as in the workers of sim fuzz, because it is faster
-	for seed := range testkit.Size[uint64](2, 70) {
+	for seed := range testkit.Size[uint64](1, 70) {
 		result, err := Run(scenario.RandomMesh(seed+1), Options{StopOnViolation: true})
 		if err != nil {
 			t.Fatal(err)

@@ -95,7 +95,7 @@ func (c *cluster) wantStoreTime() {
 }
 
 func TestClockJumpChangesNothingStored(t *testing.T) {
-	for _, jump := range []time.Duration{year, -20 * year, 90 * time.Second} {
+	for _, jump := range testkit.Size([]time.Duration{year}, []time.Duration{year, -20 * year, 90 * time.Second}) {
 		for name, wrong := range map[string]int{"leader": 1, "all": 3} {
 			subScenario(t, fmt.Sprint(name, jump), func(t *testing.T, c *cluster) {
 				a, voters := serveAlarms(c), c.create("a", "b", "c")

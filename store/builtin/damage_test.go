@@ -85,7 +85,7 @@ func TestBitsRotForAMonth(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
 			stop := c.writer("x", time.Second)
 			time.Sleep(c.day)
-			for range 10 {
+			for range testkit.Size(2, 10) {
 				victim := c.disk(voters[random.IntN(3)])
 				victim.Flip(stateFile, int64(random.IntN(len(victim.Get(stateFile)))), 1<<random.IntN(8))
 				for end := time.Now().Add(3 * c.day); time.Now().Before(end); time.Sleep(time.Second) {

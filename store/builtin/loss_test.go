@@ -12,7 +12,7 @@ import (
 )
 
 func TestDurableCallsBesideALossyMember(t *testing.T) {
-	for _, role := range []string{"leader", "follower", "no replica"} {
+	for _, role := range testkit.Size([]string{"follower"}, []string{"leader", "follower", "no replica"}) {
 		for _, share := range testkit.Size([]float64{0.3}, []float64{0.1, 0.3, 0.5}) {
 			subScenario(t, fmt.Sprint(role, ", ", share), func(t *testing.T, c *cluster) {
 				a := serveApp(c)

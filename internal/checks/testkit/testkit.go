@@ -50,6 +50,16 @@ func Run(m *testing.M, grace time.Duration) int {
 	}
 }
 
+// RunSimulations is Run for a package whose tests run one after another in virtual time. A small
+// cluster rarely has two runnable goroutines there, so further processors only spin, which costs a
+// quarter of the time. The long tests and the race detector use all, to cover parallel execution.
+func RunSimulations(m *testing.M, grace time.Duration) int {
+	if !isLong && !raceDetector() {
+		runtime.GOMAXPROCS(1)
+	}
+	return Run(m, grace)
+}
+
 // raceDetector reports whether the tests were built with -race.
 func raceDetector() bool {
 	info, ok := debug.ReadBuildInfo()

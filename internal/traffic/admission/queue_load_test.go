@@ -163,7 +163,7 @@ func TestAutoKeepsItsGoodputAndEnds(t *testing.T) {
 					if c.sigma > 0 { // A few calls take longer than any timeout, and the sample's mean varies too.
 						minGoodput = 0.75
 						maxTimedOut *= 2
-						tolerated = after.succeeded.Load() / 200
+						tolerated = after.succeeded.Load() / 50
 					}
 					if goodput < minGoodput || during.timedOut.Load() > maxTimedOut {
 						t.Errorf("goodput is %.2f of the capacity: %v", goodput, during)

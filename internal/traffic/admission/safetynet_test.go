@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 func TestSafetyNetTranscript(t *testing.T) {
@@ -57,7 +59,7 @@ func TestShortDeadlinesAndIdleTimeAreNoEvidence(t *testing.T) {
 func TestHiddenPoolKeepsItsGoodputAndRecovers(t *testing.T) {
 	const capacity, work, overload = 100, 100 * time.Millisecond, 3 * time.Minute
 	for concurrency, least := range map[int]float64{0: 0.4, 10: 0.85, Auto: 0.85} {
-		for _, factor := range []float64{2, 5} {
+		for _, factor := range testkit.Size([]float64{2}, []float64{2, 5}) {
 			for _, ignoresTimeout := range []bool{true, false} {
 				synctest.Test(t, func(t *testing.T) {
 					p := newPool(10)

@@ -24,7 +24,7 @@ import (
 	"github.com/meshnode/meshnode/workflow"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, 20*time.Second)) }
+func TestMain(m *testing.M) { os.Exit(testkit.RunSimulations(m, 20*time.Second)) }
 
 // release is one version of the tests' app.
 type release struct {

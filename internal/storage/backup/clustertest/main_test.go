@@ -10,4 +10,4 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, 10*time.Second)) }
+func TestMain(m *testing.M) { os.Exit(testkit.RunSimulations(m, 10*time.Second)) }
