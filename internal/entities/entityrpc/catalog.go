@@ -164,7 +164,13 @@ func (c *Catalog) MethodOf(ctx context.Context, method string) Method {
 
 // CachedMethod is MethodOf, but returns false instead of waiting for a host's first answer.
 func (c *Catalog) CachedMethod(method string) (_ Method, ok bool) {
-	kind, pending := c.find(wire.ServiceOf(method))
+	service := wire.ServiceOf(method)
+	if entry, isHosted := c.local.Load(service); isHosted { // find would allocate the kind, several times for each call.
+		kind := entry.(hostedKind).describe()
+		m, _ := kind.Find(method)
+		return m, true
+	}
+	kind, pending := c.find(service)
 	m, _ := kind.Find(method)
 	return m, pending == nil
 }

@@ -29,7 +29,7 @@ type attempt struct {
 	hops        int
 	takeover    wire.Takeover
 	boot        uint64        // boot id of the process that was reached
-	connected   time.Duration // a Router.Now by which that process had accepted the connection
+	connected   time.Duration // a Router.Now by which that process had accepted the connection; only if the attempt has a lease
 	counted     bool          // whether it counts among the peer's in-flight calls
 	relayed     bool          // its connection crosses a relay
 	canFailOver bool          // other owners exist, so wait only briefly for a connection
@@ -108,7 +108,9 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mux.Reply, err
 	req.Deadline = cc.deadline
 	req.Left = cc.remaining
 	req.Failover = cc.failoverPolicy(t)
-	req.Retriable = cc.needsLease()
+	if req.Retriable = cc.needsLease(); req.Retriable {
+		t.connected = cc.caller.router.Now()
+	}
 	cc.remaining = 0
 	cc.limit = conn.MaxBody()
 	cc.writeMeta(&req.Meta, t)
@@ -129,7 +131,6 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mux.Conn, error
 		to = t.peer.Spare()
 	}
 	if c := to.Current(); c != nil {
-		t.connected = cc.caller.router.Now()
 		return c, nil
 	}
 	cc.remaining = 0 // stale after the dial
@@ -139,7 +140,6 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mux.Conn, error
 		cc.caller.router.Links.AwaitDirect(bounded, t.peer, to)
 	}
 	conn, err := cc.caller.router.Links.Connect(bounded, t.peer, to, cc.dialPolicy(t))
-	t.connected = cc.caller.router.Now()
 	if t.relayed = err == nil && conn.Relay() != ""; t.relayed {
 		cc.caller.stats.Add(stats.RelayedCalls)
 	}
