@@ -81,7 +81,9 @@ def _hidden_defaults_of(value: Any) -> dict[str, Any]:
     if not isinstance(value, import_module("pydantic").BaseModel):
         return {}
     excluded = {name: field for name, field in type(value).model_fields.items() if field.exclude}
-    defaults = {name: field.default for name, field in excluded.items() if not field.default_factory}
+    defaults = {
+        name: field.default for name, field in excluded.items() if not field.default_factory
+    }
     with suppress(Exception):  # model_post_init may need the fields that a blank model lacks.
         blank = type(value).model_construct()
         defaults = {name: vars(blank).get(name) for name in excluded}
