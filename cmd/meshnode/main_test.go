@@ -8,8 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/internal/base/freeport"
@@ -19,7 +17,7 @@ import (
 
 var meshnode = clitest.Program(newRoot)
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { os.Exit(testkit.RunAndCheckLeaks(m, 20*time.Second)) }
 
 // The commands connect to a node over TLS, and give advice when the TLS settings are wrong.
 func TestCommandsWithTLS(t *testing.T) {

@@ -18,9 +18,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// Run runs a package's tests, checks for leaked goroutines and returns the exit status for
-// TestMain. Goroutines get the grace period to exit, because memberlist does not wait for its
-// probes.
+// Run is RunAndCheckLeaks with settings that make most tests faster.
 //
 // Unless -parallel is set, Run allows more parallel tests than there are CPUs, because they mostly
 // wait. It keeps the default for fuzzing and for the race detector, which are CPU-bound.
@@ -35,6 +33,13 @@ func Run(m *testing.M, grace time.Duration) int {
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue && flag.Lookup("test.fuzz").Value.String() == "" && !raceDetector() {
 		_ = f.Value.Set(strconv.Itoa(min(6*runtime.GOMAXPROCS(0), 12)))
 	}
+	return RunAndCheckLeaks(m, grace)
+}
+
+// RunAndCheckLeaks runs a package's tests, checks for leaked goroutines and returns the exit status
+// for TestMain. Goroutines get the grace period to exit, because memberlist does not wait for its
+// probes.
+func RunAndCheckLeaks(m *testing.M, grace time.Duration) int {
 	if code := m.Run(); code != 0 {
 		return code
 	}

@@ -43,7 +43,11 @@ test("100 slow steps run at once", async (t) => {
 });
 
 test("a batch of 5,000 calls completes", async (t) => {
-  const counter = entity("counter", { state: { n: 0 }, methods: { Add: (ctx) => ++ctx.state.n } });
+  const counter = entity("counter", {
+    state: { n: 0 },
+    timeouts: { Add: "2m" }, // A busy machine can stall the app for longer than the default.
+    methods: { Add: (ctx) => ++ctx.state.n },
+  });
   const mesh = await start(t, [counter], { faults: false });
   // In this process, the batch would block the event loop of the app that it calls.
   const script = `

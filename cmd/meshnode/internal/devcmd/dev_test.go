@@ -16,8 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
@@ -44,7 +42,7 @@ func TestMain(m *testing.M) {
 		os.Exit(status)
 	}
 	_ = os.Setenv(childEnv, "1")
-	goleak.VerifyTestMain(m)
+	os.Exit(testkit.RunAndCheckLeaks(m, 20*time.Second))
 }
 
 func TestDevOnce(t *testing.T) {

@@ -3,13 +3,13 @@ package inspectcmd
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/spf13/cobra"
-	"go.uber.org/goleak"
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
@@ -23,7 +23,7 @@ import (
 
 var meshnode = clitest.With(Commands)
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { os.Exit(testkit.RunAndCheckLeaks(m, 20*time.Second)) }
 
 func TestCommands(t *testing.T) {
 	t.Parallel()

@@ -5,9 +5,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rs/zerolog"
-	"go.uber.org/goleak"
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/certcmd"
@@ -24,7 +24,7 @@ var meshnode = clitest.With(Commands, inspectcmd.Commands, certcmd.Commands)
 
 func TestMain(m *testing.M) {
 	sidecar.RunSupervisor()
-	goleak.VerifyTestMain(m)
+	os.Exit(testkit.RunAndCheckLeaks(m, 20*time.Second))
 }
 
 // issueCerts returns a directory with a CA and a certificate for each of the nodes a and b.
