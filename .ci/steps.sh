@@ -46,7 +46,7 @@ step backups            -     yes  seaweedfs                            'a resto
 step recovery           -     yes  'network postgres'                   'the runbooks for a lost cluster or majority, full disks, damage, moves and rotations'
 step rolling            -     yes  'node python network databases'      'upgrades from the baseline, rollbacks and finalization, under load'
 step api                -     yes  ''                                   'apidiff: the stable Go API is compatible with the baseline'
-step vulnerabilities    -     yes  ''                                   'govulncheck; without access to its database, VULNDB=file:///DIRECTORY names a copy'
+step vulnerabilities    -     yes  ''                                   'govulncheck; without access to its database, VULNDB=DIRECTORY names a copy'
 step growth             -     yes  'node postgres mongodb'              'what operations read beside 100 times more data; watches and migrations'
 step metrics            -     yes  prometheus                           'the alerts and the dashboard against Prometheus'
 step traces             -     yes  ''                                   'export to the OpenTelemetry Collector'
@@ -129,7 +129,6 @@ run_chaos() { process_test -count "$(size 1 2)" ./tests/chaos; }
 run_linearizable() { process_test -parallel "$(size 2 1)" ./tests/linearizable; }
 run_joining() { process_test -parallel 4 ./tests/joining; }
 run_rolling() { process_test -parallel 1 ./tests/rolling; }
-run_vulnerabilities() { "$(go -C tools tool -n govulncheck)" ${VULNDB:+-db "$VULNDB"} ./...; }
 run_growth() { process_test -parallel 3 ./tests/growth; }
 run_endurance() { process_test -v -timeout 0 ./tests/endurance; }
 
@@ -160,6 +159,13 @@ run_console() {
   npm --prefix "$work/$console" ci --prefer-offline --no-audit --no-fund
   npm --prefix "$work/$console" run build
   diff -rq "$console/dist" "$work/$console/dist" || { echo "$console/dist is out of date; run make generate" && return 1; }
+}
+
+# A copy of the database may be old, so .ci/checklist records the caveat with the result.
+run_vulnerabilities() {
+  [[ -z ${VULNDB:-} ]] ||
+    echo "CAVEAT: used a copy of the database that ends with $(find "$VULNDB" -name 'GO-*.json' -printf '%f\n' | sort -V | tail -n 1 | cut -d . -f 1)"
+  "$(go -C tools tool -n govulncheck)" ${VULNDB:+-db "file://$VULNDB"} ./...
 }
 
 run_coverage() {
