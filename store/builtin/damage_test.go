@@ -94,7 +94,7 @@ func TestBitsRotForAMonth(t *testing.T) {
 					}
 				}
 			}
-			time.Sleep(3 * c.day)
+			time.Sleep(3*c.day + c.day/7) // At the very instant of a scrub, its age would be 0, as if it were not reported.
 			for _, n := range c.status("x").Nodes {
 				if n.Replica != "" && (n.ScrubAge == 0 || n.ScrubAge > 2*c.day.Seconds()) {
 					t.Errorf("the last scrub of %s was %v seconds ago", n.Node, n.ScrubAge)
