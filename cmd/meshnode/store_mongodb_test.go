@@ -227,6 +227,9 @@ func TestMongoWithTLSAndTheDocumentedPrivileges(t *testing.T) {
 	expect("store backup --force "+file, 0, "3 messages")
 	expect("store restore --force "+file, 0, "10 entities, 10 rows")
 	wantFilled(expect)
+	clitest.WaitFor(t, func() bool { // The node notices the end of the restore at its next check.
+		return meshnode.Run(t, "", "store", "status", "--addr", node.Addr(t)).Status == cli.ExitOK
+	})
 	expect("store status", 0, string(must(os.ReadFile(filepath.Join(data, "store-id")))[:16]))
 
 	// What looks like a frozen node locks all records. The server alone would release them after a minute.
