@@ -92,13 +92,17 @@ func (c Cluster) askStore(ctx context.Context) (s Store, via string, err error) 
 	return s, "", c.checkNoStore(ctx)
 }
 
-// checkNoStore fails if a member has opened the built-in store without an entity host, which would serve StoreVersion.
+// checkNoStore fails unless all members answer that they have no store. Only an entity host serves StoreVersion, so askStore
+// would overlook a built-in store that was opened without one.
 func (c Cluster) checkNoStore(ctx context.Context) error {
 	results, _ := admin.StoreStatus.Gather(ctx, c.Caller, nil, rpc.Timeout(askTimeout))
 	for _, r := range results {
 		if r.Err == nil {
 			return rpc.Errorf(rpc.FailedPrecondition, "%s has a store, but no member has an entity host that manages its version; "+
 				"pass the store to entity.NewHost with entity.WithStore", r.Peer)
+		}
+		if !errors.Is(r.Err, rpc.Unimplemented) {
+			return rpc.Errorf(rpc.Unavailable, "cannot tell whether %s has a store: %s", r.Peer, rpc.AsError(r.Err).Message)
 		}
 	}
 	return nil

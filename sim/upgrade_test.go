@@ -1,0 +1,28 @@
+package sim_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim"
+)
+
+func TestFinalizeDoesNotTakeASilentStoreForNone(t *testing.T) {
+	serveSilentStore := func(_ int, n *node.Node) {
+		admin.StoreStatus.Handle(n, func(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+	}
+	for want, setup := range map[rpc.Code]func(int, *node.Node){rpc.CodeOf(nil): nil, rpc.Unavailable: serveSilentStore} {
+		sim.Test(t, sim.Config{Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+			_, err := admin.UpgradeFinalize.Call(t.Context(), c.Node(0), nil, rpc.Peer(c.Node(0).Name()))
+			if rpc.CodeOf(err) != want {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		})
+	}
+}
