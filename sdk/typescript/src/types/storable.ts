@@ -26,8 +26,15 @@ type Flaws<T, Depth extends unknown[] = []> = unknown extends T
           ? Flaws<Element, [...Depth, 0]> | IsVoid<Element>
           : { [K in keyof T]-?: Flaws<T[K], [...Depth, 0]> }[keyof T];
 
-/** Is unknown if a step may return T, and otherwise the hint that the compiler shows. */
+/**
+ * Is unknown if a step may return T, and otherwise the hint that the compiler shows.
+ *
+ * Before the compiler reads the step's function, it tries the type that the caller expects as T,
+ * which may be wider than the result. That first pass needs a function type to succeed.
+ */
 export type CheckResult<T> =
   true extends Flaws<Exclude<Awaited<T>, Uint8Array>>
-    ? "this result cannot be stored; return plain data, or nothing: async () => { await … }"
+    ?
+        | "this result cannot be stored; return plain data, or nothing: async () => { await … }"
+        | ((attempt: never) => never)
     : unknown;

@@ -99,3 +99,8 @@ workflow("results", async (run) => {
   // @ts-expect-error: nested bytes
   await retried(({ id }) => ({ file: Buffer.from(id) }));
 });
+
+// The check applies to what the function returns, not to the wider type that its caller expects.
+workflow("expected", async (run): Promise<{ kind: "row"; id: string; created?: Date }> => {
+  return run.step("s", async ({ id }) => ({ kind: "row", id }));
+});
