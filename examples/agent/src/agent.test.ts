@@ -36,6 +36,17 @@ test("tools run in parallel", async (t) => {
   assert.equal(await run.result(), "found tea, found mugs");
 });
 
+test("a reply may contain a binary file", async (t) => {
+  const generate = model.doGenerate;
+  t.mock.method(model, "doGenerate", async (options: Parameters<typeof generate>[0]) => {
+    const reply = await generate(options);
+    reply.content.push({ type: "file", mediaType: "image/png", data: Uint8Array.of(1, 2) });
+    return reply;
+  });
+  const { run } = await start(t, "search tea");
+  assert.equal(await run.result(), "found tea");
+});
+
 test("two approvals are pending at once, and are answered in any order", async (t) => {
   const { run, emails } = await start(t, "email bob and email eve");
   await until(t, async () => (await run.status()).status === "waiting");

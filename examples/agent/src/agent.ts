@@ -27,12 +27,20 @@ function durableModel(run: WorkflowRun) {
           "model",
           async ({ signal }) => {
             const reply = await model.doGenerate({ ...params, abortSignal: signal });
-            return { ...reply, request: undefined, response: undefined }; // omits the HTTP bodies
+            const content = reply.content.map((part) =>
+              part.type === "file" ? { ...part, data: toBase64(part.data) } : part,
+            );
+            return { ...reply, content, request: undefined, response: undefined }; // omits the HTTP bodies
           },
           { key: ++round },
         ),
     },
   });
+}
+
+/** A step's result is stored as JSON, which cannot hold the bytes of a generated file. */
+function toBase64(data: string | Uint8Array) {
+  return typeof data === "string" ? data : Buffer.from(data).toString("base64");
 }
 
 /** `ai` runs the tool calls of one reply in parallel, so each opens a branch. */
