@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/tests/fixture"
@@ -41,6 +42,8 @@ type userLoad struct {
 	t      *testing.T
 	client *client.Client
 	users  int
+	// lockedFor is how long the store may keep the locks of a killed node.
+	lockedFor time.Duration
 
 	mu    sync.Mutex
 	calls []userCall
@@ -114,11 +117,13 @@ func (l *userLoad) start() (stop func()) {
 	}
 }
 
-func userCallTimeout() rpc.CallOption { return rpc.Timeout(testkit.TargetTimeout(5 * time.Second)) }
+func (l *userLoad) timeout() rpc.CallOption {
+	return rpc.Timeout(testkit.TargetTimeout(node.DefaultCallTimeout + l.lockedFor))
+}
 
 func (l *userLoad) visit(key string) {
 	began := time.Now()
-	visits, err := visitUser.Call(l.t.Context(), l.client, key, nil, userCallTimeout())
+	visits, err := visitUser.Call(l.t.Context(), l.client, key, nil, l.timeout())
 	if err != nil {
 		l.t.Errorf("the call to %s at %s: %v", key, began.Format(time.StampMilli), err)
 		return
@@ -130,7 +135,7 @@ func (l *userLoad) visit(key string) {
 
 func (l *userLoad) lookUp(key string) (complete bool) {
 	req := &entityrpc.FindRequest{Index: "email", Equals: new(key + "@example.com")}
-	page, err := entityrpc.Find("user").Call(l.t.Context(), l.client, req, rpc.Key(""), userCallTimeout())
+	page, err := entityrpc.Find("user").Call(l.t.Context(), l.client, req, rpc.Key(""), l.timeout())
 	if err != nil || len(page.Entities) != 1 || page.Entities[0].Key != key {
 		l.t.Errorf("the lookup of %s: %+v, %v", key, page, err)
 		return false
@@ -178,6 +183,8 @@ func (l *userLoad) reportLatency(deployed, began, killed, ended time.Time) {
 	steady := append(between(began, killed.Add(-beforeKill)), between(killed.Add(afterKill), ended)...)
 	during := p99("during it, without those around the kill", steady)
 	l.t.Logf("the migration has multiplied the p99 by %.1f", float64(during)/float64(before))
+	awayFromKill := append(between(time.Time{}, killed.Add(-l.lockedFor)), between(killed.Add(l.lockedFor), time.Now())...)
+	testkit.TargetAtMost(l.t, "the slowest call away from the kill", slices.Max(awayFromKill), node.DefaultCallTimeout)
 }
 
 // checkMigrated checks the schemas and the index, and that no call was lost or repeated. The load must have stopped.

@@ -13,16 +13,17 @@ import (
 )
 
 func TestUpgradeKeepsServingInAMigration(t *testing.T) {
-	t.Run("builtin", func(t *testing.T) { migrateUnderLoad(t, fixture.Builtin) })
-	t.Run("postgres", func(t *testing.T) { migrateUnderLoad(t, fixture.Postgres(t)) })
-	t.Run("mongodb", func(t *testing.T) { migrateUnderLoad(t, fixture.MongoDB(t)) })
+	t.Run("builtin", func(t *testing.T) { migrateUnderLoad(t, fixture.Builtin, 0) })
+	t.Run("postgres", func(t *testing.T) { migrateUnderLoad(t, fixture.Postgres(t), 0) })
+	// Each second, nodes abort the transactions that have been idle for five seconds.
+	t.Run("mongodb", func(t *testing.T) { migrateUnderLoad(t, fixture.MongoDB(t), 6*time.Second) })
 }
 
 // migrateUnderLoad deploys a new schema, migrates to it, and kills the node that runs the job. The command has dialed
 // that node too.
-func migrateUnderLoad(t *testing.T, store fixture.Store) {
+func migrateUnderLoad(t *testing.T, store fixture.Store, lockedFor time.Duration) {
 	c := startVersioned(t, 3, store, "users.py")
-	load := &userLoad{t: t, client: c.Node(0).Client(), users: int(fixture.EnvUint("MIGRATE_ENTITIES", 10_000))}
+	load := &userLoad{t: t, client: c.Node(0).Client(), users: int(fixture.EnvUint("MIGRATE_ENTITIES", 10_000)), lockedFor: lockedFor}
 	load.seed()
 	stop := load.start()
 	defer stop()
