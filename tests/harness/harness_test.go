@@ -39,6 +39,9 @@ func TestHarnessRunsHundredTests(t *testing.T) {
 		{"Vitest with 2 workers", vitestCommand + "--maxWorkers 2 shop-calls shop-background"},
 		{"pytest with 2 workers", pytestCommand + "-n 2 test_shop.py"},
 	}
+	// The first use of each installs or builds it, which must not count as the time of the tests.
+	fixture.VitestProject(t)
+	fixture.Meshnode(t)
 	for _, c := range runs[:testkit.Size(2, len(runs))] {
 		t.Run(c.name, func(t *testing.T) {
 			began := time.Now()
