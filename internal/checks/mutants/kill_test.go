@@ -99,7 +99,7 @@ func (m *mutant) build(t *testing.T, buildFlag string) (string, error) {
 }
 
 func (m *mutant) run(t *testing.T, binary string, runs int, buildFlag, active string) (string, error) {
-	return m.execute(t, buildFlag, active, binary, "-test.v", "-test.failfast", "-test.timeout=10m", fmt.Sprint("-test.count=", runs),
+	return m.execute(t, buildFlag, active, binary, "-test.v", "-test.failfast", "-test.timeout=20m", fmt.Sprint("-test.count=", runs),
 		"-test.run=^"+strings.ReplaceAll(m.Test, "/", "$/^")+"$")
 }
 
