@@ -3,15 +3,18 @@
 package postgres
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -80,7 +83,13 @@ func TestNewConnectionsPresentTheCurrentCertificate(t *testing.T) {
 
 	issue("-1")
 	s.pool.Reset()
-	wantError(t, s.Ping(t.Context()), store.ErrUnauthenticated)
+	// In TLS 1.3, the client's handshake ends before the server has checked the certificate. If the server closes the
+	// connection before the client's first write, that write fails, and pgx never reads the alert.
+	testkit.Eventually(t, testkit.Timeout, "a login reads the server's answer", func() bool {
+		err = s.Ping(t.Context())
+		return !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE)
+	})
+	wantError(t, err, store.ErrUnauthenticated)
 	issue("1")
 	wantError(t, s.Ping(t.Context()), nil)
 
