@@ -36,18 +36,19 @@ func TestBacklogOfReturningCallersFailsNoOtherCaller(t *testing.T) {
 	}
 }
 
-// Each node first joins one other, so four can form two pairs.
+// Each node first joins one other, so they can form separate groups. If their merge times out, about one seed in seven fails.
 func TestDistantNodesThatStartTogetherFormOneCluster(t *testing.T) {
+	const nodes = 6
 	for seed := range uint64(40) {
 		result, err := Run(&scenario.Scenario{
-			Name: "start", Seed: seed + 1, Nodes: 4, Profile: membership.Local, Partitions: 16, Join: scenario.JoinName, Duration: 1,
+			Name: "start", Seed: seed + 1, Nodes: nodes, Profile: membership.Local, Partitions: 16, Join: scenario.JoinName, Duration: 1,
 			Link: scenario.Link{Latency: simnet.Constant(15 * time.Millisecond)},
 		}, Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, tables := range result.Series.Tables {
-			if tables > 1 && result.Series.SeenMax[i] < 4 {
+			if tables > 1 && result.Series.SeenMax[i] < nodes {
 				t.Fatalf("seed %d: two clusters serve after %v s", result.Seed, result.Series.T[i])
 			}
 		}

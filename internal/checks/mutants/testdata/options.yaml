@@ -173,6 +173,7 @@
   why: They are on a fast network.
   package: sim/runner
   test: TestDistantNodesThatStartTogetherFormOneCluster
+  runs: 3
   reports: two clusters serve
   edits:
     - file: membership/internal/discovery/discovery.go
