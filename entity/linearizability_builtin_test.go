@@ -28,6 +28,10 @@ func TestLinearizabilityOnBuiltinStore(t *testing.T) { checkSeeds(t, newBuiltinS
 
 const dataDir = "/data"
 
+// maxDowntimeError is the timeout of the pings that read the wall clocks after a stop of all nodes. The delay of
+// such a ping counts as downtime.
+const maxDowntimeError = 500 * time.Millisecond
+
 // builtinStores runs the built-in store on the simulated nodes.
 //
 // Invariant: at most one voter has lost its data.
@@ -183,6 +187,7 @@ func (s *builtinStores) processFault(t *testing.T, r *rand.Rand) {
 		return
 	}
 	if choice < 5 {
+		s.sim.clockError = maxDowntimeError
 		nodes := r.Perm(c.Len())
 		for _, i := range nodes {
 			c.PowerOff(i)

@@ -136,8 +136,9 @@ func (k *journalKind) handleAppend(ctx *entity.Context, caller rpc.Caller, j *jo
 }
 
 // checkTimers replays a final journal's timer events. It returns the number of ticks, and describes
-// each timer that fired early, too often, after it was replaced or canceled, or not often enough.
-func (j *journal) checkTimers(key string) (ticks int, problems []string) {
+// each timer that fired more than clockError early, too often, after it was replaced or canceled,
+// or not often enough.
+func (j *journal) checkTimers(key string, clockError time.Duration) (ticks int, problems []string) {
 	pending := map[string]timerEvent{}
 	for _, e := range j.Timers {
 		set := pending[e.Name]
@@ -146,7 +147,7 @@ func (j *journal) checkTimers(key string) (ticks int, problems []string) {
 			pending[e.Name] = e
 		case e.Action == "cancel":
 			delete(pending, e.Name)
-		case set.ID != e.ID || e.At < set.At:
+		case set.ID != e.ID || e.At < set.At-clockError.Microseconds():
 			problems = append(problems, fmt.Sprintf("%q: timer %+v fired while %+v was pending", key, e, set))
 		default:
 			ticks++
