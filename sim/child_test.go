@@ -1,6 +1,7 @@
 package sim_test
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -28,6 +29,10 @@ func TestChild(t *testing.T) {
 		cfg := sim.Config{Nodes: 1, Seed: 42, Profile: membership.Local, Setup: func(_ int, n *node.Node) { held = n }}
 		sim.Test(t, cfg, func(*testing.T, *sim.Cluster) {})
 		_ = held.Name()
+	case "crash":
+		crashAndFail(t)
+	case "chaos":
+		failIfANodeJoins(t)
 	case "stall":
 		outside := make(chan struct{}) // made outside of the bubble, so waiting for it blocks virtual time
 		sim.Test(t, sim.Config{Nodes: 1, Stall: 300 * time.Millisecond}, func(*testing.T, *sim.Cluster) { <-outside })
@@ -37,7 +42,12 @@ func TestChild(t *testing.T) {
 // child runs TestChild, which must fail, and returns its output.
 func child(t *testing.T, env ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestChild$", "-test.timeout=1m")
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	coverDir := flag.Lookup("test.gocoverdir").Value.String() // What the child runs counts as covered.
+	cmd := exec.CommandContext(t.Context(), self, "-test.run=^TestChild$", "-test.timeout=1m", "-test.gocoverdir="+coverDir)
 	cmd.Env = append(os.Environ(), env...)
 	out, err := cmd.CombinedOutput()
 	if err == nil {
