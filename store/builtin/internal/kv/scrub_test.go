@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -101,6 +102,32 @@ func TestWalkAccountsForEveryItemOfADamagedFile(t *testing.T) {
 			t.Fatalf("trial %d: one page has cost %d items", trial, lost)
 		}
 		_ = db.Close()
+	}
+}
+
+func TestOffsetThatPointsToALaterItemCostsOneItem(t *testing.T) {
+	const count = 2000
+	path := filepath.Join(t.TempDir(), "db")
+	db, _ := open(t, disk.System(), path)
+	fillNumbered(t, db, count, 20)
+	_ = db.Close()
+	content := must(os.ReadFile(path))
+	// A leaf's element starts with u32 flags, and the u32 distance from the element to its key.
+	first := bytes.Index(content, []byte("value00500"))/os.Getpagesize()*os.Getpagesize() + pageHeader
+	lost := string(content[first+int(binary.NativeEndian.Uint32(content[first+4:])):][:len("k00500")])
+	binary.NativeEndian.PutUint32(content[first+4:], uint32(bytes.Index(content[first:], []byte("k01500"))))
+	must(0, os.WriteFile(path, content, 0o600))
+
+	db, _, err := OpenDamaged(disk.System(), path)
+	must(0, err)
+	defer db.Close()
+	items := 0
+	gaps := must(db.WalkFile(Everything(), func(Item) error {
+		items++
+		return nil
+	}))
+	if items != count-1 || len(gaps) != 1 || !gaps[0].Contains(lost) {
+		t.Errorf("got %d of %d items, and the gaps %v; want only %s to be missing", items, count, gaps, lost)
 	}
 }
 
