@@ -17,10 +17,14 @@ func TestRandomEntities(t *testing.T) {
 	if n, err := strconv.ParseUint(os.Getenv("ENTITY_SEEDS"), 10, 64); err == nil {
 		count = n
 	}
-	for k := range count {
-		seed := (k + 1) * 4 // every fourth seed has entities
+	for seed := uint64(1); count > 0; seed++ {
+		s := scenario.Random(seed)
+		if isInMemory := s.Workload.Entities && !s.Workload.Durable; !isInMemory {
+			continue
+		}
+		count--
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			r, err := Run(scenario.Random(seed), Options{})
+			r, err := Run(s, Options{})
 			if err != nil {
 				t.Fatal(err)
 			}
