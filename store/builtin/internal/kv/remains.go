@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"bytes"
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/storage/disk"
@@ -28,7 +27,7 @@ func OpenDamaged(fsys disk.FS, path string) (db *DB, meta []byte, err error) {
 // omits the gap of one item that the memtable has rewritten. It may run on any goroutine while the database is not written.
 func (db *DB) WalkFile(keys Gap, item func(Item) error) (gaps []Gap, err error) {
 	var failed error
-	w := walker{next: keys.From, looksAhead: true}
+	w := walker{next: keys.From}
 	w.item = func(key, stored []byte) bool {
 		if !keys.Contains(string(key)) {
 			return false
@@ -52,46 +51,6 @@ func (db *DB) WalkFile(keys Gap, item func(Item) error) (gaps []Gap, err error) 
 		return failed
 	})
 	return gaps, err
-}
-
-// lookahead finds displaced keys for a walker. A damaged offset can make an element point to an intact item of a later
-// page, which only the order of the keys reveals.
-//
-// Invariant: the cursor is at upcoming, which next has yet to return.
-type lookahead struct {
-	cursor   cursor
-	walker   *walker
-	upcoming element
-}
-
-// element is the result of one move of a cursor.
-type element struct {
-	key, stored []byte
-	isIntact    bool // the key matches its checksum
-	err         error
-}
-
-func readElement(move func() (key, stored []byte)) (e element) {
-	e.err = Guard(func() error {
-		e.key, e.stored = move()
-		e.isIntact = e.key != nil && isKeyIntact(e.key, e.stored)
-		return nil
-	})
-	return e
-}
-
-// next is like cursor.Next, but also panics at a key that would make the walker skip the following one.
-func (l *lookahead) next() (key, stored []byte) {
-	current := l.upcoming
-	l.upcoming = readElement(l.cursor.Next)
-	if current.err != nil {
-		panic(corruption("an element is unreadable"))
-	}
-	isUpcomingNew := l.upcoming.isIntact && string(l.upcoming.key) >= l.walker.next
-	if isUpcomingNew && current.isIntact && bytes.Compare(l.upcoming.key, current.key) < 0 {
-		panic(corruption("a key is out of order"))
-	}
-	return current.key, current.stored
 }
 
 // WalkMemtable is WalkFile for the later writes, in any order. A deleted item has a nil Value.

@@ -19,8 +19,6 @@ type walker struct {
 	sum  uint64 // of the checksums before next, as for DB.digest
 	item func(key, stored []byte) (more bool)
 	gap  func(Gap)
-	// looksAhead makes a gap of an intact key that comes too early, instead of skipping the keys before it.
-	looksAhead bool
 	// disordered means that an intact key was out of order. An earlier one may then have skipped others, which breaks the invariant.
 	disordered bool
 }
@@ -37,14 +35,8 @@ func (w *walker) walk(view fileView) (done bool) {
 		start = nil // The damage misleads a search.
 	}
 	move := func() ([]byte, []byte) { return c.Seek(start) }
-	next := c.Next
-	if w.looksAhead {
-		l := &lookahead{cursor: c, walker: w, upcoming: readElement(move)}
-		move = l.next
-		next = l.next
-	}
 	skipping := start == nil
-	for failures := 0; failures < maxFailures; move = next { // After a panic, bbolt's Next skips the page.
+	for failures := 0; failures < maxFailures; move = c.Next { // After a panic, bbolt's Next skips the page.
 		var sums [2]uint32
 		err := Guard(func() error {
 			if key, stored = move(); key != nil {
