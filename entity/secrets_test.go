@@ -181,7 +181,7 @@ func TestNoReadRevealsASecret(t *testing.T) {
 				}
 				b.readPages(got)
 				b.readEvents(got)
-				<-time.After(testkit.Size(4*time.Second, 10*time.Second))
+				<-time.After(10 * time.Second)
 				b.stop()
 				for api, leaks := range got.leaks {
 					if leaks > 0 {

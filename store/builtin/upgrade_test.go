@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
+	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -80,6 +81,28 @@ func TestVersionRisesOnlyOnFinalize(t *testing.T) {
 			c.start("c")
 			saveAll()
 			c.install(newRelease, "c")
+		}
+	})
+}
+
+// A replica of an older release would stop at the log entry of a comparison.
+func TestReplicasAreComparedOnlyAfterFinalize(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		c.createOld("b", "c")
+		c.install(newRelease, "b", "c")
+		scrubCompares := func() bool {
+			c.scrub("a")
+			values, err := sysrecord.Load(t.Context(), c.store("a"), sysrecord.Comparison)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return values[0].Record.Version != 0
+		}
+		if scrubCompares() {
+			t.Error("the replicas were compared before finalize")
+		}
+		if err := c.finalize(); err != nil || !scrubCompares() {
+			t.Errorf("no comparison has followed finalize: %v", err)
 		}
 	})
 }

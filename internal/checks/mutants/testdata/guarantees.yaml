@@ -1071,10 +1071,9 @@
 
 - name: entry-without-its-gate
   why: A new node commits a new kind of entry before the upgrade is finalized.
-  package: tests/rolling
-  test: TestShopUpgradesAndRollsBack
-  tags: process
-  reports: store verify
+  package: store/builtin
+  test: TestReplicasAreComparedOnlyAfterFinalize
+  reports: compared before finalize
   edits:
     - file: store/builtin/compare.go
       old: info.ClusterVersion < clusterversion.ReplicaComparison
