@@ -28,10 +28,6 @@ func TestLinearizabilityOnBuiltinStore(t *testing.T) { checkSeeds(t, newBuiltinS
 
 const dataDir = "/data"
 
-// maxDowntimeError is the timeout of the pings that read the wall clocks after a stop of all nodes. The delay of
-// such a ping counts as downtime.
-const maxDowntimeError = 500 * time.Millisecond
-
 // builtinStores runs the built-in store on the simulated nodes.
 //
 // Invariant: at most one voter has lost its data.
@@ -187,7 +183,9 @@ func (s *builtinStores) processFault(t *testing.T, r *rand.Rand) {
 		return
 	}
 	if choice < 5 {
-		s.sim.clockError = maxDowntimeError
+		if s.sim.firstFullStop.IsZero() {
+			s.sim.firstFullStop = time.Now()
+		}
 		nodes := r.Perm(c.Len())
 		for _, i := range nodes {
 			c.PowerOff(i)

@@ -48,6 +48,10 @@ type journalMessage struct {
 // periodicTicks is the tick at which a periodic timer cancels itself.
 const periodicTicks = 3
 
+// downtimeTolerance is how early a timer may fire after a stop of all nodes. It is the timeout of the pings that then
+// read the wall clocks, whose delay counts as downtime.
+const downtimeTolerance = 500 * time.Millisecond
+
 // journalKind is a durable kind with its methods.
 type journalKind struct {
 	append  entity.Method[journal, appendRequest, appendReply]
@@ -136,18 +140,21 @@ func (k *journalKind) handleAppend(ctx *entity.Context, caller rpc.Caller, j *jo
 }
 
 // checkTimers replays a final journal's timer events. It returns the number of ticks, and describes
-// each timer that fired more than clockError early, too often, after it was replaced or canceled,
-// or not often enough.
-func (j *journal) checkTimers(key string, clockError time.Duration) (ticks int, problems []string) {
+// each timer that fired early, too often, after it was replaced or canceled, or not often enough.
+func (j *journal) checkTimers(key string, firstFullStop time.Time) (ticks int, problems []string) {
 	pending := map[string]timerEvent{}
 	for _, e := range j.Timers {
 		set := pending[e.Name]
+		earliest := set.At
+		if !firstFullStop.IsZero() && e.At > firstFullStop.UnixMicro() {
+			earliest -= downtimeTolerance.Microseconds()
+		}
 		switch {
 		case e.Action == "set":
 			pending[e.Name] = e
 		case e.Action == "cancel":
 			delete(pending, e.Name)
-		case set.ID != e.ID || e.At < set.At-clockError.Microseconds():
+		case set.ID != e.ID || e.At < earliest:
 			problems = append(problems, fmt.Sprintf("%q: timer %+v fired while %+v was pending", key, e, set))
 		default:
 			ticks++

@@ -86,8 +86,8 @@ type simulation struct {
 
 	stores  simulatedStores
 	backend store.Store // without faults; set when they are over
-	// clockError is how early a timer may fire. It is zero unless store time has had to resume.
-	clockError time.Duration
+	// firstFullStop is when all nodes of the built-in store first lost power, or zero.
+	firstFullStop time.Time
 }
 
 // simulatedStores are the nodes' connections to one kind of store.
@@ -353,7 +353,7 @@ func (s *simulation) check(journals map[string]*journal, problems []string) (r s
 	}
 	logs := map[string][]uint64{}
 	for key, j := range journals {
-		ticks, problems := j.checkTimers(key, s.clockError)
+		ticks, problems := j.checkTimers(key, s.firstFullStop)
 		logs[key], r.ticks, r.problems = j.Log, r.ticks+ticks, append(r.problems, problems...)
 	}
 	ops := s.history.Ops()

@@ -27,7 +27,7 @@ func TestEachSavedScheduleRunsAsASubtest(t *testing.T) {
 		"passing.yaml": {"test: TestChild\nnodes: 1", ""},
 		"failing.yaml": {"test: TestChild\nnodes: 1\ntimeline: [{at: 1s, do: add, count: 1}]", "a node has joined"},
 		"renamed.yaml": {"test: TestOther\nnodes: 1", "no longer fits the test: it is for TestOther"},
-		"resized.yaml": {"test: TestChild\nnodes: 2", "no longer fits the test"},
+		"resized.yaml": {"test: TestChild\nnodes: 2", "no longer fits the test: it is for 2 nodes"},
 	}
 	files := fstest.MapFS{}
 	for name, c := range cases {

@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// TestRandomEntities runs the first random scenarios with entities. ENTITY_SEEDS sets how many.
+// TestRandomEntities runs the first random scenarios with in-memory entities. ENTITY_SEEDS sets how many.
 // `meshnode sim fuzz --runs 1 --seed N` repeats and shrinks the subtest N.
 func TestRandomEntities(t *testing.T) {
 	count := testkit.Size[uint64](1, 10)

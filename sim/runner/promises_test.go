@@ -36,7 +36,7 @@ func TestBacklogOfReturningCallersFailsNoOtherCaller(t *testing.T) {
 	}
 }
 
-// Each node first joins one other, so they can form separate groups. If their merge times out, about one seed in seven fails.
+// Each node first joins one other, so they can form separate groups. A broken merge shows in only one seed of seven.
 func TestDistantNodesThatStartTogetherFormOneCluster(t *testing.T) {
 	const nodes = 6
 	for seed := range uint64(40) {

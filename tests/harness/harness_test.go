@@ -39,7 +39,7 @@ func TestHarnessRunsHundredTests(t *testing.T) {
 		{"Vitest with 2 workers", vitestCommand + "--maxWorkers 2 shop-calls shop-background"},
 		{"pytest with 2 workers", pytestCommand + "-n 2 test_shop.py"},
 	}
-	// The first use of each installs or builds it, which must not count as the time of the tests.
+	// Install Vitest and build meshnode before the timing begins.
 	fixture.VitestProject(t)
 	fixture.Meshnode(t)
 	for _, c := range runs[:testkit.Size(2, len(runs))] {

@@ -183,7 +183,7 @@ func (l *userLoad) reportLatency(deployed, began, killed, ended time.Time) {
 	steady := append(between(began, killed.Add(-beforeKill)), between(killed.Add(afterKill), ended)...)
 	during := p99("during it, without those around the kill", steady)
 	l.t.Logf("the migration has multiplied the p99 by %.1f", float64(during)/float64(before))
-	awayFromKill := append(between(time.Time{}, killed.Add(-l.lockedFor)), between(killed.Add(l.lockedFor), time.Now())...)
+	awayFromKill := append(between(time.Time{}, killed.Add(-time.Second)), between(killed.Add(l.lockedFor), time.Now())...)
 	testkit.TargetAtMost(l.t, "the slowest call away from the kill", slices.Max(awayFromKill), node.DefaultCallTimeout)
 }
 
