@@ -29,10 +29,13 @@ type Result[Reply any] struct {
 // Gather has returned.
 func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts ...CallOption) ([]Result[Reply], error) {
 	answers, err := m.spec.gather(ctx, c, req, opts)
-	var results []Result[Reply]
-	for _, a := range answers {
+	if len(answers) == 0 {
+		return nil, err
+	}
+	results := make([]Result[Reply], len(answers))
+	for i, a := range answers {
 		reply, _ := a.reply.(*Reply)
-		results = append(results, Result[Reply]{a.peer, reply, a.err})
+		results[i] = Result[Reply]{a.peer, reply, a.err}
 	}
 	return results, err
 }

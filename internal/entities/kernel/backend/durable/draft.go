@@ -21,7 +21,7 @@ type Draft struct {
 
 // part is what a Draft does to one entity. Its size includes the entity's events and messages.
 type part struct {
-	transaction[struct{}]
+	transaction
 	events  []feed.Batch
 	emitted [][]byte
 }

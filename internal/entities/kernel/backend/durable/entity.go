@@ -33,7 +33,7 @@ type entity struct {
 
 	// mu guards the fields below. The head is the state that the latest run in the pipeline has left.
 	mu       sync.Mutex
-	pipeline pipeline[*pendingRun]
+	pipeline pipeline
 	// linger submits the pipeline when it fires. It is nil unless the pipeline lingers.
 	linger *time.Timer
 

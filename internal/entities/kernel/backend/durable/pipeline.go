@@ -10,18 +10,18 @@ import (
 // maxMergedBytes is the size up to which transactions are merged, not counting the state.
 const maxMergedBytes = 1 << 20
 
-// pipeline holds an entity's last committed record and the transactions that build on it. Calls, of type C,
-// run on each other's uncommitted state. While one transaction is in flight, the effects of later calls are
-// merged into the next. It is a pure state machine. The zero value is not loaded.
+// pipeline holds an entity's last committed record and the transactions that build on it. Calls run on each
+// other's uncommitted state. While one transaction is in flight, the effects of later calls are merged into the
+// next. It is a pure state machine, which never looks inside a pendingRun. The zero value is not loaded.
 //
 // Invariant: the transactions commit in order, and only the first may be in flight. If one fails,
 // all are discarded, because the later ones depend on it. There are none unless it is loaded.
-type pipeline[C any] struct {
+type pipeline struct {
 	// committed is the last committed record. It is valid only if loaded is set.
 	committed store.Record
 	loaded    bool
 	// pending has the uncommitted transactions, oldest first.
-	pending []*transaction[C]
+	pending []*transaction
 	// inFlight means that the first of pending was sent to the store, so nothing more can be merged into it.
 	inFlight bool
 	// calls counts the calls of all pending transactions.
@@ -29,10 +29,10 @@ type pipeline[C any] struct {
 }
 
 // transaction is the merged effect of consecutive calls.
-type transaction[C any] struct {
+type transaction struct {
 	// Txn has exactly one Change.
 	store.Txn
-	calls []C
+	calls []*pendingRun
 	// rows has the last write of each row. It becomes Change.Rows when the transaction is sent.
 	rows rows.Layer
 	// size is an upper bound of Txn.Size, without the state.
@@ -40,28 +40,28 @@ type transaction[C any] struct {
 }
 
 // Load installs the record that the store has returned. The pipeline must be idle.
-func (p *pipeline[C]) Load(r store.Record) {
+func (p *pipeline) Load(r store.Record) {
 	p.committed = r
 	p.loaded = true
 }
 
 // Loaded reports whether there is a state for the next call.
-func (p *pipeline[C]) Loaded() bool { return p.loaded }
+func (p *pipeline) Loaded() bool { return p.loaded }
 
 // Len returns the number of uncommitted calls. The pipeline is idle if it is 0.
-func (p *pipeline[C]) Len() int { return p.calls }
+func (p *pipeline) Len() int { return p.calls }
 
 // First returns the earliest uncommitted call. The pipeline must not be idle.
-func (p *pipeline[C]) First() C { return p.pending[0].calls[0] }
+func (p *pipeline) First() *pendingRun { return p.pending[0].calls[0] }
 
 // Last returns the latest uncommitted call. The pipeline must not be idle.
-func (p *pipeline[C]) Last() C {
+func (p *pipeline) Last() *pendingRun {
 	calls := p.pending[len(p.pending)-1].calls
 	return calls[len(calls)-1]
 }
 
 // All reports whether each uncommitted call meets a condition.
-func (p *pipeline[C]) All(condition func(C) bool) bool {
+func (p *pipeline) All(condition func(*pendingRun) bool) bool {
 	for _, t := range p.pending {
 		for _, call := range t.calls {
 			if !condition(call) {
@@ -73,10 +73,10 @@ func (p *pipeline[C]) All(condition func(C) bool) bool {
 }
 
 // Committed returns the last committed record that the pipeline knows.
-func (p *pipeline[C]) Committed() store.Record { return p.committed }
+func (p *pipeline) Committed() store.Record { return p.committed }
 
 // Head returns the record on which the next call runs. If it is uncommitted, its Version only tells whether it exists.
-func (p *pipeline[C]) Head() store.Record {
+func (p *pipeline) Head() store.Record {
 	head := p.committed
 	for _, t := range p.pending {
 		apply(&head, &t.Changes[0], uncommitted)
@@ -108,7 +108,7 @@ func apply(r *store.Record, c *store.Change, version store.Version) {
 }
 
 // Over returns the rows of Head, given those of Committed. It is valid until the next Append.
-func (p *pipeline[C]) Over(source rows.Source) rows.Source {
+func (p *pipeline) Over(source rows.Source) rows.Source {
 	for _, t := range p.pending {
 		source = t.rows.Over(source)
 	}
@@ -118,7 +118,7 @@ func (p *pipeline[C]) Over(source rows.Source) rows.Source {
 // Append adds a call that has run on Head. txn is its effect: a valid transaction with one Change,
 // whose Version is ignored, and with no id in both Remove and Send. If Append returns true,
 // the pipeline was idle, and the caller must arrange for a call of Send.
-func (p *pipeline[C]) Append(call C, txn store.Txn) (wasIdle bool) {
+func (p *pipeline) Append(call *pendingRun, txn store.Txn) (wasIdle bool) {
 	p.calls++
 	size := txn.Size() - len(txn.Changes[0].State)
 
@@ -130,14 +130,14 @@ func (p *pipeline[C]) Append(call C, txn store.Txn) (wasIdle bool) {
 		return false
 	}
 
-	t := &transaction[C]{Txn: txn, calls: []C{call}, size: size}
+	t := &transaction{Txn: txn, calls: []*pendingRun{call}, size: size}
 	t.rows.Write(txn.Changes[0].Rows...)
 	p.pending = append(p.pending, t)
 	return len(p.pending) == 1
 }
 
 // lastUnsent returns the latest transaction, or nil if there is none or it is in flight.
-func (p *pipeline[C]) lastUnsent() *transaction[C] {
+func (p *pipeline) lastUnsent() *transaction {
 	n := len(p.pending)
 	if n == 0 || (n == 1 && p.inFlight) {
 		return nil
@@ -147,7 +147,7 @@ func (p *pipeline[C]) lastUnsent() *transaction[C] {
 
 // accepts reports whether next, which has size bytes without its state, can be merged into t. The store checks all
 // preconditions before it applies anything, so next must not have one that t affects.
-func (t *transaction[C]) accepts(next *store.Txn, size int) bool {
+func (t *transaction) accepts(next *store.Txn, size int) bool {
 	own := &t.Changes[0]
 	change := &next.Changes[0]
 	if own.Op == store.Delete {
@@ -175,24 +175,24 @@ func (t *transaction[C]) accepts(next *store.Txn, size int) bool {
 }
 
 // affects reports whether t updates, removes or sends a message.
-func (t *transaction[C]) affects(m store.MessageID) bool {
+func (t *transaction) affects(m store.MessageID) bool {
 	return slices.ContainsFunc(t.Updates, func(u store.Update) bool { return u.ID == m.ID }) ||
 		slices.Contains(t.Remove, m) ||
 		t.indexOfSend(m.ID) >= 0
 }
 
 // indexOfSend returns the index of a message in t.Send, or -1.
-func (t *transaction[C]) indexOfSend(id string) int {
+func (t *transaction) indexOfSend(id string) int {
 	return slices.IndexFunc(t.Send, func(m store.Message) bool { return m.ID == id })
 }
 
 // merge gives t the effect of t followed by next.
-func (t *transaction[C]) merge(next *store.Txn) {
+func (t *transaction) merge(next *store.Txn) {
 	t.mergeChange(&next.Changes[0])
 	t.mergeMessages(next)
 }
 
-func (t *transaction[C]) mergeChange(change *store.Change) {
+func (t *transaction) mergeChange(change *store.Change) {
 	own := &t.Changes[0]
 	if change.Op == store.Patch && own.Op == store.Put {
 		own.Meta = change.Meta // The earlier state must still be written, so the change remains a Put.
@@ -216,7 +216,7 @@ func (t *transaction[C]) mergeChange(change *store.Change) {
 	own.Results = append(own.Results, change.Results...)
 }
 
-func (t *transaction[C]) mergeMessages(next *store.Txn) {
+func (t *transaction) mergeMessages(next *store.Txn) {
 	t.Updates = append(t.Updates, next.Updates...)
 	t.Remove = append(t.Remove, next.Remove...)
 
@@ -244,7 +244,7 @@ func (t *transaction[C]) mergeMessages(next *store.Txn) {
 }
 
 // Send returns the oldest transaction, and marks it as in flight until Confirm or Abort.
-func (p *pipeline[C]) Send() store.Txn {
+func (p *pipeline) Send() store.Txn {
 	t := p.pending[0]
 	t.Changes[0].Version = p.committed.Version
 	t.Changes[0].Rows = t.rows.Written()
@@ -253,11 +253,11 @@ func (p *pipeline[C]) Send() store.Txn {
 }
 
 // Sent returns the change that is in flight.
-func (p *pipeline[C]) Sent() *store.Change { return &p.pending[0].Changes[0] }
+func (p *pipeline) Sent() *store.Change { return &p.pending[0].Changes[0] }
 
 // Confirm records that the transaction in flight has succeeded, and returns its calls. If the
 // pipeline is not idle afterwards, the caller must arrange for a call of Send.
-func (p *pipeline[C]) Confirm(version store.Version) []C {
+func (p *pipeline) Confirm(version store.Version) []*pendingRun {
 	t := p.pending[0]
 	apply(&p.committed, p.Sent(), version)
 	p.pending = slices.Delete(p.pending, 0, 1)
@@ -269,13 +269,13 @@ func (p *pipeline[C]) Confirm(version store.Version) []C {
 // Abort discards all transactions, and unloads the pipeline. It returns their calls in order;
 // calls[:sent] were in flight. Call it when the transaction in flight has failed, or while the
 // pipeline is idle.
-func (p *pipeline[C]) Abort() (calls []C, sent int) {
+func (p *pipeline) Abort() (calls []*pendingRun, sent int) {
 	if p.inFlight {
 		sent = len(p.pending[0].calls)
 	}
 	for _, t := range p.pending {
 		calls = append(calls, t.calls...)
 	}
-	*p = pipeline[C]{}
+	*p = pipeline{}
 	return calls, sent
 }

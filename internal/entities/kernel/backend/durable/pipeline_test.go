@@ -74,10 +74,10 @@ func TestMerging(t *testing.T) {
 		{"put:a timer:t send:m | delete | consume:u", "delete send:m | check consume:u"},
 		{"large:1 | large:2", "check result:1 | check result:2"},
 	} {
-		var p pipeline[int]
+		var p pipeline
 		p.Load(store.Record{})
-		for i, call := range strings.Split(test[0], "|") {
-			p.Append(i, parse(call))
+		for call := range strings.SplitSeq(test[0], "|") {
+			p.Append(new(pendingRun), parse(call))
 		}
 		var got []string
 		for ; p.Len() > 0; p.Confirm(1) {
@@ -90,21 +90,34 @@ func TestMerging(t *testing.T) {
 }
 
 func TestTranscript(t *testing.T) {
-	var p pipeline[string]
+	var p pipeline
+	nameOf := map[*pendingRun]string{}
+	add := func(name, effect string) string {
+		call := new(pendingRun)
+		nameOf[call] = name
+		return fmt.Sprint(p.Append(call, parse(effect)))
+	}
+	names := func(calls []*pendingRun) (names []string) {
+		for _, call := range calls {
+			names = append(names, nameOf[call])
+		}
+		return names
+	}
+	abort := func() string { calls, sent := p.Abort(); return fmt.Sprint(names(calls), sent) }
 	begin := func() string { txn := p.Send(); return fmt.Sprint(txn.Changes[0].Version, " ", format(txn)) }
 	head := func() string { return fmt.Sprint(string(p.Head().State), " ", p.Head().Version != 0) }
 	p.Load(store.Record{Version: 7, State: []byte("a")})
 	for i, step := range []struct{ got, want string }{
 		{head(), "a true"},
-		{fmt.Sprint(p.Append("A", parse("put:b"))), "true"},
+		{add("A", "put:b"), "true"},
 		{begin(), "7 put:b"},
-		{fmt.Sprint(p.Append("B", parse("check"))), "false"}, // a read waits for the next round trip
-		{fmt.Sprint(p.Append("C", parse("delete"))), "false"},
-		{fmt.Sprint(head(), " ", p.Last(), " ", p.Len()), " false C 3"},
-		{fmt.Sprint(p.Confirm(9), " ", string(p.Committed().State)), "[A] b"},
+		{add("B", "check"), "false"}, // a read waits for the next round trip
+		{add("C", "delete"), "false"},
+		{fmt.Sprint(head(), " ", nameOf[p.Last()], " ", p.Len()), " false C 3"},
+		{fmt.Sprint(names(p.Confirm(9)), " ", string(p.Committed().State)), "[A] b"},
 		{begin(), "9 delete"},
-		{fmt.Sprint(p.Append("D", parse("put:c"))), "false"},
-		{fmt.Sprint(p.Abort()), "[B C D] 2"},
+		{add("D", "put:c"), "false"},
+		{abort(), "[B C D] 2"},
 		{fmt.Sprint(p.Loaded(), p.Len()), "false 0"},
 	} {
 		if step.got != step.want {
