@@ -20,7 +20,7 @@ import (
 const simFuzzLong = `Searches for bugs in meshnode itself. It generates random scenarios, each a small
 cluster under load with one to eight faults, and runs them on one process per CPU until
 an invariant breaks. It then minimizes the failing scenario and writes it to a file that
-'meshnode sim FILE' can run. Every fourth scenario checks that in-memory entities keep
+'meshnode sim FILE' can run. One scenario in five checks that in-memory entities keep
 their state across handoffs.
 
 Every fifth scenario, or each with --mesh, checks what plain keyed calls promise: ordered
