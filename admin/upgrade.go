@@ -12,7 +12,8 @@ import (
 var UpgradeStatus = rpc.NewMethod[struct{}, Upgrade]("mesh.UpgradeStatus", rpc.Strict(), rpc.Idempotent(), rpc.MethodTimeout(20*time.Second), rpc.Requires(rpc.RoleRead))
 
 // UpgradeFinalize raises the active cluster version to Upgrade.Target. Older releases can then no longer use the store.
-// It fails with FailedPrecondition while there are Upgrade.Blockers. It is safe to repeat, and does nothing without a store.
+// It fails with FailedPrecondition while there are Upgrade.Blockers. It is safe to repeat. Without a store it does
+// nothing, but fails with Unavailable if a member is silent, because that member may have one.
 var UpgradeFinalize = rpc.NewMethod[struct{}, Upgrade]("mesh.UpgradeFinalize", rpc.Strict(), rpc.Idempotent(), rpc.MethodTimeout(2*time.Minute), rpc.Requires(rpc.RoleAdmin))
 
 // Upgrade is the state of an upgrade of meshnode.

@@ -2,6 +2,7 @@ package sim_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"github.com/meshnode/meshnode/admin"
@@ -25,4 +26,22 @@ func TestFinalizeDoesNotTakeASilentStoreForNone(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestFinalizeDoesNotTakeADeadMemberForOneWithoutAStore(t *testing.T) {
+	sim.Test(t, sim.Config{Table: testTable}, func(t *testing.T, c *sim.Cluster) {
+		self := rpc.Peer(c.Node(0).Name())
+		dead := c.Node(1).Name()
+		c.Crash(1)
+		if _, err := c.WaitConverged(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := admin.UpgradeStatus.Call(t.Context(), c.Node(0), nil, self); err != nil {
+			t.Errorf("the status fails: %v", err)
+		}
+		_, err := admin.UpgradeFinalize.Call(t.Context(), c.Node(0), nil, self)
+		if rpc.CodeOf(err) != rpc.Unavailable || !strings.Contains(err.Error(), dead) {
+			t.Errorf("got %v; want Unavailable, with the name %s", err, dead)
+		}
+	})
 }

@@ -139,11 +139,27 @@ func statusOf(members []admin.UpgradeMember, store Store) *admin.Upgrade {
 
 func isPending(u *admin.Upgrade) bool { return u.Active != 0 && u.Active < u.Target }
 
+// silentMembers returns the names of the members that have not answered, including the dead ones.
+func silentMembers(u *admin.Upgrade) (names []string) {
+	for _, m := range u.Members {
+		if m.Supports == 0 {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
 func (c Cluster) finalize(ctx context.Context, _ *struct{}) (*admin.Upgrade, error) {
 	status, via, err := c.status(ctx)
-	switch {
-	case err != nil || !isPending(status):
-		return status, err
+	if err != nil {
+		return nil, err
+	}
+	switch silent := silentMembers(status); {
+	case status.Active == 0 && len(silent) > 0:
+		return nil, rpc.Errorf(rpc.Unavailable, "no member that answers has a store, but these are silent: %s; "+
+			"if they have one, start them and try again", strings.Join(silent, ", "))
+	case !isPending(status):
+		return status, nil
 	case len(status.Blockers) > 0:
 		return nil, rpc.Errorf(rpc.FailedPrecondition, "these nodes are silent, or do not support cluster version %d: %s; upgrade and start them, "+
 			"or remove them with 'meshnode evict' once they hold no copy of the store", status.Target, strings.Join(status.Blockers, ", "))

@@ -45,7 +45,7 @@ func newUpgrade(a *cli.App) *cobra.Command {
 
 func upgradeLines(u *admin.Upgrade) []string {
 	table := render.NewTable("NODE", "RELEASE", "SUPPORTS")
-	var outdated []string // Only the store refuses a node, so these have none.
+	var outdated []string // A node with a store or an entity host would have exited, so these have neither.
 	for _, m := range u.Members {
 		if m.Supports != 0 && m.Supports < u.Active {
 			outdated = append(outdated, m.Name)
@@ -59,7 +59,7 @@ func upgradeLines(u *admin.Upgrade) []string {
 	verdict := fmt.Sprint("the cluster version is ", u.Active)
 	switch {
 	case u.Active == 0:
-		verdict = "the cluster has no store, so there is nothing to finalize"
+		verdict = "no member that answers has a store, and only a store has a cluster version"
 	case len(u.Blockers) > 0:
 		verdict += fmt.Sprintf("; version %d waits for %s", u.Target, render.OneLine(strings.Join(u.Blockers, ", ")))
 	case u.Active < u.Target:
