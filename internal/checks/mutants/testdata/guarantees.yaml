@@ -1079,6 +1079,17 @@
       old: info.ClusterVersion < clusterversion.ReplicaComparison
       new: info.ClusterVersion < clusterversion.Oldest
 
+- name: upgrade-ends-the-rollback
+  why: A new node saves its own newest cluster version in its directory, instead of the active one.
+  package: tests/rolling
+  test: TestShopUpgradesAndRollsBack
+  tags: process
+  reports: has exited
+  edits:
+    - file: internal/storage/monitor/monitor.go
+      old: binding{m.state.ID, m.state.Version}
+      new: binding{m.state.ID, 3}
+
 - name: store-admits-old-nodes
   why: The leader ignores which cluster version a sender supports.
   package: store/builtin
