@@ -59,7 +59,7 @@ func upgradeLines(u *admin.Upgrade) []string {
 	verdict := fmt.Sprint("the cluster version is ", u.Active)
 	switch {
 	case u.Active == 0:
-		verdict = "no member that answers has a store, and only a store has a cluster version"
+		verdict = "the members that answer have no store, so there is nothing to finalize"
 	case len(u.Blockers) > 0:
 		verdict += fmt.Sprintf("; version %d waits for %s", u.Target, render.OneLine(strings.Join(u.Blockers, ", ")))
 	case u.Active < u.Target:
