@@ -17,7 +17,7 @@ import (
 // permanent crash in one scenario in three and a permanent leave in some. Some seeds select a
 // variant:
 //
-// Every fourth has entities, whose handoffs coincide with faults, and finishes with a rolling
+// One in five has entities, whose handoffs coincide with faults, and finishes with a rolling
 // restart. Every sixth has a fault that outlasts gossip's memory of dead members. In every
 // thirtieth, most of a larger mesh crashes and a partition between the survivors must heal in time.
 // Every tenth has durable entities, and an operator who makes mistakes. Half of all scenarios also

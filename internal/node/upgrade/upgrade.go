@@ -157,7 +157,7 @@ func (c Cluster) finalize(ctx context.Context, _ *struct{}) (*admin.Upgrade, err
 	switch silent := silentMembers(status); {
 	case status.Active == 0 && len(silent) > 0:
 		return nil, rpc.Errorf(rpc.Unavailable, "no member that answers has a store, but these are silent: %s; "+
-			"if they have one, start them and try again", strings.Join(silent, ", "))
+			"if they have one, start them and try again; otherwise there is nothing to finalize", strings.Join(silent, ", "))
 	case !isPending(status):
 		return status, nil
 	case len(status.Blockers) > 0:

@@ -1080,7 +1080,7 @@
       new: info.ClusterVersion < clusterversion.Oldest
 
 - name: upgrade-ends-the-rollback
-  why: A new node saves its own newest cluster version in its directory, instead of the active one.
+  why: A new node saves the cluster version 3 in its directory, instead of the active one.
   package: tests/rolling
   test: TestShopUpgradesAndRollsBack
   tags: process
