@@ -94,10 +94,18 @@ func TestBitsRotForAMonth(t *testing.T) {
 					}
 				}
 			}
-			time.Sleep(3*c.day + c.day/7) // At the very instant of a scrub, its age would be 0, as if it were not reported.
-			for _, n := range c.status("x").Nodes {
-				if n.Replica != "" && (n.ScrubAge == 0 || n.ScrubAge > 2*c.day.Seconds()) {
-					t.Errorf("the last scrub of %s was %v seconds ago", n.Node, n.ScrubAge)
+			// An age of 0 is either not reported, or read at the very instant of a scrub. So one reading is not enough.
+			oldest := map[string]float64{}
+			for end := time.Now().Add(3 * c.day); time.Now().Before(end); time.Sleep(time.Second) {
+				for _, n := range c.status("x").Nodes {
+					if n.Replica != "" {
+						oldest[n.Node] = max(oldest[n.Node], n.ScrubAge)
+					}
+				}
+			}
+			for name, age := range oldest {
+				if age == 0 || age > 2*c.day.Seconds() {
+					t.Errorf("the last scrub of %s was up to %v seconds ago", name, age)
 				}
 			}
 			if pause, s := stop(), c.scrub("x"); pause > 5*time.Second || len(s.Warnings) > 0 {
