@@ -114,6 +114,9 @@ check_coverage() {
 }
 
 run_build() {
+  local module
+  # Lint needs these. At its idle priority, a download on a busy machine can time out in the TLS handshake.
+  for module in . tools tools/lint bench tests/browser; do go -C "$module" mod download; done
   go list -export -test -tags process ./tests/... >/dev/null # Otherwise each lane would compile the same packages.
   go run ./cmd/meshnode dev --once
 }
