@@ -17,11 +17,14 @@ const (
 	// ReplicaComparison lets the replicas of the built-in store compare their contents.
 	ReplicaComparison = 2
 
-	// AuthorizedPages excludes release 0.4, whose pages can show values that were not authorized. Its new fields are sent
-	// before it is active too, because 0.4 ignores them.
+	// AuthorizedPages excludes release 0.4, whose pages can show values that were not authorized.
 	AuthorizedPages = 3
 
-	Newest = AuthorizedPages
+	// ConsistentAuthorization excludes release 0.5, whose Authorize can combine reads from different moments. Its new
+	// fields are sent before it is active too, because 0.5 ignores or refuses them.
+	ConsistentAuthorization = 4
+
+	Newest = ConsistentAuthorization
 )
 
 // ErrTooOld means that this release does not support the active version. A node exits with it.

@@ -21,7 +21,7 @@ import (
 )
 
 // releasedVersion is the newest cluster version of fixture.Baseline. Only a release raises it.
-const releasedVersion = 2
+const releasedVersion = 3
 
 // storesRecords matches the packages in which whatever is decoded counts as stored.
 var storesRecords = regexp.MustCompile(`/(store/(builtin|mongodb)|internal/storage|entities/(kernel|messages|workflows|maintenance/(job|transfer))|node/internal|autobackup|datadir)\b`)
