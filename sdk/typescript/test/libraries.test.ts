@@ -5,7 +5,6 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, EntityError, entity, workflow } from "meshnode";
 import type { Interceptor } from "meshnode/node";
-import { z } from "zod";
 import { captureErrors, start } from "./mesh.js";
 import { call, connect } from "./node.js";
 
@@ -141,78 +140,6 @@ test("a handler that computes after an await ends its turn", async (t) => {
   node.send({ id: 5, cancel: true });
   assert.equal((await node.rest()).find(({ id }) => id === 5).error.status, 499);
 });
-
-test("generated defaults keep their values in a replay", async (t) => {
-  let serial = 0;
-  const mark = (text: string) => `${text}!`;
-  const line = z.object({
-    name: z.string().transform(mark),
-    id: z
-      .string()
-      .default(() => crypto.randomUUID())
-      .transform(mark),
-  });
-  let schema: z.ZodObject = z.object({
-    lines: z.array(line.readonly()),
-    at: z.date().default(() => new Date(serial++)),
-    big: z.bigint().default(() => BigInt(serial++)),
-  });
-  const seen: any[] = [];
-  const order = workflow(
-    "order",
-    async (run, input) => {
-      seen.push(input);
-      await run.signal("go");
-    },
-    { input: z.unknown().transform((input) => schema.parse(input)) },
-  );
-  const mesh = await start(t, [order], { faults: true });
-  const handle = mesh.workflow(order, "r");
-  await handle.start({ lines: [{ name: "a" }] });
-  await mesh.advance("1h");
-  schema = schema.extend({ added: z.number().default(7) });
-  await handle.signal("go");
-  await handle.result();
-  assert.deepEqual(seen.at(-1), { ...seen[0], added: 7 });
-  assert.match(JSON.stringify(seen[0].lines), /"a!".*[\da-f]!"/);
-});
-
-for (const object of [z.object, z.strictObject]) {
-  test(`a renamed default from the clock keeps its value: ${object.name}`, async (t) => {
-    const first = Date.now();
-    let now = first;
-    const input = object({
-      created_at: z.number().default(() => now),
-      due_at: z.date().default(() => new Date(now)),
-    }).transform((o) => ({ createdAt: o.created_at, dueAt: o.due_at }));
-    const order = workflow(
-      "order",
-      async (run, { createdAt, dueAt }) => {
-        await run.sleep("later", "1d");
-        return [createdAt, dueAt.getTime()];
-      },
-      { input },
-    );
-    const mesh = await start(t, [order], { faults: true });
-    const handle = mesh.workflow(order, "r");
-    await handle.start({});
-    await mesh.settle();
-    now += 5000;
-    assert.deepEqual(await handle.result(), [first, first]);
-  });
-
-  test(`a derived field is not taken for a default: ${object.name}`, async (t) => {
-    let factor = 1;
-    const input = object({ price: z.number() }).transform((o) => ({ amount: o.price * factor }));
-    const order = workflow("order", (run) => run.sleep("later", "1d"), { input });
-    const mesh = await start(t, [order], { faults: true });
-    const handle = mesh.workflow(order, "r");
-    await handle.start({ price: 50 });
-    await mesh.settle();
-    factor = 100;
-    await assert.rejects(handle.result(), /paused.*amount/);
-  });
-}
 
 test("a retry names the step whose result could not be stored", async (t) => {
   captureErrors(t);

@@ -1,153 +1,253 @@
-// A schema may generate defaults, such as an id or the time. A replay must see the same ones.
+// A schema may generate defaults, such as an id or the time. A replay must see the same ones, so it
+// puts the recorded values into the fields that the input lacked, and lets the schema convert that.
+// Nothing here modifies an object that the schema has returned.
+import { isDeepStrictEqual } from "node:util";
+import { isDate } from "node:util/types";
+import { parse, pathSegment } from "../common/json.js";
+import { setTimeout } from "../common/timers.js";
+
+/** Applies a schema to a copy of the input, because the schema may change its argument. */
+export type Convert = (input: unknown) => Promise<unknown>;
+
+type Path = (string | number)[];
+
+/** A part of a schema's output that the input lacks: a default, or a derived field. */
+interface AddedPart {
+  path: Path;
+  /** The part in a conversion of the unchanged input. */
+  fresh: unknown;
+  /** The JSON form of the part in the first execution. */
+  recorded: unknown;
+}
+
+/** After this many milliseconds, a default from the clock has another value. */
+const clockTick = 2;
 
 /** Returns JSON for as much of a schema's output as has such a form, which includes dates. */
 export function comparable(value: unknown): string | undefined {
   try {
-    return JSON.stringify(value, (_, part) => (typeof part === "bigint" ? `${part}` : part));
+    return JSON.stringify(value, (_, part) => withJsonForm(part));
   } catch {
     return undefined;
   }
 }
 
-type Path = string[];
+function withJsonForm(value: unknown): unknown {
+  if (typeof value === "bigint") return `${value}`;
+  // Earlier releases have recorded a collection as {}, to which a replay may add members.
+  return isCollection(value) && value.size > 0 ? { items: [...value] } : value;
+}
+
+/** Converts the input in a run's first execution, or throws if no replay could repeat that. */
+export async function convertFirst(convert: Convert, input: unknown): Promise<unknown> {
+  const output = await convert(input);
+  const recorded = jsonOf(output);
+  const added = [...addedParts(input, output, recorded)];
+  if (added.length > 0) await new Promise((resolve) => setTimeout(resolve, clockTick));
+  const path =
+    firstDifference(output, await convertAgain(convert, input, recorded)) ??
+    (await findUnrecordedDefault(convert, input, output, added));
+  if (!path) return output;
+  throw new TypeError(
+    `a replay could not restore input${path.map(pathSegment).join("")}, which the schema ` +
+      "generates. A default must be plain data or a Date, and be neither transformed nor renamed. " +
+      "Otherwise take the value from run.uuid(), run.now() or a step",
+  );
+}
 
 /**
- * Converts a run's input again, with the defaults that the first execution has `recorded`. A part
- * that a changed transform derives from the input keeps its new value, so the node pauses the run.
- * One that looks like a later time counts as a default.
- *
- * There are two candidates. `rebuilt` is converted from the input and the recorded parts. `patched`
- * is the new output with those parts replaced, so no transform runs twice.
+ * Converts the input in a replay. If the result still differs from the `recorded` JSON of the first
+ * execution, the node pauses the run.
  */
 export async function convertAgain(
-  convert: (input: unknown) => Promise<unknown>,
+  convert: Convert,
   input: unknown,
   recorded: unknown,
 ): Promise<unknown> {
-  const output = await convert(structuredClone(input)); // A schema may change its input.
-  const fresh = jsonOf(output);
-  const changed = changedPaths(fresh, recorded);
-  if (changed.length === 0) return output;
+  const fresh = await convert(input);
+  const changed = [...addedParts(input, fresh, recorded)].filter(hasChanged);
+  if (changed.length === 0) return fresh;
 
-  const patched = keepDefaults(output, input, recorded);
-  const convertWith = (values: unknown) =>
-    convert(changed.reduce((filled, path) => fill(filled, path, values), structuredClone(input)));
-  let rebuilt: unknown;
+  let closest = fresh;
+  // Only a whole default has all required members. But a constant one may not convert twice.
+  for (const parts of [changed, changed.flatMap(membersOf).filter(hasChanged)]) {
+    const restorable = parts.filter((part) => isRecordable(part.fresh));
+    const completed = fill(input, await onlyFields(convert, input, restorable), restore);
+    closest = await convert(completed).catch(() => closest);
+    if (includes(jsonOf(closest), recorded)) break;
+  }
+  return closest;
+}
+
+/**
+ * Returns the path of a default whose JSON does not describe it, such as an instance of a class.
+ * It may be the same in both conversions of the first execution, and still differ in a replay.
+ */
+async function findUnrecordedDefault(
+  convert: Convert,
+  input: unknown,
+  output: unknown,
+  added: AddedPart[],
+): Promise<Path | undefined> {
+  const opaque = added.flatMap(membersOf).filter((part) => !isRecordable(part.fresh));
+  const fields = await onlyFields(convert, input, opaque);
+  if (fields.length === 0) return undefined;
+  const completed = fill(input, fields, (part) => part.recorded);
   try {
-    rebuilt = await convertWith(patched);
+    return firstDifference(output, await convertAgain(convert, completed, jsonOf(output)));
   } catch {
-    // Either a default's transform changes its type, or a strict schema has no such field.
-    const hasFields = await convertWith(undefined).then(
+    return fields[0]!.path;
+  }
+}
+
+function* addedParts(input: any, fresh: any, recorded: any, path: Path = []): Generator<AddedPart> {
+  if (input === undefined || input === null) {
+    if (recorded !== undefined && recorded !== input) yield { path, fresh, recorded };
+    return;
+  }
+  if (!haveSameShape(input, recorded) || !isContainer(fresh) || isCollection(fresh)) return;
+  for (const key of keysOf(recorded)) {
+    yield* addedParts(own(input, key), own(fresh, key), recorded[key], [...path, key]);
+  }
+}
+
+/** Splits a plain object into its innermost members. */
+function membersOf(part: AddedPart): AddedPart[] {
+  const { path, fresh, recorded } = part;
+  if (!isPlainObject(fresh) || !isPlainObject(recorded)) return [part];
+  return Object.keys(recorded).flatMap((name) =>
+    membersOf({ path: [...path, name], fresh: own(fresh, name), recorded: recorded[name] }),
+  );
+}
+
+function hasChanged({ fresh, recorded }: AddedPart): boolean {
+  return !includes(jsonOf(fresh), recorded);
+}
+
+/** Drops the derived parts, for which a strict schema rejects even an undefined member. */
+async function onlyFields(convert: Convert, input: unknown, parts: AddedPart[]) {
+  const accepts = (some: AddedPart[]) =>
+    convert(fill(input, some, () => undefined)).then(
       () => true,
       () => false,
     );
-    if (hasFields) return patched;
-    rebuilt = await convert(input);
+  if (parts.length === 0 || (await accepts(parts))) return parts;
+  const isField = new Map<string, boolean>(); // by the path without indexes, so a list needs one try
+  const fields = [];
+  for (const part of parts) {
+    const name = JSON.stringify(part.path.filter((key) => typeof key === "string"));
+    if (!isField.has(name)) isField.set(name, await accepts([part]));
+    if (isField.get(name)) fields.push(part);
   }
-  // The schema's own result is best, because its closures and private fields match too.
-  const json = jsonOf(rebuilt);
-  const wrong = changedPaths(json, recorded);
-  const isDerived = (path: Path) =>
-    comparable(at(json, path)) === comparable(at(fresh, path)) &&
-    !isLaterTime(at(fresh, path), at(recorded, path));
-  return wrong.length === 0 || wrong.some(isDerived) ? rebuilt : patched;
+  return fields;
 }
 
-const MIN_UNIX_TIME = 1e9; // the year 2001 in seconds
-
-/** Two conversions agree on a default from the clock, as they do on a part that is derived. */
-function isLaterTime(fresh: unknown, recorded: unknown): boolean {
-  if (typeof fresh === "string" && typeof recorded === "string") {
-    return /^\d{4}-\d\d-\d\d/.test(recorded) && fresh > recorded;
+/** Returns a copy of the input that has a value for each part. */
+function fill(input: unknown, parts: AddedPart[], valueFor: (part: AddedPart) => unknown): unknown {
+  const root: any = { input: structuredClone(input) };
+  for (const part of parts) {
+    const keys = ["input", ...part.path];
+    const last = keys.pop()!;
+    const parent = keys.reduce((outer, key) => own(outer, key) ?? define(outer, key, {}), root);
+    define(parent, last, valueFor(part));
   }
-  const areNumbers = typeof fresh === "number" && typeof recorded === "number";
-  return areNumbers && MIN_UNIX_TIME <= recorded && recorded < fresh && fresh < 2 * recorded;
+  return root.input;
 }
 
+/** Returns the recorded part with the types of the fresh one, and with its newly added members. */
+function restore({ fresh, recorded }: Pick<AddedPart, "fresh" | "recorded">): unknown {
+  if (typeof recorded === "string") {
+    if (isDate(fresh)) return new Date(recorded);
+    return typeof fresh === "bigint" && /^-?\d+$/.test(recorded) ? BigInt(recorded) : recorded;
+  }
+  if (typeof recorded === "bigint") return Number(recorded); // A bigint is recorded as a string.
+  if (Array.isArray(recorded)) {
+    return recorded.map((item, i) =>
+      restore({ fresh: own(fresh, i) ?? own(fresh, 0), recorded: item }),
+    );
+  }
+  if (!isPlainObject(recorded)) return recorded;
+  const restored = isPlainObject(fresh) ? { ...fresh } : {};
+  for (const [name, member] of Object.entries(recorded)) {
+    define(restored, name, restore({ fresh: own(fresh, name), recorded: member }));
+  }
+  return restored;
+}
+
+/** Reports whether the JSON of a value says all about it. */
+function isRecordable(value: unknown): boolean {
+  if (typeof value !== "object" || value === null || isDate(value)) return true;
+  if (isCollection(value)) return value.size === 0;
+  const isPlain = Array.isArray(value) || isPlainObject(value);
+  return isPlain && Object.values(value).every(isRecordable);
+}
+
+/** Reports whether `json` has all that was recorded. Like the node, it allows further members. */
+function includes(json: any, recorded: any): boolean {
+  if (!haveSameShape(json, recorded)) return (json ?? null) === recorded;
+  return keysOf(recorded).every((key) => includes(own(json, key), recorded[key]));
+}
+
+/** Compares two outputs as objects, and returns the path at which they differ. */
+function firstDifference(a: any, b: any, visited = new Set<object>()): Path | undefined {
+  const areFunctions = typeof a === "function" && typeof b === "function";
+  if (Object.is(a, b) || areFunctions || visited.has(a)) return undefined;
+  if (!isContainer(a) || !isContainer(b) || isCollection(a)) {
+    return isDeepStrictEqual(a, b) && comparable(a) === comparable(b) ? undefined : [];
+  }
+  if (Object.getPrototypeOf(a) !== Object.getPrototypeOf(b)) return [];
+  visited.add(a); // An output may be cyclic.
+  for (const key of new Set([...keysOf(a), ...keysOf(b)])) {
+    const path = firstDifference(own(a, key), own(b, key), visited);
+    if (path) return [key, ...path];
+  }
+  visited.delete(a);
+  return undefined;
+}
+
+/** Returns the JSON form of a value as the node would send it, with bigints for long integers. */
 function jsonOf(value: unknown): unknown {
-  return JSON.parse(comparable(value) ?? "null");
+  const text = comparable(value);
+  return text === undefined ? undefined : parse(text);
 }
 
-/** Returns the paths of the recorded parts that differ in `json`. */
-function changedPaths(json: any, recorded: any): Path[] {
-  if (comparable(json) === comparable(recorded)) return [];
-  const hasSameShape =
-    isContainer(json) && isContainer(recorded) && json.length === recorded.length;
-  if (!hasSameShape) return [[]];
-  return Object.keys(recorded)
-    .filter((name) => Object.hasOwn(json, name))
-    .flatMap((name) => changedPaths(json[name], recorded[name]).map((path) => [name, ...path]));
-}
-
-function at(value: unknown, path: Path): unknown {
-  return path.reduce(own, value);
-}
-
-/** Returns `input` with the part of `values` at a path, unless the sender has given that part. */
-function fill(input: any, [name, ...rest]: Path, values: unknown): unknown {
-  if (input === undefined || input === null || input === values) return values;
-  if (name === undefined || !isContainer(input)) return input;
-  const member = { [name]: fill(own(input, name), rest, own(values, name)) };
-  return Array.isArray(input) ? Object.assign(input, member) : { ...input, ...member };
-}
-
-/**
- * Returns a schema's `output` with the `recorded` values of those parts that `input` has left open.
- * They replace parts of the output, and not of the input, so no transform applies to them twice.
- * A part that was not recorded, or whose type has changed, stays as it is.
- */
-function keepDefaults(output: any, input: any, recorded: any): unknown {
-  if (recorded === undefined || comparable(output) === comparable(recorded)) return output;
-  const isGeneratedList = input === undefined && Array.isArray(output) && Array.isArray(recorded);
-  if (isGeneratedList && output.length !== recorded.length) {
-    return recorded.map((item) => keepDefaults(output[0] ?? item, undefined, item));
+function haveSameShape(a: any, b: any): boolean {
+  if (Array.isArray(a) || Array.isArray(b)) {
+    return Array.isArray(a) && Array.isArray(b) && a.length === b.length;
   }
-  if (isContainer(output)) {
-    return isContainer(recorded) ? keepMembers(output, input, recorded) : output;
-  }
-  if (input !== undefined && input !== null) return output;
-  if (typeof output === typeof recorded && typeof output !== "object") return recorded;
-  try {
-    if (typeof output === "bigint") return BigInt(recorded);
-    // Dates, URLs, decimals and ObjectIds all accept their own JSON.
-    const { constructor: type } = output;
-    return typeof output === "object" ? (type.from?.(recorded) ?? new type(recorded)) : output;
-  } catch {
-    return output; // The node then reports the difference.
-  }
-}
-
-function keepMembers(output: any, input: any, recorded: any): unknown {
-  const copy = emptyCopy(output);
-  let hasChanged = false;
-  for (const [name, member] of Object.entries(output)) {
-    const value = keepDefaults(member, own(input, name), own(recorded, name));
-    hasChanged ||= value !== member;
-    Object.defineProperty(copy, name, {
-      value,
-      enumerable: true,
-      writable: true,
-      configurable: true,
-    });
-  }
-  return hasChanged ? copy : output;
-}
-
-/**
- * Plain data may be frozen, or be a default that all runs share. An instance of a class is changed
- * in place, because a copy would lack its private fields.
- */
-function emptyCopy(output: object): object {
-  if (Array.isArray(output)) return [];
-  const prototype = Object.getPrototypeOf(output);
-  const isInstance = prototype !== null && prototype !== Object.prototype;
-  return isInstance && Object.isExtensible(output) ? output : Object.create(prototype);
+  return isContainer(a) && isContainer(b);
 }
 
 function isContainer(value: any): boolean {
   return typeof value === "object" && value !== null && typeof value.toJSON !== "function";
 }
 
-function own(value: any, name: string): unknown {
-  return isContainer(value) && Object.hasOwn(value, name) ? value[name] : undefined;
+function isCollection(value: unknown): value is Set<unknown> | Map<unknown, unknown> {
+  return value instanceof Set || value instanceof Map;
+}
+
+function isPlainObject(value: any): value is Record<string, unknown> {
+  if (!isContainer(value)) return false;
+  // Other realms, such as Jest's, have their own Object.prototype.
+  const prototype = Object.getPrototypeOf(value);
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
+}
+
+function keysOf(container: object): Path {
+  return Array.isArray(container) ? [...container.keys()] : Object.keys(container);
+}
+
+function own(value: any, key: string | number): any {
+  return isContainer(value) && Object.hasOwn(value, key) ? value[key] : undefined;
+}
+
+/** Sets a member, even one named `__proto__`, and returns its value. */
+function define<T>(container: object, key: string | number, value: T): T {
+  Object.defineProperty(container, key, {
+    value,
+    enumerable: true,
+    writable: true,
+    configurable: true,
+  });
+  return value;
 }

@@ -11,7 +11,7 @@ import type { Caller } from "../types/context.js";
 import type { Workflow } from "../types/workflow.js";
 import type { StepAttempt } from "./attempt.js";
 import { Branch } from "./branch.js";
-import { comparable, convertAgain } from "./defaults.js";
+import { comparable, convertAgain, convertFirst } from "./defaults.js";
 import type { Operation } from "./operation.js";
 import { Continuation, type Event, encode, failure, success, valueIn } from "./outcome.js";
 import { Run } from "./run.js";
@@ -114,7 +114,7 @@ export class Instance {
     }
     if (!event.op) {
       this.caller = callerOf(event.caller);
-      void this.root.start(() => this.#main(valueIn(event), event.seen));
+      void this.root.start(() => this.#main(event));
     } else if (!this.#end) {
       this.#pending.get(event.op)!.end(event);
       this.#pending.delete(event.op);
@@ -157,13 +157,14 @@ export class Instance {
     }
   }
 
-  async #main(input: unknown, seen: unknown) {
+  async #main(start: Event) {
     const { run, input: schema } = this.#workflow.workflow;
+    const input = valueIn(start);
     if (!schema) return run(new Run(this.root), input);
-    const convert = async (value: unknown) => validate(schema, value);
-    const converted = await (seen === undefined
-      ? convert(input)
-      : convertAgain(convert, input, seen));
+    const convert = async (value: unknown) => validate(schema, structuredClone(value));
+    const converted = await (start.replay
+      ? convertAgain(convert, input, start.seen)
+      : convertFirst(convert, input));
     if (this.#reaction) this.#reaction.seen = comparable(converted);
     return run(new Run(this.root), converted);
   }
