@@ -3,6 +3,7 @@
 import dataclasses
 import json
 import math
+from collections.abc import Iterator
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from itertools import count
@@ -36,7 +37,16 @@ class Gift(Part):
     note: str = "lost"
 
 
+class Deposit(BaseModel):
+    amount: int
+
+
+class Withdraw(BaseModel):
+    amount: int
+
+
 class Value(BaseModel):
+    action: Deposit | Withdraw | None = None
     secret: SecretStr | None = None
     secrets: list[SecretBytes] = []
     hidden: int = Field(0, exclude=True)
@@ -65,6 +75,7 @@ REFUSED = {
     "validator": Value(marked="a"),
     "nan": Value(number=math.nan),
     "untyped secret": Value(anything={"k": {SecretStr("hunter2")}}),
+    "another member": Value(action=Withdraw(amount=1)),
 }
 KEPT = {"converted": Value(dueOn=date(2027, 1, 2), price="1.10", tags={1, 2}, part=Part())}
 VALUES = REFUSED | KEPT
@@ -103,6 +114,16 @@ async def taker(_, value: Value) -> None:
     arrived.append(value)
 
 
+@workflow("giver")
+async def giver(_, name: str) -> Value:
+    return VALUES[name]
+
+
+@workflow("untyped_giver")
+async def untyped_giver(_, name):
+    return VALUES[name]
+
+
 @workflow("sender")
 async def sender(run, path: str | Value) -> None:
     value = VALUES[run.id.partition("/")[2]]
@@ -121,6 +142,10 @@ async def sender(run, path: str | Value) -> None:
         arrived.append(path)
 
 
+def result_of(handle, name):
+    return Value.model_validate(handle.run(name))
+
+
 def paths(mesh, name):
     value = VALUES[name]
     yield "call", lambda: mesh.call("box.Take", "k", value)
@@ -134,6 +159,8 @@ def paths(mesh, name):
         "state",
         lambda: (mesh.call("box.state", "s", name), take(0, mesh.entity(box, "s").state())),
     )
+    for source in (giver, untyped_giver):
+        yield source.kind, lambda: take(0, result_of(mesh.workflow(source, name), name))
     for path in ("message", "timer", "query", "row"):
         yield path, lambda: mesh.call(f"box.{path}", "k", name)
     for path in ("child", "run.call", "step", "continue"):
@@ -142,7 +169,7 @@ def paths(mesh, name):
 
 class ValuesTest(NodeTest):
     def test_a_value_arrives_unchanged_or_is_refused(self):
-        mesh = self.start(box, taker, sender, faults=False)
+        mesh = self.start(box, taker, giver, untyped_giver, sender, faults=False)
         for name, value in KEPT.items():
             for path, send in paths(mesh, name):
                 arrived.clear()
@@ -155,6 +182,27 @@ class ValuesTest(NodeTest):
                     with self.assertRaisesRegex((JsonError, CallError), "come back|nan") as caught:
                         send()
                     self.assertNotIn("hunter2", str(caught.exception))
+
+    def test_a_reply_or_an_event_may_mask_a_field_but_keeps_its_class(self):
+        bank = Entity("bank", state=0)
+        bank.method("event")(lambda ctx, name: ctx.publish(VALUES[name]))
+
+        @bank.method("reply")
+        def reply(_, name: str) -> Value:
+            return VALUES[name]
+
+        @bank.method("chunk")
+        def chunk(_, name: str) -> Iterator[Value]:
+            yield VALUES[name]
+
+        mesh = self.start(bank, faults=False)
+        self.assertEqual(mesh.call("bank.reply", "k", "secret")["secret"], "**********")
+        for path in ("event", "reply", "chunk"):
+            mesh.call(f"bank.{path}", "k", "secret")
+            mesh.call(f"bank.{path}", "k", "excluded")
+            with self.subTest(path), self.assertLogs("meshnode") as logs:
+                self.fails(500, "", mesh.call, f"bank.{path}", "k", "another member")
+            self.assertRegex(logs.output[0], "action: it would come back as another member")
 
     def test_a_request_that_loses_nothing_is_not_refused(self):
         class Meeting(BaseModel):
@@ -178,7 +226,7 @@ class ValuesTest(NodeTest):
             return await run.signal("go")
 
         def as_in_0_4(target, request, _):
-            return encode_request(target, request, "request")
+            return encode_request(target, request, "journaled")
 
         mesh = self.start(box, old, faults=True)
         handle = mesh.workflow(old, "r")
@@ -194,7 +242,7 @@ class ValuesTest(NodeTest):
         class Line(BaseModel, frozen=True):
             id: UUID = Field(default_factory=uuid4, alias="lineId")
             name: Marked
-            code: Marked = Field(default_factory=lambda: uuid4().hex, validate_default=True)
+            code: Marked = Field("constant", validate_default=True)
             wait: timedelta = Field(default_factory=lambda: timedelta(next(serial)))
 
         @dataclasses.dataclass(frozen=True)
@@ -270,7 +318,7 @@ class ValuesTest(NodeTest):
         handle.signal("replay")
         self.assertRaisesRegex(Exception, "paused.*a secret", handle.result)
 
-    def test_a_set_has_the_same_order_in_every_process(self):
+    def test_a_sent_set_has_the_same_order_in_every_process(self):
         class Tagged(BaseModel):
             tags: dict[str, list[set[str]]] = Field(serialization_alias="labels")
             groups: set[frozenset[str]]

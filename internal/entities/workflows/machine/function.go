@@ -19,6 +19,8 @@ type Event struct {
 	Patches []string `json:"patches,omitempty"`
 	// Seen is the Reaction.Seen of the first execution, if that differs from Value. It has the defaults that a type has generated.
 	Seen wf.Value `json:"seen,omitempty"`
+	// Verified is the Reaction.Verified of the first execution.
+	Verified bool `json:"verified,omitempty"`
 }
 
 // Reaction is all that the function does between an event and its next wait.
@@ -32,7 +34,10 @@ type Reaction struct {
 	ClockReads int `json:"clock_reads"`
 	// Seen is the event's value after the function's types or its schema have converted it. It may be omitted if
 	// that changes nothing.
-	Seen     wf.Value `json:"seen"`
+	Seen wf.Value `json:"seen"`
+	// Verified means that a generated default in Seen has passed through the application's serializer, and that the SDK
+	// has restored an equal value from it. SDKs before 0.6 did not check that.
+	Verified bool     `json:"verified"`
 	Progress wf.Value `json:"progress"`
 	// End is set once the function has ended, and no operation is pending any more.
 	End *Outcome `json:"end"`

@@ -86,6 +86,7 @@ func (m *Machine) noteValues(now Instant, event *Event, r *Reaction) error {
 			return fmt.Errorf("the converted value of %s %w", event.cause(), err)
 		}
 		seen.Value = r.Seen
+		seen.Verified = r.Verified
 	}
 	if seen.Draws > 0 || seen.ClockReads > 0 || len(seen.Value) > 0 {
 		m.record(now, nil, seen)

@@ -105,6 +105,7 @@ func (h *history) addReaction(e *wf.Entry, cause *Event) {
 	case wf.EntrySeen:
 		h.seen[cause.cause()] = e
 		cause.Seen = e.Value
+		cause.Verified = e.Verified
 	case wf.EntryCancelBranch:
 		for _, op := range e.Ops {
 			if o := h.ops[op]; o != nil {

@@ -106,6 +106,9 @@ type Entry struct {
 	Join       bool     `json:"join,omitempty"` // the call accepts a child that exists already
 	// Deferred means that the attempt's error has asked for a delay, so the attempt does not count.
 	Deferred bool `json:"deferred,omitempty"`
+	// Verified means that the SDK has restored an equal value from an EntrySeen's Value, although a serializer wrote that.
+	// Older nodes ignore it, and a replay on them pauses.
+	Verified bool `json:"verified,omitempty"`
 }
 
 // Target is the entity's method, or the child workflow, of a call.

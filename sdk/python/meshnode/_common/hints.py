@@ -67,7 +67,7 @@ def declares_type(value: Any) -> bool:
     )
 
 
-def export(value: Any, root: str, use: _pydantic.Use = "request") -> bytes:
+def export(value: Any, root: str, use: _pydantic.Use = "event") -> bytes:
     """Encode an outgoing value without a hint.
 
     It may hold dataclasses, enums and pydantic models.

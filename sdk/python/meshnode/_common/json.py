@@ -24,7 +24,8 @@ except ImportError:
 LARGE = 64 << 10  # bytes
 _MAX_DEPTH = 64  # the node's limit; it also stops cycles
 _SHORT = 256  # bytes; below this, _check is faster than _is_plain
-_PLAIN = {str, int, float, bool, type(None), list, dict}
+SCALAR_TYPES = frozenset({str, int, float, bool, type(None)})
+_PLAIN = SCALAR_TYPES | {list, dict}
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _ZERO_DIGITS = bytes.maketrans(b"123456789", b"000000000")
 _encode = json.JSONEncoder(

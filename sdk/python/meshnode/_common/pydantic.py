@@ -3,13 +3,20 @@
 from importlib import import_module
 from typing import Any, Literal
 
-from .codec import MAX_ISSUES, Codec, Invalid, expect
-from .roundtrip import check_no_hidden_field, check_same, needs_sorting, sort_sets
+from .annotations import unions_in
+from .codec import MAX_ISSUES, Codec, Convert, Invalid, expect
+from .roundtrip import check_no_hidden_field, check_same, check_same_members
+from .sets import needs_sorting, sort_sets
 
-Use = Literal["request", "sent", "reply", "state"]
-"""Encoding an outgoing request ("sent") or a "state" fails if the JSON would lose a part of it.
+Use = Literal["state", "sent", "result", "reply", "event", "request", "journaled"]
+"""What a codec encodes, and therefore what the JSON may lose.
 
-"request" skips that check. A "reply" may also omit or mask fields.
+- "state" loses nothing. Neither does a row, or a step's result.
+- "sent" is an outgoing request. It may convert a part, such as a tuple to a list.
+- "result" is that of a workflow. It is like "sent", but includes computed fields.
+- "reply" and "event" may also omit or mask fields. A reply includes computed ones.
+- "request" is an incoming one. "journaled" is one that a run of an earlier release has sent. Only
+  these two are unchecked, and may come back as another member of a union.
 """
 
 
@@ -24,16 +31,39 @@ def is_constraint(annotation: Any) -> bool:
 
 def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
     """Return a codec that follows the model's configuration, and add the schemas it refers to."""
-    pydantic = import_module("pydantic")
-    to_json = import_module("pydantic_core").to_json
-    adapter = pydantic.TypeAdapter(hint)
-    sorts_sets = needs_sorting(adapter.core_schema)
+    model = _Model(hint, sorts_sets=use in ("state", "sent", "journaled"))
+    load = model.load_state if use == "state" else model.load
+    dumpers: dict[Use, Convert] = {
+        "request": model.dump,
+        "journaled": model.dump,
+        "sent": model.dump_sent,
+        "event": model.dump_event,
+        "reply": model.dump_reply,
+        "result": model.dump_result,
+        "state": model.dump_state,
+    }
+    dump = dumpers[use]
+    if use not in ("request", "reply"):
+        return Codec(load, dump, {})
+    return Codec(load, dump, model.json_schema(use == "reply", definitions))
 
-    def load(data: Any) -> Any:
+
+class _Model:
+    """Converts the values of one hint. Its methods raise Invalid."""
+
+    def __init__(self, hint: Any, sorts_sets: bool) -> None:
+        self._pydantic = import_module("pydantic")
+        self._to_json = import_module("pydantic_core").to_json
+        self._hint = hint
+        self._adapter = self._pydantic.TypeAdapter(hint)
+        self._sorts_sets = sorts_sets and needs_sorting(self._adapter.core_schema)
+        self._unions = unions_in(hint)
+
+    def load(self, data: Any) -> Any:
         try:
             # Strict models accept dates and enums only from JSON.
-            return adapter.validate_json(to_json(data))
-        except pydantic.ValidationError as error:
+            return self._adapter.validate_json(self._to_json(data))
+        except self._pydantic.ValidationError as error:
             failure = Invalid("")
             failure.issues = [
                 {"path": list(issue["loc"]), "message": issue["msg"]}
@@ -41,55 +71,75 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
             ]
             raise failure from None
 
-    def dump(value: Any) -> Any:
-        wants_model = isinstance(hint, type) and issubclass(hint, pydantic.BaseModel)
+    def load_state(self, data: Any) -> Any:
+        value = self.load(data)
+        _check_kept(data, self.dump(value))  # by default, a model drops unknown fields
+        return value
+
+    def dump(self, value: Any, round_trip: bool = True) -> Any:
+        hint = self._hint
+        wants_model = isinstance(hint, type) and issubclass(hint, self._pydantic.BaseModel)
         if wants_model and not isinstance(value, hint):
             expect(hint, value)
         try:
-            data = adapter.dump_python(
-                value, mode="json", by_alias=True, round_trip=use != "reply", warnings="error"
+            data = self._adapter.dump_python(
+                value, mode="json", by_alias=True, round_trip=round_trip, warnings="error"
             )
         except ValueError as error:
             raise Invalid(" ".join(str(error).split())) from None
-        if sorts_sets:
+        if self._sorts_sets:
             sort_sets(value, data)
         return data
 
-    def load_state(data: Any) -> Any:
-        value = load(data)
-        _check_kept(data, dump(value))  # by default, a model drops unknown fields
-        return value
-
-    def dump_exactly(value: Any) -> Any:
-        data = dump(value)
-        check_same(value, load(data), converts=False)  # a model does not validate assignments
+    def dump_state(self, value: Any) -> Any:
+        data = self.dump(value)
+        check_same(value, self.load(data), converts=False)  # a model does not validate assignments
         return data
 
-    def dump_sent(value: Any) -> Any:
-        data = dump(value)
+    def dump_sent(self, value: Any) -> Any:
+        data = self.dump(value)
         try:
-            received = load(data)
+            received = self.load(data)
         except Invalid:  # It may be meant for another type, as with a serialization_alias.
             check_no_hidden_field(value)
-        else:
-            check_same(value, received, converts=True)
+            return data
+        if self._unions:
+            check_same_members(value, received, self._unions)
+        check_same(value, received, converts=True)
         return data
 
-    if use == "state":
-        return Codec(load_state, dump_exactly, {})
-    if use == "sent":
-        return Codec(load, dump_sent, {})
-    # Two models may have parts of the same name.
-    suffix = f"_{len(definitions)}" if definitions else ""
-    try:
-        schema = adapter.json_schema(
-            mode="serialization" if use == "reply" else "validation",
-            ref_template="#/$defs/{model}" + suffix,
-        )
-    except pydantic.PydanticInvalidForJsonSchema:
-        schema = {}
-    definitions.update((name + suffix, part) for name, part in schema.pop("$defs", {}).items())
-    return Codec(load, dump, schema)
+    def dump_event(self, value: Any) -> Any:
+        return self._check_members(value, self.dump(value))
+
+    def dump_reply(self, value: Any) -> Any:
+        return self._check_members(value, self.dump(value, round_trip=False))
+
+    def dump_result(self, value: Any) -> Any:
+        self.dump_sent(value)
+        return self.dump(value, round_trip=False)
+
+    def _check_members(self, value: Any, data: Any) -> Any:
+        if not self._unions:
+            return data
+        try:
+            received = self.load(data)
+        except Exception:  # Nobody can read it as this type, so it has no class to lose.
+            return data
+        check_same_members(value, received, self._unions)
+        return data
+
+    def json_schema(self, is_output: bool, definitions: dict[str, Any]) -> dict[str, Any]:
+        # Two models may have parts of the same name.
+        suffix = f"_{len(definitions)}" if definitions else ""
+        try:
+            schema: dict[str, Any] = self._adapter.json_schema(
+                mode="serialization" if is_output else "validation",
+                ref_template="#/$defs/{model}" + suffix,
+            )
+        except self._pydantic.PydanticInvalidForJsonSchema:
+            schema = {}
+        definitions.update((name + suffix, part) for name, part in schema.pop("$defs", {}).items())
+        return schema
 
 
 def _check_kept(stored: Any, kept: Any) -> None:

@@ -1,20 +1,21 @@
 """Compares a pydantic value with its JSON, to find what that has changed."""
 
 import dataclasses
-import os
 from collections import deque
 from contextlib import suppress
-from datetime import datetime, timedelta
+from datetime import datetime
 from importlib import import_module
-from numbers import Number
 from typing import Any
-from uuid import UUID
 
+from .annotations import class_of
 from .codec import Invalid
 from .json import python_name
 
 _CHANGED = (
     "it would not come back as it is; look for a subclass, or an excluded, private or secret field"
+)
+ANOTHER_MEMBER = (
+    "it would come back as another member of its union; tell them apart, as with a Literal field"
 )
 _SECRET = "a secret would not come back as it is; pass get_secret_value() if you mean to store it"
 
@@ -23,12 +24,13 @@ def check_same(value: Any, received: Any, *, converts: bool) -> None:
     """Raise Invalid, with a path, unless received equals value.
 
     With converts, a part may arrive as another type with the same JSON, as a tuple does as a list.
+    But no model or dataclass arrives as another one.
     """
     if value == received:
         return
     if not converts and type(value) is not type(received):
         raise Invalid(_CHANGED)
-    parts, received_parts = _parts_of(value), _parts_of(received)
+    parts, received_parts = parts_of(value), parts_of(received)
     if parts is None or received_parts is None:
         _check_no_secret(value)
         # Python finds a time in the repeated hour of daylight saving unequal to any other.
@@ -47,12 +49,37 @@ def check_same(value: Any, received: Any, *, converts: bool) -> None:
         except Invalid as error:
             error.prepend(key if type(key) is int else str(key))
             raise
+    are_records = is_record(value) and is_record(received)
+    if are_records and class_of(type(value)) is not class_of(type(received)):
+        raise Invalid(_CHANGED)
+
+
+def check_same_members(value: Any, received: Any, unions: list[set[type]]) -> None:
+    """Raise Invalid, with a path, if a part of value arrives as another member of its union."""
+    if value == received:
+        return
+    if type(value) is not type(received):
+        for members in unions:
+            sent, arrived = _member_of(value, members), _member_of(received, members)
+            if sent and arrived and sent is not arrived:
+                raise Invalid(ANOTHER_MEMBER)
+    received_parts = parts_of(received) or {}
+    for key, part in (parts_of(value) or {}).items():
+        try:
+            check_same_members(part, received_parts.get(key, part), unions)
+        except Invalid as error:
+            error.prepend(key if type(key) is int else str(key))
+            raise
+
+
+def _member_of(value: Any, union: set[type]) -> type | None:
+    return next((kind for kind in type(value).__mro__ if kind in union), None)
 
 
 def _check_no_secret(value: Any) -> None:
     if hasattr(value, "get_secret_value"):
         raise Invalid(_SECRET)
-    for part in value if isinstance(value, set | frozenset) else (_parts_of(value) or {}).values():
+    for part in value if isinstance(value, set | frozenset) else (parts_of(value) or {}).values():
         _check_no_secret(part)
 
 
@@ -61,7 +88,7 @@ def check_no_hidden_field(value: Any) -> None:
 
     It stands in for check_same if the value's own type cannot read that JSON.
     """
-    parts = _parts_of(value)
+    parts = parts_of(value)
     if parts is None:
         _check_no_secret(value)
         return
@@ -78,7 +105,7 @@ def check_no_hidden_field(value: Any) -> None:
 
 def _hidden_defaults_of(value: Any) -> dict[str, Any]:
     """Return the defaults of a model's excluded and private fields."""
-    if not isinstance(value, import_module("pydantic").BaseModel):
+    if not _is_model(value):
         return {}
     excluded = {name: field for name, field in type(value).model_fields.items() if field.exclude}
     defaults = {
@@ -89,59 +116,6 @@ def _hidden_defaults_of(value: Any) -> dict[str, Any]:
         defaults = {name: vars(blank).get(name) for name in excluded}
         defaults |= blank.__pydantic_private__ or {}
     return defaults
-
-
-def needs_sorting(schema: Any) -> bool:
-    """Report whether a core schema has sets, and leaves their order to Python."""
-    return _has_sets(schema) and not _serializes_sets(schema)
-
-
-def _has_sets(schema: Any) -> bool:
-    return any(f"'type': '{kind}'" in repr(schema) for kind in ("set", "frozenset"))
-
-
-def _serializes_sets(schema: Any) -> bool:
-    if type(schema) is not dict:
-        return type(schema) in (list, tuple) and any(map(_serializes_sets, schema))
-    has_serializer = "serialization" in schema and _has_sets(schema)
-    return has_serializer or any(map(_serializes_sets, schema.values()))
-
-
-def sort_sets(value: Any, data: Any) -> None:
-    """Sort those lists in data, the JSON form of value, whose order differs between processes.
-
-    A replay compares lists by index. An order that is already stable stays as it is, because the
-    journals of 0.4 depend on it.
-    """
-    if isinstance(value, set | frozenset) and type(data) is list:
-        if not _has_fixed_hash_seed() and not all(map(_has_stable_hash, value)):
-            sort_sets(list(value), data)
-            data.sort(key=repr)
-    elif getattr(value, "__pydantic_root_model__", False):
-        sort_sets(value.root, data)
-    elif isinstance(value, list | tuple | deque) and type(data) is list:
-        for part, item in zip(value, data, strict=False):
-            sort_sets(part, item)
-    elif isinstance(value, dict) and type(data) is dict:
-        for part, item in zip(value.values(), data.values(), strict=False):
-            sort_sets(part, item)
-    elif type(data) is dict:
-        for name, key in fields_of(value).items():
-            sort_sets(getattr(value, name, None), data.get(key))
-
-
-def _has_fixed_hash_seed() -> bool:
-    return os.environ.get("PYTHONHASHSEED", "").isdigit()
-
-
-def _has_stable_hash(value: Any) -> bool:
-    """Report whether value has the same hash in each process. Python salts that of a string."""
-    if isinstance(value, tuple | frozenset):
-        return all(map(_has_stable_hash, value))
-    if fields := fields_of(value):
-        return all(_has_stable_hash(getattr(value, name, None)) for name in fields)
-    is_instant = isinstance(value, datetime) and value.tzinfo is not None
-    return is_instant or isinstance(value, Number | UUID | timedelta)
 
 
 def fields_of(value: Any) -> dict[str, str]:
@@ -155,13 +129,23 @@ def fields_of(value: Any) -> dict[str, str]:
     return {name: name[:-1] if python_name(name[:-1]) == name else name for name in names}
 
 
-def _parts_of(value: Any) -> dict[Any, Any] | None:
-    if isinstance(value, import_module("pydantic").BaseModel):
+def is_record(value: Any) -> bool:
+    """Report whether a value is an instance of a pydantic model or of a dataclass."""
+    return _is_model(value) or dataclasses.is_dataclass(type(value))
+
+
+def _is_model(value: Any) -> bool:
+    return hasattr(type(value), "model_fields")
+
+
+def parts_of(value: Any) -> dict[Any, Any] | None:
+    """Return the fields, elements or items of a value, or None if it is no container."""
+    if _is_model(value):
         names = type(value).model_fields
         others = (value.__pydantic_extra__ or {}) | (value.__pydantic_private__ or {})
         return {**{name: vars(value).get(name) for name in names}, **others}
-    if dataclasses.is_dataclass(value):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if dataclasses.is_dataclass(type(value)):
+        return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
     if isinstance(value, list | tuple | deque):
         return dict(enumerate(value))
     return value if isinstance(value, dict) else None

@@ -4,6 +4,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from .codec import MAX_ISSUES, Codec, Convert, Invalid
+from .roundtrip import ANOTHER_MEMBER
 
 # The outcomes of the unions inside the outermost one. Without them, recursive types backtrack
 # exponentially.
@@ -55,10 +56,7 @@ def union(members: list[Codec]) -> Codec:
         data = first(dumpers, value)
         loaded = first(loaders, data)
         if not _same_types(value, loaded):
-            raise Invalid(
-                "it would come back as another member of its union; "
-                "tell them apart, as with a Literal field"
-            )
+            raise Invalid(ANOTHER_MEMBER)
         return data
 
     return Codec(

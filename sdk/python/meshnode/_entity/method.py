@@ -29,6 +29,7 @@ class Method:
         handler: abc.Callable[..., Any],
         options: dict[str, Any],
         reply_hint: abc.Callable[[Any], Any] = lambda declared: declared,
+        reply_use: Use = "reply",
     ) -> None:
         self.handler = handler
         self.is_query = "query" in options
@@ -66,12 +67,17 @@ class Method:
             and request.kind != request.VAR_POSITIONAL
         )
         self.state_hint = (get_args(_resolve(parameters[0].annotation, handler)) or (Any,))[0]
-        hint = _resolve(request.annotation, handler) if request else Any
-        self._request = codec_of(hint, "request")
-        self._sent = codec_of(hint, "sent")
+        self.request_hint = _resolve(request.annotation, handler) if request else Any
+        self._request = codec_of(self.request_hint, "request")
+        self._sent = codec_of(self.request_hint, "sent")
         chunk, reply = _results(_resolve(signature.return_annotation, handler))
         self._chunk = codec_of(chunk, "reply")
-        self.reply = codec_of(reply_hint(reply), "reply")
+        self.reply_hint = reply_hint(reply)
+        self.reply = codec_of(self.reply_hint, "reply")
+        self._own_reply = (
+            self.reply if reply_use == "reply" else codec_of(self.reply_hint, reply_use)
+        )
+        self._untyped_reply_use: Use = "event" if reply_use == "reply" else "sent"
         self._has_reply = self.reply.plain is not type(None)
         schemas = {"request_schema": self._request.schema, "reply_schema": self.reply.schema}
         self.manifest = {**options, **{name: schema for name, schema in schemas.items() if schema}}
@@ -97,15 +103,15 @@ class Method:
         return value if isinstance(value, list) else [value]
 
     def encode_request(self, request: Any, use: Use = "sent") -> bytes:
-        codec = self._sent if use == "sent" else self._request
+        codec = self._sent if use == "sent" else codec_of(self.request_hint, use)
         return export(dump_or_plain(codec, request, "request"), "request", use)
 
     def encode_chunk(self, chunk: Any) -> bytes:
         return export(convert(self._chunk.dump, chunk, "chunk"), "chunk")
 
     def encode_reply(self, reply: Any) -> bytes | None:
-        data = reply if self.reply is ANY else convert(self.reply.dump, reply, "reply")
-        return export(data, "reply") if self._has_reply else None
+        data = reply if self.reply is ANY else convert(self._own_reply.dump, reply, "reply")
+        return export(data, "reply", self._untyped_reply_use) if self._has_reply else None
 
 
 def result_hint(function: abc.Callable[..., Any]) -> Any:

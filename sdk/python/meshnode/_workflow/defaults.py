@@ -1,151 +1,186 @@
-"""A type may generate defaults, such as an id or the time. A replay must see the same ones."""
+"""A type may generate defaults, such as an id or the time. A replay must see the same ones.
+
+So it puts the recorded values into the fields that the sender has omitted, and loads that again.
+Nothing here modifies an object that the type has returned.
+"""
 
 import copy
-import re
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime
-from functools import reduce
-from importlib import import_module
 from typing import Any
 
 from .._common.codec import Codec, Invalid
-from .._common.hints import cached_codec_of, export
-from .._common.json import loads
-from .._common.roundtrip import fields_of
+from .._common.hints import export
+from .._common.json import ABSENT, SCALAR_TYPES, loads
+from .._common.roundtrip import is_record, parts_of
+from .omitted import Part, Path, includes, member_of, omitted_parts
 
-Path = tuple[Any, ...]
-
-_ISO_DATE = re.compile(r"\d{4}-\d\d-\d\d")
-_MIN_UNIX_TIME = 1e9  # the year 2001 in seconds
+_UNSUPPORTED = (
+    "a replay could not restore this generated value. A default_factory must fill a public field "
+    "that is not secret, and that no validator or serializer changes. "
+    "Otherwise take the value from run.uuid(), run.now() or a step"
+)
+_UNVERIFIED = (
+    "an earlier release has recorded this default through a serializer, which may have changed it. "
+    "If that serializer loses nothing, pass trust_serialized_defaults=True to @workflow"
+)
 
 
 def json_of(codec: Codec, value: Any) -> Any:
-    return loads(export(codec.dump(value), "value"))
-
-
-def load_again(codec: Codec, value: Any, given: Any, recorded: Any) -> Any:
-    """Return value, which codec has loaded from given, with the recorded defaults.
-
-    A part that a changed validator derives from given keeps its new value, so the run pauses. One
-    that looks like a later time counts as a default.
-
-    There are two candidates. "rebuilt" is loaded from given and the recorded parts, so its private
-    fields match too. "patched" is value with those parts replaced, so no validator runs twice.
-    """
-    fresh = json_of(codec, value)
-    if fresh == recorded:
-        return value
-    patched = value
-    with suppress(Exception):  # The type itself may still accept the recorded parts.
-        patched = _patch(value, fresh, given, recorded)
+    """Return the JSON form of a loaded value, or ABSENT if it has none."""
     try:
-        rebuilt = codec.load(_fill(given, fresh, recorded))
-    except Invalid:
-        return patched
-    data = json_of(codec, rebuilt)
-    wrong = list(_changed_paths(data, recorded))
-    if not wrong:  # Only rebuilt has matching private fields, and only patched keeps time zones.
-        return patched if patched == rebuilt or _masks_secret(patched, rebuilt) else rebuilt
-
-    def is_derived(path: Path) -> bool:
-        first, second, old = (reduce(_at, path, whole) for whole in (fresh, data, recorded))
-        return bool(first == second) and not _is_later_time(first, old)
-
-    return value if any(map(is_derived, wrong)) else patched
+        return loads(export(codec.dump(value), "value"))
+    except Exception:
+        return ABSENT
 
 
-def _is_later_time(fresh: Any, recorded: Any) -> bool:
-    """Two loads agree on a default from the clock, as they do on a part that is derived."""
-    if type(fresh) is str and type(recorded) is str:
-        return bool(_ISO_DATE.match(recorded)) and fresh > recorded
-    are_numbers = type(fresh) in (int, float) and type(recorded) in (int, float)
-    return are_numbers and _MIN_UNIX_TIME <= recorded < fresh < 2 * recorded
+def verify(codec: Codec, value: Any, given: Any, seen: Any) -> bool:
+    """Raise Invalid, with a path, unless a replay gets value again from given and seen.
 
-
-def _masks_secret(patched: Any, rebuilt: Any) -> bool:
-    """Report whether rebuilt has loaded a secret from the journal, which holds only the mask."""
-    if hasattr(patched, "get_secret_value"):
-        return bool(patched != rebuilt)
-    return any(map(_masks_secret, _members(patched), _members(rebuilt)))
-
-
-def _members(value: Any) -> list[Any]:
-    if isinstance(value, dict):
-        return list(value.values())
-    if isinstance(value, list | tuple | deque):
-        return list(value)
-    return [getattr(value, name) for name in fields_of(value)]
-
-
-def _fill(given: Any, fresh: Any, recorded: Any) -> Any:
-    """Return given, completed by the recorded parts that differ from the fresh ones."""
-    if given is None:
-        return recorded
-    filled = copy.copy(given)
-    for key in _common_keys(fresh, recorded) if type(given) is type(recorded) else ():
-        if fresh[key] != recorded[key] and (type(given) is dict or key < len(given)):
-            filled[key] = _fill(_at(given, key), fresh[key], recorded[key])
-    return filled
-
-
-def _changed_paths(data: Any, recorded: Any) -> Iterator[Path]:
-    keys = _common_keys(data, recorded)
-    if not keys and data != recorded:
-        yield ()
-    for key in keys:
-        yield from ((key, *path) for path in _changed_paths(data[key], recorded[key]))
-
-
-def _common_keys(a: Any, b: Any) -> list[Any]:
-    if type(a) is list and type(b) is list and len(a) == len(b):
-        return list(range(len(a)))
-    return [key for key in a if key in b] if type(a) is dict and type(b) is dict else []
-
-
-def _patch(value: Any, data: Any, given: Any, recorded: Any) -> Any:
-    """Return value with the recorded values of those parts that the sender has not given.
-
-    data is the JSON form of value. The recorded parts pass no validator, because they have done so
-    in the first execution. A part that was not recorded stays as it is.
+    Return whether that depends on a default that has passed through a serializer.
     """
-
-    def member(part: Any, key: Any) -> Any:
-        if _at(recorded, key) is None:
-            return part
-        return _patch(part, _at(data, key), _at(given, key), recorded[key])
-
-    if data == recorded:
-        return value
-    if getattr(value, "__pydantic_root_model__", False):
-        return value.model_copy(update={"root": _patch(value.root, data, given, recorded)})
-    if fields := fields_of(value):
-        result = copy.copy(value)  # It may be frozen, or be a default that all runs share.
-        for name, key in fields.items():
-            object.__setattr__(result, name, member(getattr(value, name), key))
-        return result
-    if type(value) is dict:
-        return {name: member(value[name], key) for name, key in zip(value, data, strict=True)}
-    if type(value) is deque:
-        return deque((member(part, i) for i, part in enumerate(value)), value.maxlen)
-    if type(value) in (list, tuple):
-        return type(value)(member(part, i) for i, part in enumerate(value))
-    if given is not None:
-        return value
-    loaded = _load_like(value, recorded)
-    has_zone = isinstance(value, datetime) and value.tzinfo  # JSON has only the offset.
-    return loaded.astimezone(value.tzinfo) if has_zone else loaded
+    again = load_again(codec, codec.load(given), given, seen, trusts_serializers=True)
+    if (path := _first_difference(value, again)) is not None:
+        raise Invalid(_UNSUPPORTED, *path)
+    parts = omitted_parts(value, given, seen, seen)
+    return any(inner.is_generated and inner.is_serialized for p in parts for inner in p.walk())
 
 
-def _at(data: Any, key: Any) -> Any:
-    if type(data) is list and type(key) is int:
-        return data[key] if key < len(data) else None
-    return data.get(key) if type(data) is dict else None
+def load_again(
+    codec: Codec, fresh: Any, given: Any, recorded: Any, *, trusts_serializers: bool
+) -> Any:
+    """Return fresh, which codec has loaded from given, with the recorded defaults.
+
+    Raise Invalid if the JSON of the result could hide a difference. The node finds all others.
+    """
+    parts = omitted_parts(fresh, given, json_of(codec, fresh), recorded)
+    for part in (inner for outer in parts for inner in outer.walk() if inner.is_generated):
+        if part.is_hidden:
+            raise Invalid(_UNSUPPORTED, *part.path)
+        if part.is_serialized and part.recorded is not ABSENT and not trusts_serializers:
+            raise Invalid(_UNVERIFIED, *part.path)
+
+    closest = fresh
+    # Only a whole default has all required fields. But a constant one may not validate twice.
+    for whole in (True, False):
+        if not (changed := [inner for part in parts for inner in _to_fill(part, whole)]):
+            break
+        with suppress(Exception):  # A validator may raise anything for its own output.
+            closest = codec.load(_fill(given, changed))
+        if closest is not fresh and includes(json_of(codec, closest), recorded):
+            break
+    if closest is fresh and (serialized := _serialized_default(parts)):
+        raise Invalid(_UNSUPPORTED, *serialized.path)
+    return _with_form_of(fresh, closest, ())
 
 
-def _load_like(value: Any, data: Any) -> Any:
-    try:
-        return cached_codec_of(type(value), "request").load(data)
-    except TypeError:  # Only a pydantic model can hold this type, such as timedelta.
-        return import_module("pydantic").TypeAdapter(type(value)).validate_python(data)
+def _serialized_default(parts: list[Part]) -> Part | None:
+    """Return a part that must be filled although its JSON may be unchanged."""
+    inner = (inner for part in parts for inner in part.walk())
+    return next((part for part in inner if part.is_serialized and part.needs_filling), None)
+
+
+def _to_fill(part: Part, whole: bool) -> Iterator[Part]:
+    if not any(inner.needs_filling for inner in part.walk()):
+        return
+    has_fields = bool(part.children) and type(part.recorded) is dict and not part.is_serialized
+    if (whole or not has_fields) and all(inner.is_restorable for inner in part.walk()):
+        yield part
+    elif has_fields:
+        for child in part.children:
+            yield from _to_fill(child, whole)
+
+
+def _fill(given: Any, parts: list[Part]) -> Any:
+    """Return a copy of given that has the recorded value of each part."""
+    root = {"value": copy.deepcopy(given)}
+    for part in parts:
+        *keys, last = ("value", *part.path)
+        parent = root
+        for key in keys:
+            if member_of(parent, key) in (ABSENT, None):
+                parent[key] = {}
+            parent = parent[key]
+        parent[last] = part.recorded
+    return root["value"]
+
+
+def _with_form_of(fresh: Any, filled: Any, path: Path) -> Any:
+    """Return filled with what no JSON can say: time zones, and which fields count as unset.
+
+    It copies each object that needs a change. It raises Invalid if a part has lost its class.
+    """
+    if fresh is filled or fresh is None or filled is None:
+        return filled
+    if not _have_same_type(fresh, filled):
+        raise Invalid(_UNSUPPORTED, *path)
+    if isinstance(fresh, datetime) and fresh.tzinfo and filled.tzinfo:
+        zoned = filled.astimezone(fresh.tzinfo)
+        return zoned if zoned.utcoffset() == filled.utcoffset() else filled
+    models = parts_of(fresh) or {}
+    parts = parts_of(filled) or {}
+    changes = {
+        key: formed
+        for key, part in parts.items()
+        if (formed := _with_form_of(models.get(key), part, (*path, key))) is not part
+    }
+    if is_record(filled):
+        return _replace_fields(filled, changes, getattr(fresh, "model_fields_set", None))
+    if not changes:
+        return filled
+    if isinstance(filled, tuple):
+        return getattr(filled, "_make", tuple)((parts | changes).values())
+    result = copy.copy(filled)
+    for key, part in changes.items():
+        result[key] = part
+    return result
+
+
+def _replace_fields(record: Any, changes: dict[str, Any], fields_set: set[str] | None) -> Any:
+    keeps_fields_set = fields_set is None or fields_set == record.model_fields_set
+    if keeps_fields_set and not changes:
+        return record
+    result = copy.copy(record)  # It may be frozen, or be an object that all runs share.
+    private = getattr(result, "__pydantic_private__", None) or {}
+    for name, part in changes.items():
+        if name in private:
+            private[name] = part
+        else:
+            object.__setattr__(result, name, part)
+    if not keeps_fields_set:
+        object.__setattr__(result, "__pydantic_fields_set__", set(fields_set or ()))
+    return result
+
+
+def _first_difference(a: Any, b: Any, outer: tuple[int, ...] = ()) -> Path | None:
+    """Compare two values as objects, and return the path at which they differ."""
+    if a is b or id(a) in outer:
+        return None
+    if not _have_same_type(a, b):
+        return ()
+    parts, others = _contents_of(a), _contents_of(b)
+    if parts is None or others is None:
+        # NaN, and a time in the repeated hour of daylight saving, are unequal to their copies.
+        is_same = str(a) == str(b) if isinstance(a, datetime) else a == b or (a != a and b != b)
+        return None if is_same else ()
+    for key in parts | others:
+        path = _first_difference(parts.get(key, ABSENT), others.get(key, ABSENT), (*outer, id(a)))
+        if path is not None:
+            return (key, *path)
+    return None
+
+
+def _contents_of(value: Any) -> dict[Any, Any] | None:
+    if type(value) in SCALAR_TYPES:
+        return None
+    if is_record(value) or isinstance(value, list | tuple | deque | dict):
+        return parts_of(value)
+    kind: Any = type(value)
+    has_no_equality = kind.__eq__ is object.__eq__
+    return dict(getattr(value, "__dict__", {})) if has_no_equality else None
+
+
+def _have_same_type(a: Any, b: Any) -> bool:
+    return type(a) is type(b) or {type(a), type(b)} == {int, float}

@@ -6,12 +6,11 @@ import hashlib
 import time
 from collections import Counter
 from collections.abc import Mapping
-from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from .._common.caller import Caller, caller_of
-from .._common.codec import ANY, Codec, convert
+from .._common.codec import Codec, Invalid, convert
 from .._common.errors import Canceled, EffectError, EntityError, JsonError, log
 from .._common.hints import export
 from .._common.interceptors import CallInfo, Interceptor, Invocation
@@ -20,12 +19,12 @@ from .._entity.context import encode_request, running_loop
 from .._entity.entity import Entity, present
 from .attempt import Attempt, StopReason, current_attempt, invoke
 from .branch import Branch
-from .defaults import json_of, load_again
 from .futures import Future
 from .guards import check_comprehension, check_loops
 from .loop import Loop
 from .operation import Operation
 from .outcome import Continuation, Json, cause_of, failure, requested_delay, success
+from .received import UnorderedSet, receive
 from .run import Key, Run
 from .workflow import Workflow
 
@@ -109,8 +108,14 @@ class Instance:
         arguments = method.arguments(
             ABSENT if input is None and not method.needs_request else input
         )
-        if arguments:
-            arguments = (self.see(method._request, arguments[0]),)
+        try:
+            arguments = tuple(self.see(method._request, value, "input") for value in arguments)
+        except UnorderedSet as error:
+            return self.loop.invalid(str(error))
+        except Invalid as error:
+            if self.event.get("replay"):  # A failure would skip the function's compensations.
+                return self.loop.invalid(error.describe("input"))
+            raise TypeError(error.describe("input")) from None
         return method.handler(Run(self.root), *arguments)
 
     def _outcome(self) -> Json:
@@ -236,18 +241,10 @@ class Instance:
         if self.loop.end is None:
             self._reaction.setdefault("commands", []).append(command)
 
-    def see(self, codec: Codec, value: Any) -> Any:
-        """Report what a type has made of the event's value, if that can be encoded again.
-
-        Return the value, in a replay with the defaults that the first execution has generated.
-        """
-        if codec is not ANY and not codec.plain:
-            with suppress(Exception):
-                self._reaction["seen"] = json_of(codec, value)
-                if "seen" in self.event:
-                    kept = load_again(codec, value, self.event.get("value"), self.event["seen"])
-                    self._reaction["seen"] = json_of(codec, kept)
-                    return kept
+    def see(self, codec: Codec, value: Any, root: str) -> Any:
+        """Report what a type has made of the event's value, and return it as receive does."""
+        value, members = receive(codec, value, self.event, root, self._workflow._replay_options)
+        self._reaction |= members
         return value
 
     def patched(self, name: str) -> bool:

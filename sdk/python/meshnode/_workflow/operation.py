@@ -6,11 +6,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .._common.caller import Caller, caller_of
-from .._common.codec import Codec, convert
+from .._common.codec import Codec, Invalid, convert
 from .._common.errors import Canceled, EntityError
 from .attempt import Attempt, StopReason
 from .futures import Work
 from .outcome import BranchCanceled, Json, error_of
+from .received import UnorderedSet
 
 if TYPE_CHECKING:
     from .branch import Branch
@@ -126,6 +127,10 @@ class Operation(Work[T]):
             instance.signals[self] = self
         try:
             self.value = self._value_in(event)
+        except (UnorderedSet, Invalid) as error:  # The code is at fault, and a deploy can fix it.
+            detail = error.describe("value") if isinstance(error, Invalid) else error
+            instance.loop.invalid(f"{self.op}: {detail}")
+            return
         except Exception as error:
             detail = f"of {self.op} does not fit its type: {error}"
             if self.signal:  # its sender's fault
@@ -145,7 +150,7 @@ class Operation(Work[T]):
         if self.is_wait and "value" not in event:
             return None
         value = convert(self.codec.load, event.get("value"), "value")
-        return self.branch.instance.see(self.codec, value)
+        return self.branch.instance.see(self.codec, value, "value")
 
 
 if TYPE_CHECKING:

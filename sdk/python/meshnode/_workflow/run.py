@@ -20,6 +20,7 @@ from .concurrency import All, BranchHandle, Winner, race
 from .guards import is_in_comprehension_over_set
 from .operation import Operation, Pending
 from .outcome import Continuation, Json, without_bytes
+from .received import check_declared_sets
 from .workflow import Workflow
 
 T = TypeVar("T")
@@ -99,15 +100,16 @@ class Run:
         if not callable(function):
             self._refuse(f"the step {name} needs a function, such as lambda: pay(order)")
             return cast("Pending[Any]", self._instance.loop.create_future())
-        codec = cached_codec_of(without_bytes(returns or result_hint(function)), "state")
+        hint = without_bytes(returns or result_hint(function))
         members = present(
             timeout_ms=self._milliseconds(f"the step {name}: timeout", timeout),
             attempts=self._count(f"the step {name}: attempts", attempts),
             backoff_ms=self._milliseconds(f"the step {name}: backoff", backoff),
+            invalid=check_declared_sets(hint, f"the step {name}: result"),
         )
         if members.get("timeout_ms") == 0:
             self._refuse(f"the step {name}: timeout: want at least 1 ms, not {timeout!r}")
-        operation = self._begin("step", name, key, shield, members, codec)
+        operation = self._begin("step", name, key, shield, members, cached_codec_of(hint, "state"))
         operation.function = function
         operation.needs_await = True
         return operation
@@ -174,7 +176,12 @@ class Run:
             invalid(f"the call {name}: want the child's id before its input, or None for a new one")
         elif not is_child and (join or not isinstance(id, str)):
             invalid(f"the call {name}: want the entity's key as the third argument, and no join")
-        members = present(target=present(**target, key=id), join=join or None)
+        hint = declared.reply_hint if declared and returns is None else returns
+        members = present(
+            target=present(**target, key=id),
+            join=join or None,
+            invalid=check_declared_sets(hint, f"the call {name}: result"),
+        )
         members |= self._encode_call(name, declared, request)
         codec = reply_codec(declared, without_bytes(returns))
         operation = self._begin("call", name, key, shield, members, codec)
@@ -195,7 +202,7 @@ class Run:
         if self._instance.event.get("replay"):
             # An older release may have accepted the request. Only the node knows the journal.
             with suppress(JsonError):
-                return {**encode("request"), "invalid": reason}
+                return {**encode("journaled"), "invalid": reason}
         self._instance.loop.invalid(reason)
         return {}
 
@@ -223,7 +230,10 @@ class Run:
         It also returns None if the inbox is closed and has no such signal. A value that does not
         fit returns raises the status 400. with_caller returns a SignalWithCaller, not the value.
         """
-        members = present(timeout_ms=self._milliseconds(f"the signal {name}: timeout", timeout))
+        members = present(
+            timeout_ms=self._milliseconds(f"the signal {name}: timeout", timeout),
+            invalid=check_declared_sets(returns, f"the signal {name}: value"),
+        )
         codec = cached_codec_of(returns, "request")
         operation = self._begin("signal", name, key, shield, members, codec)
         operation.with_caller = with_caller

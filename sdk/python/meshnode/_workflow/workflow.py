@@ -8,10 +8,12 @@ from functools import cached_property
 from typing import Any, Generic, TypeVar
 
 from .._common.duration import Duration, duration
+from .._common.errors import EntityError, log
 from .._common.json import ABSENT
 from .._entity.entity import present
 from .._entity.method import Method
 from .outcome import Json, failure, without_bytes
+from .received import ReplayOptions, check_declared_sets, check_sets
 
 T = TypeVar("T")
 
@@ -54,7 +56,8 @@ class Workflow(Generic[T]):
         function: Callable[..., Awaitable[T]],
         expire: str | None,
         options: dict[str, Any],
-        limit: Limit | None = None,
+        limit: Limit | None,
+        replay_options: ReplayOptions,
     ) -> None:
         if not inspect.iscoroutinefunction(function):
             raise TypeError(f"the workflow {name} needs an async function")
@@ -63,19 +66,27 @@ class Workflow(Generic[T]):
         self._expire = expire
         self._options = options
         self._limit = limit
+        self._replay_options = replay_options
 
     @cached_property
     def _method(self) -> Method:
         try:
-            return Method(self._function, {}, without_bytes)
+            return Method(self._function, {}, without_bytes, "result")
         except (NameError, TypeError) as error:
             raise TypeError(f"the signature of the workflow {self.kind}: {error}") from error
+
+    @cached_property
+    def _input_mistake(self) -> str | None:
+        """Why no run may start. The app still serves the open runs of earlier releases."""
+        return check_declared_sets(self._method.request_hint, "input")
 
     def _limit_key(self, input: Any) -> Json:
         """Return the reply to LimitKey."""
         try:
             is_absent = input is None and not self._method.needs_request
             arguments = self._method.arguments(ABSENT if is_absent else input)
+            if mistake := self._input_mistake or (arguments and check_sets(arguments[0], "input")):
+                raise EntityError(400, mistake)
             if self._limit is None or self._limit.key is None:
                 return {"value": ""}
             key = self._limit.key(arguments[0] if arguments else input)
@@ -87,6 +98,8 @@ class Workflow(Generic[T]):
         return {"value": str(key)}
 
     def _manifest(self) -> dict[str, Any]:
+        if self._input_mistake:
+            log.error("the workflow %s refuses new runs: %s", self.kind, self._input_mistake)
         schemas = present(
             input_schema=self._method.manifest.get("request_schema"),
             validates=bool(self._method.manifest.get("request_schema")) or None,
@@ -104,6 +117,8 @@ def workflow(
     zone: str | None = None,
     overlap: bool = False,
     limit: Limit | None = None,
+    replay_sets_in_any_order: bool = False,
+    trust_serialized_defaults: bool = False,
 ) -> Callable[[Callable[..., Awaitable[T]]], Workflow[T]]:
     """Define a workflow by an async function, which takes a Run and optionally the input.
 
@@ -112,6 +127,11 @@ def workflow(
     A run is deleted expire (7 days) after its end. concurrency (1,000) limits the running steps per
     node. cron starts a run at each tick, but while the previous one is open only with overlap.
     limit keeps new runs "queued" until their key has room.
+
+    The other two options continue paused runs that an SDK before 0.6 has begun. With
+    replay_sets_in_any_order, a set that such a run has received may have another order in a replay,
+    so a loop over it may skip or repeat items. With trust_serialized_defaults, a generated default
+    is restored from its serializer's output, even if that has changed it.
     """
     if not isinstance(name, str):
         raise TypeError('give the workflow a name, as in @workflow("checkout")')
@@ -124,4 +144,5 @@ def workflow(
         overlap=overlap or None,
         limit=limit._manifest() if limit else None,
     )
-    return lambda function: Workflow(name, function, duration(expire), options, limit)
+    replay = ReplayOptions(replay_sets_in_any_order, trust_serialized_defaults)
+    return lambda function: Workflow(name, function, duration(expire), options, limit, replay)
