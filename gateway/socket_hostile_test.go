@@ -147,6 +147,7 @@ func TestStalledSocketsAreClosed(t *testing.T) {
 	request := func(c *socketClient, replies int) {
 		for id := range replies {
 			c.send(callText(id+1, "room.Text", 512<<10))
+			time.Sleep(time.Millisecond) // The reply is queued before the next call, whatever the scheduler does.
 		}
 	}
 	for name, test := range map[string]struct {
@@ -172,7 +173,8 @@ func TestStalledSocketsAreClosed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				l := newSocketHarness(t, Limits{})
+				// Large replies count against the user's rate, which would refuse the calls that fill the backlog.
+				l := newSocketHarness(t, Limits{UserRate: 10_000})
 				test.stall(l.greet(planToken("alice", "", time.Hour)))
 				if l.wantNoSocketsAfter(test.within); l.g.stats.socketsClosed[test.status].Load() != 1 {
 					t.Errorf("no close with %d was counted", test.status)
