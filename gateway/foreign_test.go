@@ -38,6 +38,9 @@ func foreignForms() []form {
 		{"a link with a password", "GET", []string{"Authorization", "Basic YTpi"}},
 		{"a link through a proxy that always upgrades", "GET", handshake[:4]},
 		{"DNS rebinding", "POST", []string{"Host", "evil.com", "Origin", "http://evil.com", "Sec-Fetch-Site", "same-origin"}},
+		{"a fetch after rebinding in .local", "POST", []string{"Host", "evil.local", "Origin", "http://evil.local"}},
+		{"a deletion after rebinding in .local", "DELETE", []string{"Host", "evil.local", "Origin", "http://evil.local"}},
+		{"a WebSocket after rebinding in .local", "GET", append([]string{"Host", "evil.local", "Origin", "http://evil.local"}, handshake...)},
 	}
 	for _, origin := range []string{"https://evil.com", "null", "http://localhost:3000"} {
 		forms = append(forms,

@@ -31,10 +31,10 @@ func (a *Authenticator) CheckOrigin(r *http.Request) error {
 	if otherOrigin || otherSite {
 		return problem.New(http.StatusForbidden, "web pages of other sites may not make requests here; the gateway must name their origin")
 	}
-	openPort := !a.cfg.Required && r.TLS == nil && r.Context().Value(http.LocalAddrContextKey) != nil
-	if openPort && !a.isSafeHost(r.Host) {
+	if isOpenPort := !a.cfg.Required && r.TLS == nil; isOpenPort && a.mayBeRebound(r) {
 		return problem.New(http.StatusMisdirectedRequest, fmt.Sprintf(
-			"the host %.64q is not this one; want an IP address, a name without a public domain, or the host of an allowed origin", r.Host))
+			"another site could have pointed the host %.64q at this port; use an IP address or localhost, "+
+				"allow that host's origin (--http-origin), or require a token (--http-token)", r.Host))
 	}
 	return nil
 }
@@ -76,24 +76,30 @@ func sameOrigin(origin, host string) bool {
 	return err == nil && u.Host != "" && strings.EqualFold(u.Host, host)
 }
 
-// isSafeHost reports whether a Host header is an IP address, a name that nobody can register, or an allowed
-// origin's. In a DNS rebinding attack the header holds the attacker's domain.
-func (a *Authenticator) isSafeHost(host string) bool {
-	name := host
-	if h, _, err := net.SplitHostPort(host); err == nil {
-		name = h
+// mayBeRebound reports whether a request's Host could be an attacker's, as in DNS rebinding. That is true of a name in any
+// domain, because a neighbor can answer for one in .local, or for a single label.
+func (a *Authenticator) mayBeRebound(r *http.Request) bool {
+	local, isServed := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	name := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), "."))
+	_, err := netip.ParseAddr(name)
+	needsNoDNS := err == nil || r.Host == "" || name == "localhost" || strings.HasSuffix(name, ".localhost")
+	if !isServed || needsNoDNS || slices.ContainsFunc(a.cfg.Origins, func(origin string) bool { return sameOrigin(origin, r.Host) }) {
+		return false
 	}
-	name = strings.ToLower(strings.Trim(name, "[]."))
-	if _, err := netip.ParseAddr(name); err == nil {
-		return true
-	}
+	// Backends reach a port that is open to its network by that network's names. They send no Origin, which a browser adds
+	// to every POST, DELETE and WebSocket.
+	return isLoopback(local) || r.Header.Get("Origin") != "" || isInPublicDomain(name)
+}
+
+func isLoopback(addr net.Addr) bool {
+	at, err := netip.ParseAddrPort(addr.String())
+	return err == nil && at.Addr().Unmap().IsLoopback()
+}
+
+func isInPublicDomain(name string) bool {
 	suffix, icann := publicsuffix.PublicSuffix(name)
 	hasPublicSuffix := icann || strings.Contains(suffix, ".")
-	registrable := hasPublicSuffix && strings.Contains(name, ".") && !strings.HasSuffix(name, ".home.arpa")
-	if !registrable {
-		return true
-	}
-	return slices.ContainsFunc(a.cfg.Origins, func(origin string) bool { return sameOrigin(origin, host) })
+	return hasPublicSuffix && strings.Contains(name, ".") && !strings.HasSuffix(name, ".home.arpa")
 }
 
 // HandleCORS sets the CORS headers for an allowed origin. It returns true if the request was a

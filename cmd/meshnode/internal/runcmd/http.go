@@ -50,7 +50,7 @@ func (f *httpFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.cert, "http-cert", "", "serve HTTPS with the PEM certificate in `file` instead of --tls-cert, without client certificates; reloaded on change")
 	flags.StringVar(&f.key, "http-key", "", "PEM private key `file` for --http-cert")
 	flags.Var(&cli.List{Items: &f.origins, Check: CheckOrigin, Commas: true}, "http-origin",
-		"allow cross-origin requests from this `origin`, such as https://app.example.com, and its host with --insecure-http; repeatable or comma-separated")
+		"allow cross-origin requests from this `origin`, such as https://app.example.com, and requests to its host without a token; repeatable or comma-separated")
 	flags.BoolVar(&f.insecure, "insecure-http", false, "allow unauthenticated access to --http on non-loopback addresses")
 	cli.Flag(cmd, &f.public, "http-public", "", "", "serve only end users on `ip:port`, which may face the internet; HTTPS with --http-cert; requires --jwt-issuer", parseBind)
 	flags.Var(&cli.List{Items: &f.trusted, Check: func(text string) error { _, err := parseNetwork(text); return err }, Commas: true}, "trusted-proxies",
