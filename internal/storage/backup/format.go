@@ -69,8 +69,8 @@ func isData(item *store.Item) bool {
 	return !isSystem
 }
 
-// Peek describes the start of a backup: its store, and whether it has any entity or message.
-func Peek(r io.Reader) (storeID string, hasData bool, err error) {
+// Peek describes the start of a backup: its Store and Taken, and whether it has any entity or message.
+func Peek(r io.Reader) (start Summary, hasData bool, err error) {
 	errStop := errors.New("stop")
 	summary, err := Read(r, func(item store.Item) error {
 		if item.Result != nil {
@@ -81,7 +81,7 @@ func Peek(r io.Reader) (storeID string, hasData bool, err error) {
 	if hasData = err == errStop; hasData {
 		err = nil
 	}
-	return summary.Store, hasData, err
+	return summary, hasData, err
 }
 
 // HasData reports whether s holds any data of the app.

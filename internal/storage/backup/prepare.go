@@ -52,11 +52,16 @@ func (re *restorer) prepare(ctx context.Context) (err error) {
 	return errClockConflict
 }
 
+// currentTimes returns the store's time, and the backup's store time plus the wall time since then.
+func (re *restorer) currentTimes(clock storeclient.Clock, loaded time.Time) (now, backupNow time.Time) {
+	now = latest(loaded, clock.Restored) // An interrupted restore may have saved the Clock without advancing.
+	return now, latest(now.Add(clock.Offset-re.report.Offset), time.UnixMicro(re.report.Taken))
+}
+
 // planClock returns the Clock for the restored data, and the store time from which it holds. It sets Report.Late.
 func (re *restorer) planClock(clock storeclient.Clock, now, resultsExpire time.Time) (next storeclient.Clock, target time.Time) {
-	now = latest(now, clock.Restored) // An interrupted restore may have saved the Clock without advancing.
+	now, backupNow := re.currentTimes(clock, now)
 	taken := time.UnixMicro(re.report.Taken)
-	backupNow := latest(now.Add(clock.Offset-re.report.Offset), taken)
 	// Only wall clocks tell the backup's age, so it counts like downtime.
 	re.report.Late = 0
 	if age := backupNow.Sub(taken); re.report.Taken != 0 && age > re.maxDowntime {

@@ -32,6 +32,8 @@ type Report struct {
 	Paused bool `json:"paused,omitempty"`
 	// Decisions is nil if the backup has none, or if release 0.4 has restored it.
 	Decisions *Decisions `json:"decisions,omitempty"`
+	// IgnoredFiles names scheduled backups of the continued line whose store times are too late to be believed.
+	IgnoredFiles []string `json:"ignored_files,omitempty"`
 	// Capacity is the room in the store, in bytes. It is 0 if the store does not tell, so that the space was not checked.
 	Capacity int64 `json:"capacity_bytes,omitempty"`
 }
@@ -72,7 +74,8 @@ type restorer struct {
 	maxDowntime time.Duration // how much of the backup's age may count toward its delays
 	// afterBackups is the store time that the restore must reach, so that new backups sort after those of any abandoned history.
 	afterBackups time.Time
-	registers    Registers // nil: blocks are not restored
+	members      rpc.Caller // lists those backups, for Options.Continue
+	registers    Registers  // nil: blocks are not restored
 	decisions    decisionRecords
 
 	batch   []store.Item // all of one type
@@ -95,6 +98,11 @@ func (re *restorer) run(ctx context.Context, r io.Reader, want Summary) (Report,
 	re.report.Summary = want
 	if err := re.check(ctx); err != nil || re.DryRun {
 		return re.report, err
+	}
+	if re.Continue {
+		if err := re.followLine(ctx); err != nil {
+			return Report{}, err
+		}
 	}
 	// The store stays untouched until the backup's first item of data has arrived, or the whole of an empty backup.
 	start := sync.OnceValue(func() error { return re.start(ctx) })

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
@@ -125,7 +126,7 @@ func TestRestorePreservesRecords(t *testing.T) {
 		file, summary := backupOf(t, source)
 		time.Sleep(time.Minute)
 		report, err := Restore(t.Context(), target, bytes.NewReader(file), summary, false)
-		if err != nil || report != (Report{Summary: summary}) {
+		if err != nil || !reflect.DeepEqual(report, Report{Summary: summary}) {
 			t.Fatalf("got %+v, %v", report, err)
 		}
 		wantContents(t, target, contents(t, source))

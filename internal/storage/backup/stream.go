@@ -22,10 +22,6 @@ var (
 	salvageStream = rpc.NewStream[struct{}, Chunk]("mesh.StoreSalvage", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 )
 
-// LastBackupTime returns the store time of a line's last backup, in Unix microseconds, or 0. A line is the series of scheduled
-// backups whose names have the requested store id. Only a daemon with --backup-to serves it.
-var LastBackupTime = rpc.NewMethod[string, int64]("mesh.LastBackupTime", rpc.MethodTimeout(30*time.Second), rpc.Requires(rpc.RoleRead))
-
 // Chunk is a part of a backup. The first chunk of a restore has no Data.
 type Chunk struct {
 	Data    []byte  `json:"data,omitempty"`
@@ -63,29 +59,13 @@ func Serve(n Node, s store.Store, registers Registers, shared func(context.Conte
 			return cmp.Or[error](err, rpc.Errorf(rpc.FailedPrecondition, "the backup has the cluster version %d, which not all members support; "+
 				"nothing has changed; see 'meshnode upgrade status'", first.Summary.ClusterVersion))
 		}
-		re := &restorer{store: s, Options: first.Options, maxDowntime: maxDowntime, registers: registers}
-		if re.Continue && !re.DryRun {
-			re.afterBackups = timeAfterBackups(ctx, n, &first.Summary)
-		}
+		re := &restorer{store: s, Options: first.Options, maxDowntime: maxDowntime, registers: registers, members: dispatch.IsolatedCaller{Caller: n}}
 		report, err := re.run(ctx, NewChunkReader(stream.Recv), first.Summary)
 		if err != nil {
 			return toRPC(err)
 		}
 		return stream.Send(&report)
 	})
-}
-
-// timeAfterBackups returns a store time after all scheduled backups of b's line. A destination that cannot be listed does not
-// fail the restore: whoever later picks the newest backup there notices two histories.
-func timeAfterBackups(ctx context.Context, n Node, b *Summary) (end time.Time) {
-	const maxLead = 10 * 365 * 24 * time.Hour // Store time never goes back, so ignore an absurd file name.
-	results, _ := LastBackupTime.Gather(ctx, dispatch.IsolatedCaller{Caller: n}, new(cmp.Or(b.Line, b.Store)))
-	for _, r := range results {
-		if r.Err == nil && *r.Reply-b.Taken < maxLead.Microseconds() {
-			end = latest(end, time.UnixMicro(*r.Reply+1))
-		}
-	}
-	return end
 }
 
 // Requester names the caller of a request for stored data, for the log.

@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/base/duration"
+	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -126,6 +127,7 @@ type Backup struct {
 	file       *os.File
 	temporary  bool
 	identities []age.Identity
+	chosenFor  time.Time // the store time in its name, if it was opened as the newest
 }
 
 // Open opens a file, an s3:// URL, or stdin for "-". Of a directory or prefix, it opens the newest backup that the filter
@@ -140,7 +142,29 @@ func (s *Source) Open(ctx context.Context, location string, stdin io.Reader) (*B
 		return nil, err
 	}
 	b.identities = identities
+	if err := b.checkName(); err != nil {
+		b.Close()
+		return nil, err
+	}
 	return b, nil
+}
+
+// checkName fails if the backup was chosen for a store time that only its name has.
+func (b *Backup) checkName() error {
+	if b.chosenFor.IsZero() {
+		return nil
+	}
+	var start backup.Summary
+	r, err := b.NewReader()
+	if err == nil {
+		start, _, err = backup.Peek(r)
+	}
+	isReadable := err == nil // Otherwise the caller's own read fails with the reason.
+	if lead := b.chosenFor.Sub(time.UnixMicro(start.Taken)); isReadable && lead > backup.MaxNameLead {
+		return cli.Failf(rpc.FailedPrecondition, "%s is the newest backup only by its name, and its contents are %v older; "+
+			"move it away, or give the path of a file", b.Path, lead.Round(time.Hour))
+	}
+	return nil
 }
 
 func (s *Source) open(ctx context.Context, location string, stdin io.Reader) (*Backup, error) {
@@ -183,10 +207,18 @@ func (s *Source) openNewest(ctx context.Context, location string) (*Backup, erro
 	if err != nil {
 		return nil, err
 	}
+	var b *Backup
 	if isURL(location) {
-		return s.fetch(ctx, folder, name)
+		b, err = s.fetch(ctx, folder, name)
+	} else {
+		b, err = openFile(folder.Path(name))
 	}
-	return openFile(folder.Path(name))
+	if err != nil {
+		return nil, err
+	}
+	entry, _ := ParseName(name)
+	b.chosenFor = time.UnixMicro(entry.StoreTime)
+	return b, nil
 }
 
 func openFile(path string) (*Backup, error) {

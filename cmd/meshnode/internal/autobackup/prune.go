@@ -135,7 +135,7 @@ func (s *scheduler) prune(ctx context.Context, st *state, isFull bool) error {
 		l.own[tag] = true
 	}
 	verified, _ := archive.ParseName(st.Last)
-	l.entries = slices.DeleteFunc(l.entries, func(e archive.Entry) bool { return e.Store != verified.Store })
+	l.entries, _ = s.selectLine(l.entries, backup.LineQuery{Line: verified.Store, Limit: l.now.Add(backup.MaxNameLead).UnixMicro()})
 	keep := s.cfg.Keep
 	if isFull {
 		keep--

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -130,7 +131,11 @@ func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.R
 		}
 		return st.status(&cfg), nil
 	})
-	backup.LastBackupTime.Handle(n, sch.lastBackupTime)
+	backup.FindLineEnd.Handle(n, sch.findLineEnd)
+	backup.LastBackupTime.Handle(n, func(ctx context.Context, line *string) (*int64, error) {
+		end, err := sch.findLineEnd(ctx, &backup.LineQuery{Line: *line, Limit: math.MaxInt64})
+		return &end.StoreTime, err
+	})
 	ctx, cancel := context.WithCancel(ctx)
 	eligible := func(m member.Info) bool { return canUpload(ctx, n, m) }
 	sch.job = &singleton.Job{Node: n, Registers: registers, Service: "mesh", Key: uploaderKey, Eligible: eligible}
@@ -146,19 +151,36 @@ func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.R
 	}
 }
 
-// lastBackupTime serves backup.LastBackupTime.
-func (s *scheduler) lastBackupTime(ctx context.Context, line *string) (*int64, error) {
+// findLineEnd serves backup.FindLineEnd.
+func (s *scheduler) findLineEnd(ctx context.Context, query *backup.LineQuery) (*backup.LineEnd, error) {
 	entries, err := archive.List(ctx, s.cfg.Folder)
 	if err != nil {
 		s.log.Warn().Err(err).Msg("cannot list the backups for a restore; new backups may sort before those of an abandoned history")
 	}
-	var end int64
-	for _, e := range entries {
-		if e.Store == *line {
-			end = max(end, e.StoreTime)
+	end := new(backup.LineEnd)
+	if entries, end.Ignored = s.selectLine(entries, *query); len(entries) > 0 {
+		end.StoreTime = entries[len(entries)-1].StoreTime
+	}
+	return end, err
+}
+
+// selectLine returns the entries of a line up to the query's limit. It warns of later ones, and returns the first few.
+// all must be in the order of archive.List.
+func (s *scheduler) selectLine(all []archive.Entry, query backup.LineQuery) (entries []archive.Entry, ignored []string) {
+	const maxIgnored = 10
+	for _, e := range all {
+		switch {
+		case e.Store != query.Line:
+		case e.StoreTime <= query.Limit:
+			entries = append(entries, e)
+		case len(ignored) < maxIgnored:
+			ignored = append(ignored, e.Name)
 		}
 	}
-	return &end, err
+	if len(ignored) > 0 {
+		s.log.Warn().Strs("files", ignored).Msg("ignoring backups whose names are over a day ahead of store time; move them away")
+	}
+	return entries, ignored
 }
 
 // canUpload reports whether a member can use the store, and has a schedule.

@@ -81,7 +81,7 @@ func checkReplace(ctx context.Context, folder archive.Folder, name string, next 
 	}
 	isEncrypted := archive.IsEncrypted(r)
 	var why string
-	switch storeID, hasData, err := backup.Peek(r); {
+	switch existing, hasData, err := backup.Peek(r); {
 	case isEncrypted:
 		why = "exists, and is encrypted"
 	case err != nil:
@@ -90,8 +90,8 @@ func checkReplace(ctx context.Context, folder archive.Folder, name string, next 
 		return nil
 	case next.Entities+next.Messages == 0:
 		why = "holds data, but the store is empty"
-	case storeID != "" && storeID != next.Store:
-		why = fmt.Sprintf("is a backup of the store %q, but this is %s", storeID, next.Store)
+	case existing.Store != "" && existing.Store != next.Store:
+		why = fmt.Sprintf("is a backup of the store %q, but this is %s", existing.Store, next.Store)
 	default:
 		return nil
 	}

@@ -174,6 +174,9 @@ func (f *restoreFlags) restore(ctx context.Context, a *cli.App, c rpc.Caller, b 
 	if report.Late > 0 {
 		lines = append(lines, fmt.Sprintf("its delays are late by %v, because the backup is older than --max-downtime", report.Late.Round(time.Second)))
 	}
+	for _, name := range report.IgnoredFiles {
+		lines = append(lines, "warning: ignored "+render.OneLine(name)+", whose store time is over a day too late for this line of backups; move it away")
+	}
 	if err := a.Print(report, lines...); err != nil || report.Overwritten == 0 {
 		return err
 	}
