@@ -158,8 +158,8 @@ func StripEnv(environ []string) []string {
 // BackupEnvPrefix precedes the AWS_ variables that are only for backups. The app does not inherit them.
 const BackupEnvPrefix = EnvPrefix + "BACKUP_"
 
-// serviceLink matches the variables that Kubernetes sets for a service whose name starts with meshnode.
-var serviceLink = regexp.MustCompile(`_SERVICE_(HOST|PORT)|_PORT$|_PORT_\d+_`)
+// serviceLink matches the variables that Kubernetes sets for a service whose name starts with meshnode, as NAME=VALUE.
+var serviceLink = regexp.MustCompile(`^\w*(_SERVICE_(HOST|PORT)|_PORT=(tcp|udp|sctp)://|_PORT_\d+_)`)
 
 // UnknownEnv returns the MESHNODE_ variables in environ that no command reads, each followed by its
 // Suggestion.
@@ -168,7 +168,7 @@ func UnknownEnv(cmd *cobra.Command, environ []string) (unknown []string) {
 	known = append(known, EnvPrefix+"BINARY")                                            // the SDKs' harnesses read it
 	for _, pair := range environ {
 		name, _, _ := strings.Cut(pair, "=")
-		isKnown := slices.Contains(known, name) || serviceLink.MatchString(name) || strings.HasPrefix(name, BackupEnvPrefix+"AWS_")
+		isKnown := slices.Contains(known, name) || serviceLink.MatchString(pair) || strings.HasPrefix(name, BackupEnvPrefix+"AWS_")
 		if strings.HasPrefix(name, EnvPrefix) && !isKnown {
 			unknown = append(unknown, name+Suggestion(name, envNames(cmd)))
 		}

@@ -190,18 +190,18 @@ func TestTrustedProxies(t *testing.T) {
 
 func TestRequireKeyAndRedactedLog(t *testing.T) {
 	t.Parallel()
-	cfg := Config{Routes: routes(t, "cookie:s", "header:Authorization", "query:token"), RequireKey: true}
+	cfg := Config{Routes: routes(t, "cookie:s", "header:X-Signature", "query:code", "header:X-Api-Key:visible"), RequireKey: true}
 	s := startCluster(t, 1, cfg, new(mirror).handler)[0]
 	for _, c := range []struct {
 		target, field string
 		status        int
-	}{{"/", "Cookie: s=hunter2", 200}, {"/", "Authorization: hunter2", 200}, {"/?token=hunter2", "Cookie: s=x", 200}, {"/", "X: y", 400}} {
+	}{{"/", "Cookie: s=hunter2", 200}, {"/", "X-Signature: hunter2", 200}, {"/?code=hunter2", "Cookie: s=x", 200}, {"/", "X-Api-Key: alice", 200}, {"/", "X: y", 400}} {
 		got, in := s.raw(t, "GET "+c.target+" HTTP/1.1\r\nHost: h\r\nConnection: close\r\n"+c.field+"\r\n\r\n")
 		if _, _ = io.ReadAll(in); got.StatusCode != c.status { // EOF follows the log line
 			t.Errorf("%+v: %s", c, got.Status)
 		}
 	}
-	if log := s.access.String(); strings.Contains(log, "hunter2") || strings.Count(log, redact("hunter2")) != 3 {
+	if log := s.access.String(); strings.Contains(log, "hunter2") || strings.Count(log, redact("hunter2")) != 3 || !strings.Contains(log, `"alice"`) {
 		t.Errorf("the access log:\n%s", log)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -38,10 +37,14 @@ func (e *RouteError) Error() string {
 // *RouteError.
 func ParseRoute(text string) (r Route, err error) {
 	kind, arg, _ := strings.Cut(text, ":")
+	if kind == "header" || kind == "query" { // Only the operator knows whether its values are credentials.
+		var isVisible bool
+		arg, isVisible = strings.CutSuffix(arg, ":visible")
+		r.secret = !isVisible
+	}
 	switch kind {
 	case "header":
 		r.header = arg
-		r.secret = looksSecret(arg)
 		err = checkName(arg, "a header, as in header:X-User")
 		r.key = func(m *http1.Message, _ netip.Addr) string { return m.Fields.Get(arg) }
 		if strings.EqualFold(arg, "Host") { // it is not among the fields
@@ -51,7 +54,6 @@ func ParseRoute(text string) (r Route, err error) {
 		}
 	case "query":
 		r.query = arg
-		r.secret = looksSecret(arg)
 		err = checkName(arg, "a parameter, as in query:user")
 		r.key = func(m *http1.Message, _ netip.Addr) string { return unescapeQuery(parameter(m.Target, arg)) }
 	case "cookie":
@@ -97,13 +99,6 @@ func checkEmpty(arg string) error {
 		return &RouteError{Reason: "this kind of route takes no argument"}
 	}
 	return nil
-}
-
-// looksSecret reports whether the name of a header or a parameter suggests a credential.
-func looksSecret(name string) bool {
-	name = strings.ToLower(name)
-	return slices.ContainsFunc([]string{"auth", "cookie", "jwt", "key", "pass", "secret", "sess", "sid", "token"},
-		func(word string) bool { return strings.Contains(name, word) })
 }
 
 // splitTarget returns the path and the query of a request target, both still percent-encoded.

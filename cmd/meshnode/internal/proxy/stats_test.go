@@ -75,7 +75,7 @@ meshnode_proxy_responses_total{status="502"} 2
 			if e.Client != "127.0.0.1" || e.Time == "" || e.Took <= 0 || e.Status == 200 && e.Bytes < 5 {
 				t.Errorf("odd: %s", line)
 			}
-			if e.Status == 200 && (e.Node == "" || e.Key != userOf(all[e.Node[1]-'0'])) {
+			if e.Status == 200 && (e.Node == "" || e.Key != redact(userOf(all[e.Node[1]-'0']))) {
 				t.Errorf("by the wrong node: %s", line)
 			}
 			lines[fmt.Sprint(e.Method, " ", e.Target, " ", e.Status)]++

@@ -49,7 +49,7 @@ func (f *proxyFlags) add(cmd *cobra.Command) {
 
 func (f *proxyFlags) addRoute(cmd *cobra.Command) {
 	cmd.Flags().Var(&cli.List{Items: &f.routes, Check: checkRoute}, "route",
-		"`source` of a request's key: header:X-User, query:user, cookie:tenant, path:/rooms/{key}/**, host or client-ip; repeatable, and the first match wins")
+		"`source` of a request's key: header:X-User, query:user, cookie:tenant, path:/rooms/{key}/**, host or client-ip; repeatable, and the first match wins; logs and hot keys show a digest of a header or a parameter, unless you append :visible")
 	cli.Flag(cmd, &f.affinity, "affinity", "", "", "pin sessions created by the app to their node; the `source` of the session ID is cookie:NAME or header:NAME",
 		func(text string) (_ string, err error) {
 			f.cfg.Affinity, err = proxy.ParseAffinity(text)
