@@ -27,7 +27,7 @@ var (
 type confirmRequest struct {
 	Group string `json:"group"`
 	View  uint64 `json:"view"`
-	// An audit sets these, which release 0.4 ignores.
+	// Only an audit sets these.
 	KeysDigest uint64   `json:"keys_digest,omitempty"` // see Group.keysDigest
 	Keys       []uint64 `json:"keys,omitempty"`        // the hashes of keys that the receiver should have
 }

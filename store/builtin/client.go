@@ -224,7 +224,7 @@ func (s *Store) call(ctx context.Context, req *state.Request) (state.Reply, erro
 	var reply []byte
 	request := req.Encode()
 	err := s.retry(ctx, req.Op.IsRepeatable(), func(ctx context.Context, to route, _ func()) (err error) {
-		reply, err = s.send(ctx, to, request, s.format)
+		reply, err = s.send(ctx, to, request)
 		return err
 	})
 	if err != nil {
@@ -234,12 +234,12 @@ func (s *Store) call(ctx context.Context, req *state.Request) (state.Reply, erro
 }
 
 // send executes a request at the target, without retries. format is that of the node that has made it.
-func (s *Store) send(ctx context.Context, to route, request []byte, format int) ([]byte, error) {
+func (s *Store) send(ctx context.Context, to route, request []byte) ([]byte, error) {
 	if to.Leader == s.node.Name() {
-		return s.execute(ctx, to.Group, request, replica.Sender{Format: format})
+		return s.execute(ctx, to.Group, request, replica.Sender{Format: s.format})
 	}
 	frame := s.newFrame(to, request)
-	frame[formatOffset] = byte(format)
+	frame[formatOffset] = byte(s.format)
 	// A read is repeated on a stream if its reply is too large. A claim cannot be, so it starts on one.
 	useStream := state.OpOf(request) == state.Claim
 	reply, err := decodeReply(s.mesh.call(ctx, to.Leader, frame, useStream))

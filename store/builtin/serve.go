@@ -11,12 +11,10 @@ import (
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
-// The frame of a call is: u64 store, u64 epoch, a byte that is 1 if the receiver should relay the
-// call to the leader (only release 0.4 asks for that), u64 replica.Clock.Stamp, u64 id and u64 term of a replica.TermProof, a byte with
-// replica.Sender.Format, and the state.Request.
+// The frame of a call is: u64 store, u64 epoch, an unused byte that is 0, u64 replica.Clock.Stamp, u64 id and u64 term of a
+// replica.TermProof, a byte with replica.Sender.Format, and the state.Request.
 const (
 	epochOffset     = 8
-	relayOffset     = 16
 	stampOffset     = 17
 	termProofOffset = 25
 	formatOffset    = 41
@@ -43,15 +41,15 @@ func termProofOf(frame []byte) replica.TermProof {
 
 // acceptFrame parses a frame, and merges its sender's clock. So a node that has kept running restores
 // store time before its first request, after all voters have restarted.
-func (s *Store) acceptFrame(frame []byte) (group replica.Group, relay bool, request []byte, err error) {
+func (s *Store) acceptFrame(frame []byte) (group replica.Group, request []byte, err error) {
 	if len(frame) < frameHeader {
-		return group, false, nil, state.ErrMalformed
+		return group, nil, state.ErrMalformed
 	}
 	group = replica.Group{Store: binary.LittleEndian.Uint64(frame), Epoch: binary.LittleEndian.Uint64(frame[epochOffset:])}
 	if known, _ := s.locator.known(); known.Group == group {
 		s.clock.Merge(binary.LittleEndian.Uint64(frame[stampOffset:]))
 	}
-	return group, frame[relayOffset] == 1, frame[frameHeader:], nil
+	return group, frame[frameHeader:], nil
 }
 
 // The last byte of a reply is its kind, which determines the payload before it. Only with replyOK has
@@ -148,25 +146,14 @@ func tooFewVoters(status *replica.Status, want int) string {
 
 // executeFrame returns the encoded reply to the frame of a call.
 func (s *Store) executeFrame(ctx context.Context, frame []byte) ([]byte, error) {
-	group, relay, request, err := s.acceptFrame(frame)
+	group, request, err := s.acceptFrame(frame)
 	if err != nil {
 		return nil, err
 	}
 	if state.OpOf(request).IsInternal() {
 		return nil, state.ErrMalformed
 	}
-	if !relay {
-		return encodeReply(s.execute(ctx, group, request, replica.Sender{TermProof: termProofOf(frame), Format: int(frame[formatOffset])}))
-	}
-	to := s.locator.current()
-	if to.Group != group || to.Leader == "" {
-		return encodeReply(nil, replica.ErrNotLeader)
-	}
-	reply, err := s.send(ctx, to, request, int(frame[formatOffset]))
-	if rpc.NotExecuted(err) {
-		err = replica.ErrNotLeader
-	}
-	return encodeReply(reply, err)
+	return encodeReply(s.execute(ctx, group, request, replica.Sender{TermProof: termProofOf(frame), Format: int(frame[formatOffset])}))
 }
 
 func (s *Store) serveCall(ctx context.Context, _ string, frame *[]byte) (*[]byte, error) {
@@ -195,12 +182,9 @@ func (s *Store) serveExport(ctx context.Context, _ string, b blobs) error {
 	if err != nil {
 		return err
 	}
-	group, relay, query, err := s.acceptFrame(frame)
+	group, query, err := s.acceptFrame(frame)
 	if err != nil {
 		return err
-	}
-	if to := s.locator.current(); relay && to.Group == group && to.Leader != "" {
-		return s.mesh.stream(ctx, exportStream, to.Leader, s.newFrame(to, query), nil, b.send)
 	}
 	r := s.dir.current() // a backup also works during a split brain
 	if r == nil || r.Status().Group != group {

@@ -17,7 +17,6 @@ import (
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
-	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
 const oldRelease, newRelease = clusterversion.Oldest, clusterversion.Oldest + 1
@@ -172,13 +171,25 @@ func TestComparisonNamesADivergedReplicaUntilItIsReplaced(t *testing.T) {
 	})
 }
 
-func TestFollowerRelaysTheRequestsOfThePreviousRelease(t *testing.T) {
-	scenario(t, func(t *testing.T, c *cluster) {
-		follower := c.create("a", "b", "c", "x")[1]
-		c.fill("x", 1)
-		request := state.Request{Op: state.Load, Reads: []store.Read{{Entity: entityID("key1")}}}
-		if _, err := c.store("x").AskToRelay(t.Context(), follower, request.Encode()); err != nil {
-			t.Error(err)
-		}
-	})
+// A member must support a recent version, but the store may be at any.
+func TestStoreOfAnyVersionUpgradesAndRollsBack(t *testing.T) {
+	for active := clusterversion.Oldest; active < clusterversion.Newest; active++ {
+		subScenario(t, active, func(t *testing.T, c *cluster) {
+			c.serve = func(n *node.Node, s store.Store) {
+				entity.NewHost(n, entity.WithStore(s), entity.RememberStore(idFile))
+			}
+			names := []string{"a", "b", "c"}
+			for _, name := range names {
+				c.versions.Store(name, active)
+			}
+			c.create(names...)
+			c.fill("a", 3)
+			for _, release := range []int{clusterversion.OldestMember, clusterversion.Newest, clusterversion.OldestMember} {
+				c.install(release, names...)
+			}
+			if s := c.status("a"); s.ClusterVersion != active {
+				t.Errorf("status: %+v", s)
+			}
+		})
+	}
 }

@@ -29,7 +29,7 @@ type upgrade struct {
 	old, next string // binaries
 	random    *rand.Rand
 	failed    atomic.Pointer[error] // a request of the shop's users
-	callers   []*fixture.Process    // with the baseline's SDKs
+	callers   []*fixture.Process    // with the same SDKs as the apps
 }
 
 // emptyStore returns a store that does not exist yet.
@@ -48,12 +48,18 @@ func emptyStore(t *testing.T, name string) (s fixture.Store) {
 }
 
 func withShop(t *testing.T, store string, test func(*upgrade)) {
+	withShopOnSDKs(t, store, fixture.Baseline, test)
+}
+
+// withShopOnSDKs gives the apps and the callers the SDKs of a commit.
+func withShopOnSDKs(t *testing.T, store, sdks string, test func(*upgrade)) {
 	fixture.Apps(t) // needs the real network
-	fixture.AppsAt(t, fixture.Baseline)
+	fixture.AppsAt(t, sdks)
+	fixture.Checkout(t, fixture.Baseline)
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		seed := fixture.Seed(t)
 		u := &upgrade{next: fixture.Meshnode(t), random: rand.New(rand.NewPCG(seed, 0))}
-		u.Deployment = shopload.StartAt(t, fixture.Baseline, network, emptyStore(t, store))
+		u.Deployment = shopload.StartAt(t, fixture.Baseline, sdks, network, emptyStore(t, store))
 		u.old = u.Binary
 		var requests shopload.Requests
 		s := u.NewShop(shop.Config{Seed: seed, Rate: 10, Release: shopload.FirstRelease, Done: func(took time.Duration, err error) {
@@ -71,7 +77,7 @@ func withShop(t *testing.T, store string, test func(*upgrade)) {
 	})
 }
 
-// verify uses what the new cluster version adds, if that is active.
+// verify makes the replicas of both releases compare their contents.
 func (u *upgrade) verify(via *fixture.Node) {
 	if u.Store.IsBuiltin() {
 		u.AwaitVoters()
@@ -189,3 +195,7 @@ func finalizeUnderFaults(u *upgrade) {
 
 func TestShopUpgradesAndRollsBack(t *testing.T) { withShop(t, "builtin", upgradeAndRollBack) }
 func TestFinalizeSurvivesFaults(t *testing.T)   { withShop(t, "builtin", finalizeUnderFaults) }
+
+func TestShopUpgradesWithTheOldestSDKs(t *testing.T) {
+	withShopOnSDKs(t, "builtin", fixture.Release04, upgradeAndRollBack)
+}

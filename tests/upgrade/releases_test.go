@@ -61,7 +61,7 @@ func TestOldRecordsLoadAfterTheThirdReleaseHasOpenedThem(t *testing.T) {
 		t.Run("save", saveOldStores)
 	}
 	forEachOldStore(t, func(t *testing.T, o oldStore) {
-		current := thisTree(t, "new")
+		current := thisTree(t)
 		upgraded := current.start(t, loadStore(t, o.store, o.path("opened.store")), o.app())
 		restored := current.start(t, emptyStoreFlags(t, o.store), o.app())
 		restored.createStore(o.store)
@@ -85,13 +85,13 @@ func TestOldReleasesMustUpgradeThroughTheThird(t *testing.T) {
 	forEachOldStore(t, func(t *testing.T, o oldStore) {
 		flags := loadStore(t, o.store, o.path("written.store"))
 		if o.release == "0.2" && o.store == "builtin" { // Version 0.3 leaves no mark in a directory that it only opens.
-			thisTree(t, "new").start(t, flags, o.app()).await("call room.Read --key lobby")
+			thisTree(t).start(t, flags, o.app()).await("call room.Read --key lobby")
 		} else {
 			n := fixture.NewCluster(t, fixture.Config{MayExit: true}).Add(flags...)
 			fixture.AwaitMatch(t, `version 0\.3`, n.Log.String)
 		}
 
-		empty := thisTree(t, "new").start(t, emptyStoreFlags(t, "builtin"), "")
+		empty := thisTree(t).start(t, emptyStoreFlags(t, "builtin"), "")
 		empty.await("store status")
 		if r := empty.Run("store restore " + o.path("written.backup")); r.Status == 0 || !strings.Contains(r.Stderr, "version 0.3") {
 			t.Errorf("the restore has ended with status %d: %s", r.Status, r.Stderr)

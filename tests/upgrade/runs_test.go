@@ -34,31 +34,37 @@ var upgradedRuns = []struct {
 	{"sleeping", "rest", "null"},
 }
 
-var save = flag.Bool("save", false, "replace the backups in testdata with those of this tree; do that for each release")
+// savedReleases have left entities, pending work and open runs in a backup for each SDK. The last is fixture.Baseline.
+var savedReleases = []string{"0.4", "0.5"}
 
-// The previous release has left entities, pending work and open runs in the backups in testdata. This build must
-// continue them.
-func TestUpgradeKeepsTheBackupOfThePreviousRelease(t *testing.T) {
-	fixture.ForEachSDK(t, func(t *testing.T, s fixture.SDK) {
-		app := s.Interpreter + " upgraded/app" + s.Extension
-		backup := fixture.Path("tests/upgrade/testdata/" + s.Name + ".backup")
-		attempts := "testdata/" + s.Name + ".attempts"
-		if *save {
-			old := thisTree(t, "old").start(t, emptyStoreFlags(t, "builtin"), app)
-			old.leaveOpenWork()
-			fixture.Must(t, os.RemoveAll(backup))
-			old.want("store backup " + backup)
-			fixture.MustExecute(t, "cp", old.attemptsFile, attempts)
-		}
+var save = flag.Bool("save", false, "have fixture.Baseline write the backups of the last of savedReleases")
 
-		current := thisTree(t, "new")
-		current.checkReplay(t, backup, app)
-		restored := current.start(t, emptyStoreFlags(t, "builtin"), app)
-		restored.await("store restore " + backup)
-		restored.await("call room.Read --key lobby")
-		restored.checkRuns(readAttempts(t, attempts))
-		restored.checkEntities()
-	})
+func TestUpgradeContinuesTheOpenWorkOfEarlierReleases(t *testing.T) {
+	for i, version := range savedReleases {
+		t.Run(version, func(t *testing.T) {
+			fixture.ForEachSDK(t, func(t *testing.T, s fixture.SDK) {
+				app := s.Interpreter + " upgraded/app" + s.Extension
+				saved := fixture.Path("tests/upgrade/testdata/" + version + "-runs/" + s.Name)
+				backup, attempts := saved+".backup", saved+".attempts"
+				if *save && i == len(savedReleases)-1 {
+					old := baseline(t).start(t, emptyStoreFlags(t, "builtin"), app)
+					old.leaveOpenWork()
+					fixture.Must(t, os.MkdirAll(filepath.Dir(backup), 0o755))
+					fixture.Must(t, os.RemoveAll(backup))
+					old.want("store backup " + backup)
+					fixture.MustExecute(t, "cp", old.attemptsFile, attempts)
+				}
+
+				current := thisTree(t)
+				current.checkReplay(t, backup, app)
+				restored := current.start(t, emptyStoreFlags(t, "builtin"), app)
+				restored.await("store restore " + backup)
+				restored.await("call room.Read --key lobby")
+				restored.checkRuns(readAttempts(t, attempts))
+				restored.checkEntities()
+			})
+		})
+	}
 }
 
 func emptyStoreFlags(t *testing.T, store string) []string {
@@ -80,8 +86,13 @@ type release struct {
 	pythonSDK string
 }
 
-func thisTree(t *testing.T, role string) release {
-	return release{role: role, binary: fixture.Meshnode(t), dir: fixture.Apps(t), pythonSDK: fixture.Path("sdk/python")}
+func thisTree(t *testing.T) release {
+	return release{role: "new", binary: fixture.Meshnode(t), dir: fixture.Apps(t), pythonSDK: fixture.Path("sdk/python")}
+}
+
+func baseline(t *testing.T) release {
+	tree := fixture.Checkout(t, fixture.Baseline)
+	return release{role: "old", binary: tree + "/meshnode", dir: fixture.AppsAt(t, fixture.Baseline), pythonSDK: tree + "/sdk/python"}
 }
 
 // releaseNode is a cluster of one node, which a test operates with the commands of the node's release.

@@ -23,8 +23,8 @@ func TestDataAndRunsOfTheThirdReleaseLoad(t *testing.T) {
 			old.Signal(syscall.SIGTERM)
 			old.Wait()
 
-			upgraded := thisTree(t, "new").start(t, flags, app)
-			restored := thisTree(t, "new").start(t, append(emptyStoreFlags(t, store), "--join", fixture.FreeAddr(t)), app) // A seed keeps it from creating a store.
+			upgraded := thisTree(t).start(t, flags, app)
+			restored := thisTree(t).start(t, append(emptyStoreFlags(t, store), "--join", fixture.FreeAddr(t)), app) // A seed keeps it from creating a store.
 			restored.await("store init --from " + backup)
 			for _, n := range []*releaseNode{upgraded, restored} {
 				n.await("call room.Read --key lobby")

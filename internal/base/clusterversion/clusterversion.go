@@ -25,6 +25,10 @@ const (
 	ConsistentAuthorization = 4
 
 	Newest = ConsistentAuthorization
+
+	// OldestMember is the newest version of the oldest release that may run beside this one. It concerns only what members
+	// support: a store or a backup may have any version from Oldest on.
+	OldestMember = AuthorizedPages
 )
 
 // ErrTooOld means that this release does not support the active version. A node exits with it.
@@ -36,4 +40,12 @@ func Check(active, supported int) error {
 		return nil
 	}
 	return fmt.Errorf("%w: the cluster version is %d, and it supports up to %d; install a newer release", ErrTooOld, active, supported)
+}
+
+// CheckMember fails if a member's release cannot run beside this one. supported is 0 if it is unknown.
+func CheckMember(name string, supported int) error {
+	if supported == 0 || supported >= OldestMember {
+		return nil
+	}
+	return fmt.Errorf("member %s runs a release of meshnode before 0.5, which cannot run beside this one; upgrade all nodes to 0.5 first", name)
 }

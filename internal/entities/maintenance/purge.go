@@ -79,7 +79,8 @@ func (m *Kind) protectOpenRuns(ctx context.Context, p *purge.Purge) error {
 }
 
 func errOpenRun(id string) error {
-	return rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is open, and would not compensate; cancel it first", id)
+	return rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is open, and would not compensate; "+
+		"first end the open runs with 'meshnode workflow cancel WORKFLOW --status open --prefix PREFIX'", id)
 }
 
 func deleteTimer(r *runtime.Run, req any) (any, error) {

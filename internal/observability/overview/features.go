@@ -15,7 +15,7 @@ type Features struct {
 	Store     bool `json:"store"` // includes messages
 	Entities  bool `json:"entities"`
 	Workflows bool `json:"workflows"`
-	Users     bool `json:"users"` // a gateway accepts end users; release 0.4 does not report this
+	Users     bool `json:"users"` // a gateway accepts end users
 }
 
 // Catalog describes the kinds of the layer above, which this package does not import.

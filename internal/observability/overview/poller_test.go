@@ -179,7 +179,8 @@ func (s *fakeCaller) Invoke(_ context.Context, call *rpc.Call) error {
 		return nil
 	}
 	if call.Spec.Name() == adminrpc.Placement.Name() {
-		return rpc.Errorf(rpc.Unimplemented, "an older node")
+		call.Reply = new(adminrpc.PlacementReply)
+		return nil
 	}
 	r := &adminrpc.ActivityReply{Node: call.Dest.Peer, Boot: "1", AgeSeconds: float64(s.polls)}
 	if r.Node == "b" { // the smallest positive interval

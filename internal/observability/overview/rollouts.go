@@ -39,9 +39,7 @@ const overloaded = 1.5
 func (p *Poller) addPlacement(ctx context.Context, m *Mesh, contact rpc.CallOption, served map[serviceVersion]tally) error {
 	m.Rollouts = []Rollout{}
 	records, err := adminrpc.Placement.Call(ctx, p.cfg.Caller, nil, p.options(contact)...)
-	if rpc.CodeOf(err) == rpc.Unimplemented { // an older node
-		return nil
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	m.Planner = records.Planner

@@ -30,7 +30,7 @@ type Report struct {
 	Late time.Duration `json:"late_ns"`
 	// Paused means that the restore has paused all kinds.
 	Paused bool `json:"paused,omitempty"`
-	// Decisions is nil if the backup has none, or if release 0.4 has restored it.
+	// Decisions is nil if the backup has none, as one of release 0.4.
 	Decisions *Decisions `json:"decisions,omitempty"`
 	// IgnoredFiles names scheduled backups of the continued line whose store times are too late to be believed.
 	IgnoredFiles []string `json:"ignored_files,omitempty"`

@@ -46,7 +46,7 @@ var (
 	RestoreMarker = Record{store.EntityID{Kind: "mesh.restore"}, Refuse, Keep}
 	// Pauses is a pausetable.Table. It lists the kinds that an operator has paused, which stay paused through a restore.
 	Pauses = Record{store.EntityID{Kind: "mesh.pause"}, Include, Keep}
-	// Blocks exists only in backups, once for each page of the registers that block users. Release 0.4 skips it.
+	// Blocks exists only in backups, once for each page of the registers that block users.
 	Blocks = Record{store.EntityID{Kind: jobKind, Key: "mesh.blocks"}, Include, Keep}
 	// LastBackup describes the latest scheduled backup. Restored data needs a new one.
 	LastBackup = Record{store.EntityID{Kind: jobKind, Key: "mesh.backup"}, Omit, Delete}

@@ -2,7 +2,7 @@ package loss
 
 import "encoding/binary"
 
-// Message is a probe or its answer. It travels as a user message of memberlist, which release 0.4 ignores.
+// Message is a probe or its answer. It travels as a user message of memberlist.
 type Message struct {
 	Type   Type
 	Period uint32 // of the member that probes

@@ -2,7 +2,7 @@
 
 // Command shardworker runs a shard group, a service with a handoff, and a replicated service. While a key of the group runs, a
 // file of that name exists in a directory that all workers share. The worker exits with an error if a key runs twice, or if its
-// load meets a failure. It uses only what release 0.4 has, so that tests can build it with either release.
+// load meets a failure. It uses only what fixture.Baseline has, so that tests can build it with either release.
 package main
 
 import (

@@ -40,8 +40,8 @@ var FirstRelease = shop.Release{Number: 1, Schema: 1}
 // languages. The gateway and the outside world are in the test's process.
 type Deployment struct {
 	*fixture.Cluster
-	commit string   // of the nodes' first binary, and of the SDKs; empty for this tree
-	shops  sync.Map // of *shop.Shop, by seed
+	sdks  string   // the commit of the SDKs; empty for this tree
+	shops sync.Map // of *shop.Shop, by seed
 
 	mu     sync.Mutex
 	checks map[string]int
@@ -50,12 +50,12 @@ type Deployment struct {
 
 // Start starts the nodes and the gateway.
 func Start(t *testing.T, network *fixture.Network, store fixture.Store, flags ...string) *Deployment {
-	return StartAt(t, "", network, store, flags...)
+	return StartAt(t, "", "", network, store, flags...)
 }
 
-// StartAt is Start with the binary and the SDKs of a commit. Those nodes create the store, unless it exists.
-func StartAt(t *testing.T, commit string, network *fixture.Network, store fixture.Store, flags ...string) *Deployment {
-	c := &Deployment{commit: commit, checks: map[string]int{}, failed: map[string]int{}}
+// StartAt is Start with the binary of one commit, and the SDKs of another. Those nodes create the store, unless it exists.
+func StartAt(t *testing.T, commit, sdks string, network *fixture.Network, store fixture.Store, flags ...string) *Deployment {
+	c := &Deployment{sdks: sdks, checks: map[string]int{}, failed: map[string]int{}}
 	listener, err := net.Listen("tcp", fixture.TestIP+":0")
 	fixture.Must(t, err)
 	outside := &http.Server{Handler: http.HandlerFunc(c.perform), ReadHeaderTimeout: time.Minute}
@@ -189,10 +189,10 @@ func (c *Deployment) Add(r shop.Release) (name string, remove func()) {
 
 // Command is fixture.SDK.Command, with the deployment's version of the SDK.
 func (c *Deployment) Command(s fixture.SDK, program string) []string {
-	if c.commit == "" {
+	if c.sdks == "" {
 		return s.Command(c.T, program)
 	}
-	return []string{"env", "PYTHONPATH=" + fixture.Checkout(c.T, c.commit) + "/sdk/python", s.Interpreter, filepath.Join(fixture.AppsAt(c.T, c.commit), program+s.Extension)}
+	return []string{"env", "PYTHONPATH=" + fixture.Checkout(c.T, c.sdks) + "/sdk/python", s.Interpreter, filepath.Join(fixture.AppsAt(c.T, c.sdks), program+s.Extension)}
 }
 
 func (c *Deployment) setRelease(n *fixture.Node, r shop.Release) {

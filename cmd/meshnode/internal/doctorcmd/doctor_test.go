@@ -46,7 +46,7 @@ func TestHealthyClusterHasNoFindings(t *testing.T) {
 }
 
 func TestOnlyKnownVersionsCanDiffer(t *testing.T) {
-	for other, warns := range map[string]bool{"(devel)": false, "v0.4.0": true} {
+	for other, warns := range map[string]bool{"(devel)": false, "v0.6.0": true} {
 		f := healthy()
 		f.members[0].ping.Version = "v0.5.0"
 		f.members[1].ping.Version = other
@@ -71,6 +71,7 @@ func TestEachProblemIsFoundWithItsFix(t *testing.T) {
 		plant func(*facts, *member)
 	}{
 		{"members", failed, "meshnode evict a", func(_ *facts, m *member) { m.err = timeout }},
+		{"members", failed, "skip no minor release", func(_ *facts, m *member) { m.ping.Supports = 2 }},
 		{"members", unknown, "role admin", func(_ *facts, m *member) { m.err = rpc.Errorf(rpc.PermissionDenied, "no") }},
 		{"members", failed, "app on a", func(_ *facts, m *member) { m.ping.App = new(admin.AppStatus) }},
 		{"members", warning, "uncordon a", func(_ *facts, m *member) { m.Serving = "cordoned" }},

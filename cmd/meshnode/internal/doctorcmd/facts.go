@@ -85,10 +85,10 @@ func (m *member) ask(ctx context.Context, c rpc.Caller, hasTLS bool, opts ...rpc
 	if m.ping, err = adminrpc.Ping.Call(ctx, c, nil, opts...); err != nil {
 		return err
 	}
-	// This comes before any large reply, which a wrong MTU would drop. Release 0.4 lacks the method.
+	// This comes before any large reply, which a wrong MTU would drop.
 	if paths, err := adminrpc.CheckMTU.Call(ctx, c, nil, opts...); err == nil {
 		m.wrongMTU = paths.Dropping
-	} else if !errors.Is(err, rpc.Unimplemented) && !errors.Is(err, rpc.PermissionDenied) {
+	} else if !errors.Is(err, rpc.PermissionDenied) {
 		return err
 	}
 	// The check makes the member call all others, so that it finds its cut links even if it is idle.

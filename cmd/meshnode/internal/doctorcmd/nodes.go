@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/nodeinfo"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -26,6 +27,8 @@ func (f *facts) checkMembers(c *check) {
 	for _, m := range f.members {
 		name := render.ShellQuote(m.Name)
 		switch {
+		case m.ping != nil && clusterversion.CheckMember(m.Name, m.ping.Supports) != nil:
+			c.add(failed, m.Name+" runs a release that is too old for this one", "skip no minor release; see docs/how-to/upgrade.md")
 		case errors.Is(m.err, rpc.PermissionDenied):
 			c.add(unknown, m.Name+" shows its configuration only to admins", "use a certificate with the role admin")
 		case m.err != nil:

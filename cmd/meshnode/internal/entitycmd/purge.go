@@ -8,12 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/migration"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -25,11 +23,6 @@ type purgeReport struct {
 }
 
 func (t *target) purge(ctx context.Context, req entityrpc.PurgeRequest) error {
-	if req.Prefix && t.declared.Workflow {
-		if err := t.requireEndedRuns(ctx); err != nil {
-			return err
-		}
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	var progress sync.WaitGroup
 	progress.Go(func() {
@@ -68,17 +61,6 @@ func (t *target) purge(ctx context.Context, req entityrpc.PurgeRequest) error {
 		fmt.Sprintf("  delivered messages  %d", counts.Done),
 		fmt.Sprintf("  dead letters        %d", counts.Dead),
 		"earlier backups and the store's free space keep the bytes; see docs/how-to/erase-data.md")
-}
-
-// requireEndedRuns fails if a run under the prefix is open, because its deletion would skip its compensations.
-// The node checks that too, unless it runs release 0.4.
-func (t *target) requireEndedRuns(ctx context.Context) error {
-	open, err := wf.FindOpenRun(ctx, t.client, t.kind, t.key)
-	if open == "" {
-		return err
-	}
-	return cli.Failf(rpc.FailedPrecondition, "the run %q is open, and would not compensate; "+
-		"first end the open runs with: meshnode workflow cancel %s --status open --prefix %s", open, t.kind, render.ShellQuote(t.key))
 }
 
 func (r *purgeReport) describePrefix() string {

@@ -189,7 +189,7 @@ Set those again if the nodes are new. Repeat any purge since the backup, and on 
 
 func describeDecisions(d *backup.Decisions) (lines []string) {
 	if d == nil {
-		return []string{"blocks and pauses were not restored, because the backup or the node is from a release before 0.5"}
+		return []string{"blocks and pauses were not restored, because the backup is from a release before 0.5"}
 	}
 	if d.BlocksError != "" {
 		lines = append(lines, "some users may no longer be blocked; block them again: "+render.OneLine(d.BlocksError))

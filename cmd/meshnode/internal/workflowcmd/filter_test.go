@@ -76,7 +76,7 @@ func TestPrefixPurgeRefusesOpenRuns(t *testing.T) {
 	}
 	_, err := entityrpc.Purge("job").Call(t.Context(), o.node, &entityrpc.PurgeRequest{Prefix: true}, rpc.Key("acme/"))
 	if !errors.Is(err, rpc.FailedPrecondition) {
-		t.Errorf("without the CLI's check, the purge returns %v", err)
+		t.Errorf("without the CLI, the purge returns %v", err)
 	}
 	o.expect("cancel job acme/1", 0, "")
 	o.expect("start job acme/1 --wait", 1, "canceled")

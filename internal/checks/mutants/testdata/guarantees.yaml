@@ -1080,7 +1080,7 @@
       new: info.ClusterVersion < clusterversion.Oldest
 
 - name: upgrade-ends-the-rollback
-  why: A new node saves the cluster version 3 in its directory, instead of the active one.
+  why: A new node saves the cluster version 4 in its directory, instead of the active one.
   package: tests/rolling
   test: TestShopUpgradesAndRollsBack
   tags: process
@@ -1088,7 +1088,7 @@
   edits:
     - file: internal/storage/monitor/monitor.go
       old: binding{m.state.ID, m.state.Version}
-      new: binding{m.state.ID, 3}
+      new: binding{m.state.ID, 4}
 
 - name: store-admits-old-nodes
   why: The leader ignores which cluster version a sender supports.

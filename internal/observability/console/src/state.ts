@@ -49,9 +49,7 @@ function changed(atOnce = false) {
 
 function told(name: string, data: string) {
   if (name === "mesh") {
-    // Behind a load balancer, a node of release 0.4 may answer. It does not report features.
-    const uses = { store: true, entities: true, workflows: true, users: true };
-    const mesh: Mesh = { uses, ...JSON.parse(data) };
+    const mesh: Mesh = JSON.parse(data);
     const first = !state.mesh;
     state.mesh = mesh;
     state.problem = "";
