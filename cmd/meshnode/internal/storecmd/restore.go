@@ -174,6 +174,9 @@ func (f *restoreFlags) restore(ctx context.Context, a *cli.App, c rpc.Caller, b 
 	if report.Late > 0 {
 		lines = append(lines, fmt.Sprintf("its delays are late by %v, because the backup is older than --max-downtime", report.Late.Round(time.Second)))
 	}
+	for _, name := range report.IgnoredFiles {
+		lines = append(lines, "warning: ignored "+render.OneLine(name)+", whose store time is over a day too late for this line of backups; move it away")
+	}
 	if err := a.Print(report, lines...); err != nil || report.Overwritten == 0 {
 		return err
 	}
@@ -186,7 +189,7 @@ Set those again if the nodes are new. Repeat any purge since the backup, and on 
 
 func describeDecisions(d *backup.Decisions) (lines []string) {
 	if d == nil {
-		return []string{"blocks and pauses were not restored, because the backup or the node is from a release before 0.5"}
+		return []string{"blocks and pauses were not restored, because the backup is from a release before 0.5"}
 	}
 	if d.BlocksError != "" {
 		lines = append(lines, "some users may no longer be blocked; block them again: "+render.OneLine(d.BlocksError))
