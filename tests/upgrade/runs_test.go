@@ -80,7 +80,7 @@ func emptyStoreFlags(t *testing.T, store string) []string {
 
 // release is a binary with its SDKs.
 type release struct {
-	role      string // "old" or "new", for the app
+	role      string // for the app, such as "old" or "new"
 	binary    string
 	dir       string // has a copy of testdata/upgraded, and the TypeScript SDK in node_modules
 	pythonSDK string
@@ -115,14 +115,19 @@ func (r release) start(t *testing.T, storeFlags []string, app string) *releaseNo
 	return n
 }
 
-// checkReplay replays the open runs of a backup, as the changelog advises before an upgrade.
-func (r release) checkReplay(t *testing.T, backup, app string) {
+// replay checks the open runs of a backup, as the changelog advises before an upgrade.
+func (r release) replay(t *testing.T, backup, app string) (output string, _ error) {
 	cmd := exec.CommandContext(t.Context(), r.binary, append([]string{"workflow", "check", "--from", backup, "--"}, strings.Fields(app)...)...)
 	cmd.Dir = r.dir
 	cmd.Env = append(os.Environ(), "RELEASE="+r.role, "PYTHONPATH="+r.pythonSDK)
 	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func (r release) checkReplay(t *testing.T, backup, app string) {
+	out, err := r.replay(t, backup, app)
 	want := fmt.Sprintf("checked %d open runs", len(upgradedRuns)+1) // with "dormant"
-	if err != nil || !strings.Contains(string(out), want) {
+	if err != nil || !strings.Contains(out, want) {
 		t.Errorf("workflow check: want %q; got %v:\n%s", want, err, out)
 	}
 }
