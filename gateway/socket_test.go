@@ -35,6 +35,9 @@ func newSocketHarness(t *testing.T, limits Limits) *socketHarness {
 		*count++
 		return count, events.Publish(ctx, count)
 	})
+	entity.NewMethod[int, string](room, "Plan").Handle(host, func(ctx *entity.Context, _, _ *int) (*string, error) {
+		return new(ctx.Caller().Claim("plan")), nil
+	})
 	entity.NewQuery[int, float64](room, "Left").Handle(host, func(ctx *entity.Context, _, _ *int) (*float64, error) {
 		deadline, _ := ctx.Deadline()
 		return new(time.Until(deadline).Minutes()), nil
@@ -46,7 +49,7 @@ func newSocketHarness(t *testing.T, limits Limits) *socketHarness {
 		return new(ctx.Caller().Claim("plan") != "banned"), nil
 	})
 	extension.Of(n).Policy.Set(&policy.Policy{Rules: []policy.Rule{
-		{Users: true, Methods: []string{"room.Say", "room.Left", "room.Text", "room.WatchEvents", "cart.Fail"}},
+		{Users: true, Methods: []string{"room.Say", "room.Plan", "room.Left", "room.Text", "room.WatchEvents", "cart.Fail"}},
 		{Callers: []string{"*"}, Methods: []string{"room.*", "cart.*"}},
 	}})
 	g := New(n, Config{Limits: limits, Access: Access{JWT: JWT{Dev: true}, Tokens: []Token{{Name: "backend", Secret: "secret"}, {Secret: "metrics", MetricsOnly: true}}}})
@@ -225,6 +228,30 @@ func TestSocketLastsAsLongAsItsCredential(t *testing.T) {
 		}
 		l.greet(planToken("alice", "", time.Hour)).send(renew("bob", "")).wantClose(401)
 	})
+}
+
+func TestSocketCallKeepsTheClaimsWithWhichItArrived(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newSocketHarness(t, Limits{})
+		streamed := `{"id":3,"call":{"method":"room.Plan","key":"k","request":0,"stream":true}}`
+		l.greet(planToken("alice", "old", time.Hour)).
+			send(callText(1, "room.Say", 2), callText(2, "room.Plan", 0), streamed).
+			send(`{"token":"`+planToken("alice", "new", time.Hour)+`"}`, callText(4, "room.Plan", 0)).
+			want(`"hello"`, `"id":1,"reply"`, `"id":2,"reply":"old"`, `"id":3,"reply":"old"`, `"id":4,"reply":"new"`)
+	})
+}
+
+func TestSocketCallOutlastsItsTokenOnlyIfTheClaimsWereRenewed(t *testing.T) {
+	for plan, want := range map[string]string{"old": `"id":2,"reply":"old"`, "new": `"id":2,"error".*"status":401`} {
+		t.Run(plan, func(t *testing.T) {
+			testcluster.Run(t, func(t *testing.T) {
+				newSocketHarness(t, Limits{}).greet(planToken("alice", "old", 3*time.Second)).
+					send(callText(1, "room.Say", 4), callText(2, "room.Plan", 0)).
+					send(`{"token":"`+planToken("alice", plan, time.Hour)+`"}`).
+					want(`"hello"`, `"id":1,"reply"`, want)
+			})
+		})
+	}
 }
 
 func TestServeWaitsForSocketsToMove(t *testing.T) {

@@ -28,6 +28,7 @@ type callLine struct {
 }
 
 // startCall admits a call on the reader, which keeps the order of the lines, and leaves the rest to a worker.
+// The call runs as the principal that the socket has now, even if a renewal overtakes it.
 func (s *socket) startCall(op *operation, line *callLine, size int) error {
 	if err := s.enterLane(op, line); err != nil {
 		return err
@@ -61,7 +62,7 @@ func (s *socket) startCall(op *operation, line *callLine, size int) error {
 					return nil, err
 				}
 			}
-			return s.call(op, line, req, admitted)
+			return s.call(op, who, line, req, admitted)
 		})
 	})
 	return nil
@@ -157,14 +158,16 @@ func setParameter(req *invoke.Request, who *auth.Principal, name, value string) 
 	return req.Set(name, value)
 }
 
-func (s *socket) call(op *operation, line *callLine, req *invoke.Request, admitted invoke.Admitted) ([]byte, error) {
+func (s *socket) call(op *operation, who *auth.Principal, line *callLine, req *invoke.Request, admitted invoke.Admitted) ([]byte, error) {
 	if err := req.SetBody(format.JSON, line.Request); err != nil {
 		return nil, err
 	}
 	if err := s.awaitTurn(op, req.Method); err != nil {
 		return nil, err
 	}
-	who := s.who.Load()
+	if s.isSuperseded(who) {
+		return nil, auth.Unauthorized("the call's token has expired while the call waited, and the new token has other claims")
+	}
 	if req.Message {
 		id, err := s.Invoker.Send(op.ctx, who, admitted)
 		if err != nil {
@@ -176,7 +179,7 @@ func (s *socket) call(op *operation, line *callLine, req *invoke.Request, admitt
 	var result invoke.Result
 	var err error
 	if line.Stream {
-		result, err = s.callStreamed(op, admitted)
+		result, err = s.callStreamed(op, who, admitted)
 	} else {
 		result, err = s.Invoker.Call(op.ctx, who, admitted)
 	}
@@ -193,8 +196,7 @@ func (s *socket) call(op *operation, line *callLine, req *invoke.Request, admitt
 	return result.Reply, err
 }
 
-func (s *socket) callStreamed(op *operation, admitted invoke.Admitted) (invoke.Result, error) {
-	who := s.who.Load()
+func (s *socket) callStreamed(op *operation, who *auth.Principal, admitted invoke.Admitted) (invoke.Result, error) {
 	if err := op.held.reserve(s.Quotas.Streams, who, 1); err != nil {
 		return invoke.Result{}, err
 	}

@@ -114,7 +114,7 @@ func (s *socket) renew(token string) error {
 		return auth.Unauthorized("the new token has another subject or role; open a new socket for it")
 	}
 	who.Connection = old.Connection
-	claimsChanged := !bytes.Equal(stableClaims(who.Claims), stableClaims(old.Claims))
+	claimsChanged := !haveEqualClaims(who, old)
 	if claimsChanged {
 		s.throttle(maxLineRate / 2) // It reopens every subscription.
 	}
@@ -130,6 +130,20 @@ func (s *socket) renew(token string) error {
 		}
 	}
 	return nil
+}
+
+// isSuperseded reports whether an earlier principal of the socket has expired, and no renewal has extended its claims.
+// A renewal keeps the socket open, so without this check a queue of calls could keep withdrawn claims in use.
+func (s *socket) isSuperseded(who *auth.Principal) bool {
+	current := s.who.Load()
+	if who == current || who.Expires.IsZero() || time.Now().Before(who.Expires) {
+		return false
+	}
+	return !haveEqualClaims(who, current)
+}
+
+func haveEqualClaims(a, b *auth.Principal) bool {
+	return bytes.Equal(stableClaims(a.Claims), stableClaims(b.Claims))
 }
 
 // stableClaims returns the claims in a canonical order, without those that differ in every token.

@@ -809,6 +809,16 @@
       old: "!c.isFor(v.audience)"
       new: len(c.Audience) == 0
 
+- name: waiting-call-takes-newest-token
+  why: A renewal has the same subject, so its token seems to be the better one.
+  package: gateway
+  test: TestSocketCallKeepsTheClaimsWithWhichItArrived
+  reports: '"id":2,"reply":"new"'
+  edits:
+    - file: gateway/internal/socket/call.go
+      old: s.Invoker.Call(op.ctx, who, admitted)
+      new: s.Invoker.Call(op.ctx, s.who.Load(), admitted)
+
 - name: audience-matches-any-role
   why: A client whose token has a user's name looks like that user.
   package: entity
