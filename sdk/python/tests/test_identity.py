@@ -17,7 +17,7 @@ def jwt(**claims: object) -> str:
 
 
 class IdentityTest(unittest.TestCase):
-    def test_each_retry_asks_in_the_callers_thread_and_refuses_another_tenant(self) -> None:
+    def test_each_retry_asks_in_the_callers_thread_and_refuses_another_user(self) -> None:
         answers = [jwt(sub="a", org=1, iat=1), "", jwt(org=1, sub="a", iat=2), jwt(sub="a", org=2)]
         threads = []
 
@@ -26,7 +26,7 @@ class IdentityTest(unittest.TestCase):
             return answers[min(len(threads), len(answers)) - 1]
 
         with self.assertRaisesRegex(CallError, "another user or tenant") as failure:
-            Client(NOBODY, token=token).call("c.Add", "k")
+            Client(NOBODY, token=token, identity_claims=["org"]).call("c.Add", "k")
         self.assertEqual(failure.exception.outcome, "not-executed")
         self.assertEqual(threads[:4], [threading.get_ident()] * 4)
 

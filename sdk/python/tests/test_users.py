@@ -1,7 +1,6 @@
 """No protection locks a well-behaved user out."""
 
 import asyncio
-import json
 import unittest
 from collections.abc import Callable
 from contextlib import AsyncExitStack, aclosing
@@ -9,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from aiohttp import web
-from meshnode import AsyncClient, CallError, Context, Entity
+from meshnode import AsyncClient, Context, Entity
 from meshnode.testing import AsyncHarness
 from test_identity import jwt
 
@@ -34,25 +33,6 @@ class UsersTest(unittest.IsolatedAsyncioTestCase):
         self.addAsyncCleanup(runner.cleanup)
         await web.TCPSite(runner, "127.0.0.1", 0).start()
         return f"http://127.0.0.1:{runner.addresses[0][1]}"
-
-    async def test_a_retry_takes_only_a_token_of_the_same_user_and_tenant(self) -> None:
-        cases = json.loads((HERE / "../../conformance/identities.json").read_text())
-        tokens: list[str] = []
-
-        def answer(_: str) -> web.Response:
-            tokens.pop(0)
-            return refusal(503) if tokens else web.json_response(True)
-
-        client = AsyncClient(await self.fake_node(answer), identity_claims=cases["identityClaims"])
-        user = client.with_token(lambda: tokens[0])
-        for pair in cases["same"]:
-            tokens[:] = [jwt(**claims) for claims in pair]
-            with self.subTest(pair):
-                self.assertTrue(await user.call("page.Edit", "k"))
-        for pair in cases["different"]:
-            tokens[:] = [jwt(**claims) for claims in pair]
-            with self.subTest(pair), self.assertRaisesRegex(CallError, "another user or tenant"):
-                await user.call("page.Edit", "k")
 
     async def test_a_server_passes_on_each_visitors_address(self) -> None:
         page = Entity("page", state={"edits": 0})

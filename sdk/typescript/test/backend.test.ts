@@ -183,7 +183,7 @@ for (const runtime of process.env.RUNTIMES?.split(",") ?? ["node"]) {
 test("a token from a file loses its newline before any transport gets it", async () => {
   const { callersOf } = await import(new URL("../dist/client/token.js", import.meta.url).href);
   for (const source of ["secret\n", async () => "secret\r\n"]) {
-    const callers = callersOf(source, { identityClaims: [], tokenOnly: false });
+    const callers = callersOf(source, { rules: {}, tokenOnly: false });
     assert.equal((await callers().bearer()).token, "secret");
   }
 });

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Client, type Entity, entity } from "meshnode";
 import { WebSocket } from "ws";
 import { start } from "./mesh.js";
-import { inBrowser } from "./sockets.js";
+import { inBrowser, withGlobals } from "./sockets.js";
 
 const log = entity("log", {
   state: { entries: [] as [number, string][] },
@@ -100,6 +100,28 @@ test("a server's ordered socket lends nobody the token of a concurrent request",
   }
 });
 
+test("a server with a browser's globals shares no token between its requests", async (t) => {
+  const { addresses, tokenOf } = await startOpen(t, log);
+  const request = new AsyncLocalStorage<any>();
+  const options = { addresses, token: () => request.getStore() };
+  const callersOf = async (client: Client) => {
+    t.after(() => client.close());
+    const callAs = async (name: string) =>
+      request.run(await tokenOf(name), () => client.call("log.Who", "k"));
+    return [await callAs("ann"), await callAs("bob")];
+  };
+  const callers = {
+    emulatedDom: await callersOf(withGlobals(options, { document: {} })),
+    edgeServer: await callersOf(inBrowser(options, { importScripts: {} })),
+    webWorker: await callersOf(inBrowser(options, { importScripts: {}, location: {} })),
+  };
+  assert.deepEqual(callers, {
+    emulatedDom: ["ann", "bob"],
+    edgeServer: ["ann", "bob"],
+    webWorker: ["ann", "ann"], // A browser keeps its token.
+  });
+});
+
 test("a browser's calls keep their user and their order through switches, failures and cuts", async (t) => {
   const { mesh, addresses, tokenOf } = await startOpen(t, log);
   await Promise.all(Array.from({ length: 8 }, (_, seed) => checkSeed(seed + 1)));
@@ -168,6 +190,49 @@ test("a browser's calls keep their user and their order through switches, failur
       `seed ${seed}`,
     );
     if (user) assert.deepEqual([...new Set(outcomes.slice(sinceSwitch))], ["ok"], `seed ${seed}`);
+  }
+});
+
+test("a user's calls all run in order, each in its organization, through switches and cuts", async (t) => {
+  const { mesh, addresses, tokenOf } = await startOpen(t, log);
+  await Promise.all(Array.from({ length: 8 }, (_, seed) => checkSeed(seed + 1)));
+
+  async function checkSeed(seed: number) {
+    let state = seed * 7919;
+    const draw = (n: number) => {
+      state = (state * 48_271) % 2_147_483_647;
+      return state % n;
+    };
+    let user = `ann${seed}/0`;
+    const sockets: WebSocket[] = [];
+    class Flaky extends WebSocket {
+      override send(text: string) {
+        sockets.push(this);
+        super.send(text);
+      }
+    }
+    const token = () => tokenOf(user);
+    const client = inBrowser({ addresses, socket: Flaky, retryFor: 60_000, token });
+    t.after(() => client.close());
+    const want: [number, string][] = [];
+    const calls = [];
+    for (let step = 0; step < 120; step++) {
+      const action = draw(20);
+      if (action < 2) {
+        user = `ann${seed}/${draw(3)}`;
+        void client.refreshToken();
+      } else if (action === 2) {
+        sockets.at(-1)?.terminate();
+      } else if (action < 8) {
+        await sleep(draw(10));
+      } else {
+        const request = { n: want.length, padding: " ".repeat(action === 8 ? 20_000 : 0) };
+        want.push([request.n, user]);
+        calls.push(client.call("log.Add", `k${seed}`, request));
+      }
+    }
+    await Promise.all(calls);
+    assert.deepEqual(await mesh.call("log.All", `k${seed}`), want, `seed ${seed}`);
   }
 });
 

@@ -4,7 +4,7 @@ import type { Client, ClientOptions } from "meshnode";
 import { useConnection, useFind, useMutation, usePresence, useQuery } from "meshnode/react";
 import { act, createElement, StrictMode } from "react";
 import { create, type ReactTestRenderer } from "react-test-renderer";
-import { entry, notice, scripted } from "./sockets.js";
+import { entry, jwt, notice, scripted } from "./sockets.js";
 
 Object.assign(globalThis, { IS_REACT_ACT_ENVIRONMENT: true });
 
@@ -113,6 +113,49 @@ test("a token of another user drops all data, and gets a new socket", async (t) 
   assert.equal(await show("b"), "undefined undefined");
   await step(() => {}, 1000);
   assert.deepEqual([socket().sent("hello")[0].token, socket().sent("watch").length], [token(), 2]);
+});
+
+test("a changed avatar keeps the data and the draft, and a mutation keeps its claims", async (t) => {
+  const claims = { sub: "ann", avatar: "cat" };
+  let add!: (key: string) => unknown;
+  const { client, shown, step, socket, say } = await render(
+    t,
+    (client, id) => {
+      const { mutate, error } = useMutation(client, "c.Add", {
+        optimistic: (update, key) => update("c.Get", key, (count) => count + 1),
+      });
+      add = mutate;
+      const { data, stale } = useQuery(client, "c.Get", id);
+      return `${data} ${stale} ${!!error} ${useConnection(client)}`;
+    },
+    { token: () => jwt(claims) },
+  );
+  await say("watch", result(0));
+  await step(() => add("a"));
+  const first = socket();
+  const since = shown.length - 1;
+  claims.avatar = "dog";
+  await step(() => client.refreshToken());
+  const second = socket();
+  assert.deepEqual([first.sent("token"), second.sent("hello")[0].token], [[], jwt(claims)]);
+  await say("watch", result(0));
+
+  await step(() => first.onclose());
+  assert.equal(socket().sent("hello")[0].token, jwt({ sub: "ann", avatar: "cat" }));
+  await say("call", { reply: 1 });
+  await step(() => second.say({ id: 1, ...result(1) }, { id: 1, synced: 1 }));
+  assert.deepEqual([...new Set(shown.slice(since))], ["1 false false connected"]);
+});
+
+test("a claim in identityClaims drops the data", async (t) => {
+  const claims = { sub: "ann", company_id: 1 };
+  const { client, step, say } = await render(t, (c, id) => `${useQuery(c, "c.Get", id).data}`, {
+    token: () => jwt(claims),
+    identityClaims: ["company_id"],
+  });
+  assert.equal(await say("watch", result("first")), "first");
+  claims.company_id = 2;
+  assert.equal(await step(() => client.refreshToken()), "undefined");
 });
 
 test("hooks share their presence, which recovers from a refusal", async (t) => {

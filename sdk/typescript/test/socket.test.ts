@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { entry, notice, scripted } from "./sockets.js";
+import { entry, jwt, notice, scripted } from "./sockets.js";
 
 const outcome = (call: Promise<unknown>) =>
   call.catch((error) => `${error.status} ${error.outcome}`);
@@ -145,16 +145,16 @@ test("only an unanswered ping ends a quiet socket, and reconnects back off", asy
 test("a socket renews its token before it expires, although the function fails once", async (t) => {
   let asked = 0;
   const { client, node, at, advance } = scripted(t, {
-    token: async () => (++asked === 2 ? assert.fail() : `t${asked}`),
+    token: async () => (++asked === 2 ? assert.fail() : jwt({ jti: asked })),
   });
   node.hello = { hello: { expires_in: 8 } };
   const { done } = collect(client.subscribe("c", "k"));
   await advance(7000);
-  assert.deepEqual(at(0).sent("token"), ["t3"]);
+  assert.deepEqual(at(0).sent("token"), [jwt({ jti: 3 })]);
   node.hello = { error: { status: 401 } };
   at(0).say(node.hello);
   await advance(3000);
-  assert.equal(at(1).sent("hello")[0].token, "t4");
+  assert.equal(at(1).sent("hello")[0].token, jwt({ jti: 4 }));
   assert.equal(await done, "401 not-executed");
 });
 

@@ -73,12 +73,28 @@ export const notice = (id: number, type: string, rest: object = {}) => ({
 });
 export const entry = (connection: string) => ({ connection, user: connection, value: 1 });
 
-/** Returns a client that takes this process for a browser. */
-export function inBrowser(options: ClientOptions): Client {
-  Object.assign(globalThis, { document: {} });
+/** Returns a token with these claims, and without a signature. */
+export const jwt = (claims: object) =>
+  `eyJ.${Buffer.from(JSON.stringify(claims)).toString("base64url")}.`;
+
+/** Returns a client that takes this process for a browser, or for another runtime than Node.js. */
+export function inBrowser(options: ClientOptions, globals: object = { document: {} }): Client {
+  const shared = (globalThis as any)[Symbol.for("meshnode.shared")];
+  const { backend } = shared;
+  shared.backend = undefined;
+  try {
+    return withGlobals(options, globals);
+  } finally {
+    shared.backend = backend;
+  }
+}
+
+/** Returns a client that finds these global variables. */
+export function withGlobals(options: ClientOptions, globals: object): Client {
+  Object.assign(globalThis, globals);
   try {
     return new Client(options);
   } finally {
-    Reflect.deleteProperty(globalThis, "document");
+    for (const name of Object.keys(globals)) Reflect.deleteProperty(globalThis, name);
   }
 }

@@ -1,11 +1,10 @@
 // No protection locks a well-behaved user out.
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import { type TestContext, test } from "node:test";
 import { Client, entity } from "meshnode";
 import { WebSocket } from "ws";
 import { start } from "./mesh.js";
-import { inBrowser } from "./sockets.js";
+import { inBrowser, jwt } from "./sockets.js";
 
 const root = `${process.env.DOCS ?? "../../docs"}/..`;
 
@@ -28,33 +27,11 @@ async function startPages(t: TestContext) {
   return { addresses, tokenOf };
 }
 
-const jwt = (claims: object) => `eyJ.${Buffer.from(JSON.stringify(claims)).toString("base64url")}.`;
-
 const refusal = (status: number, retry_after_ms?: number) =>
   Response.json(
     { retry_after_ms },
     { status, headers: { "content-type": "application/problem+json" } },
   );
-
-test("a retry takes a token with the same issuer, subject and tenant, and no other", async () => {
-  const { identityClaims, same, different } = JSON.parse(
-    readFileSync(`${root}/sdk/conformance/identities.json`, "utf8"),
-  );
-  const isRetried = (claims: object[]) => {
-    let attempts = 0;
-    const client = new Client({
-      addresses: "http://node.invalid",
-      identityClaims,
-      fetch: async () => (attempts++ === 0 ? refusal(503) : Response.json(true)),
-    });
-    return client
-      .withToken(() => jwt(claims[attempts]!))
-      .call("page.Edit", "k")
-      .catch(() => false);
-  };
-  for (const claims of same) assert(await isRetried(claims), JSON.stringify(claims));
-  for (const claims of different) assert(!(await isRetried(claims)), JSON.stringify(claims));
-});
 
 for (const socket of [WebSocket, false]) {
   test(`a renewal fails no call, and watches follow its claims: socket ${!!socket}`, async (t) => {

@@ -2,7 +2,7 @@ import math
 import os
 import time
 
-from .._common.errors import CallError
+from .._common.errors import CallError, CallOutcome
 from .nodes import Nodes
 from .request import Call, Get
 from .retry import Retries, RetryBudget, is_overload, is_transient
@@ -95,6 +95,10 @@ class Attempts:
             self.request.params["retry"] = "true"
 
         is_refused = error.status == 401 and error.outcome == "not-executed" and not streamed
+        if is_refused and self.caller.change:
+            message = f"the call's token is no longer valid, and {self.caller.change}"
+            outcome: CallOutcome = "unknown" if self._unknown else "not-executed"
+            raise CallError(message, outcome, 401, "Unauthenticated")
         if is_refused and self.caller.renewable and not self._renewed_token:
             self._renewed_token = True
             return 0

@@ -15,6 +15,7 @@ from .._entity.run import current_run
 from .._workflow.workflow import Workflow
 from .handle import AsyncWorkflowHandle
 from .handler import Messages, call_params, find_as_caller
+from .identity import ClaimRules
 from .nodes import Nodes
 from .request import Call, Get
 from .requests import Requests
@@ -68,9 +69,11 @@ class AsyncClient:
     empty one fails the call. The function runs before each attempt, in the context of the call, so
     it should be quick. A plain function runs in a thread; with Client, in the caller's own.
 
-    A retry refuses the token of another user or tenant. These claims tell them apart: iss, sub,
-    tid, o.id, and at any depth those that name an organization, tenant, workspace, team, account or
-    actor. List any other claim for a tenant in identity_claims, as a path such as "metadata.shop".
+    A retry takes a newer token only if all claims are equal, except for ignored_claims, and those
+    that describe the token itself, such as exp and jti. Otherwise the call keeps its own token, and
+    fails with the status 401 if that expires. A token of another user fails the call at once, and
+    also a watch or a subscription. A user is an issuer and a subject, plus the identity_claims.
+    Both options take paths with dots, such as "metadata.shop".
     """
 
     def __init__(
@@ -79,6 +82,7 @@ class AsyncClient:
         *,
         token: Token = ABSENT,
         identity_claims: Sequence[str] = (),
+        ignored_claims: Sequence[str] = (),
         timeout: float | None = None,
         retry_for: float = 15,
         retry_budget: float = 0.1,
@@ -87,12 +91,8 @@ class AsyncClient:
     ) -> None:
         if token is ABSENT and addresses is None:  # The app's token is valid only at its own node.
             token = os.environ.get("MESHNODE_APP_TOKEN") or ABSENT
-        if isinstance(identity_claims, str):
-            raise TypeError("identity_claims: want a list of paths")
-        self._identity_claims = tuple(identity_claims)
-        self._caller = Caller(
-            token, token_only=False, identity_claims=self._identity_claims
-        ).for_request
+        self._rules = ClaimRules(identity_claims, ignored_claims)
+        self._caller = Caller(token, token_only=False, rules=self._rules).for_request
         self._nodes = Nodes(addresses, tls, socket)
         self._requests = Requests(self._nodes, timeout, retry_for, retry_budget)
 
@@ -109,11 +109,11 @@ class AsyncClient:
         view = object.__new__(AsyncClient)
         view._nodes = self._nodes
         view._requests = self._requests
-        view._identity_claims = self._identity_claims
+        view._rules = self._rules
         view._caller = Caller(
             token,
             token_only=True,
-            identity_claims=self._identity_claims,
+            rules=self._rules,
             address=parse_address(address) if address else None,
         ).for_request
         return view

@@ -1,101 +1,123 @@
-"""Decides which tokens belong to the same user: those with the same issuer, subject and tenant.
+"""Decides which tokens belong to the same user, and which may replace each other in a call.
 
 The TypeScript SDK has the same rules, and sdk/conformance/identities.json has the cases for both.
 """
 
-import re
+import base64
+import json
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-# These match a claim's name as _words_of returns it.
-_TENANT = "org|organi[sz]ation|tenant|workspace|team|account|actor"
-_ID = "id|[gu]?uid|sub"
-_LABEL = "slug|code|key|name|number"
-_names_tenant = re.compile(f"(^| )({_TENANT})( ?({_ID}|{_LABEL}))?$|^(tid|act)$").search
-_names_rights = re.compile(f"(^| )((role|group|permission|membership)s?|({_TENANT})s)$").search
-_names_picture = re.compile("(^| )(avatar|image|logo|picture)( url)?$").search
-# The members that identify a tenant that is an object, in the order of preference.
-_IDENTIFIERS = [re.compile(f"(({_TENANT}) ?)?({words})") for words in (_ID, _LABEL)]
+# These describe a token or a sign-in, in the standards and at the large providers.
+_VOLATILE_CLAIMS = (
+    *("exp", "iat", "nbf", "jti", "nonce", "at_hash", "c_hash", "auth_time", "sid"),
+    *("session_state", "aio", "rh", "uti", "xms_ftd", "xms_idrel", "origin_jti", "event_id", "fva"),
+)
 
-# Nobody has verified the claims, so their length and depth must not cause much work.
-_MAX_PATH = 256  # characters
-_MAX_DEPTH = 12
+_MAX_DEPTH = 64  # Nobody has verified the claims, so they must not cause much work.
+_MAX_NAMED = 8  # claims in an error
 
 
-class _Member(NamedTuple):
-    name: str
-    words: str
-    claim: Any
+class ClaimRules:
+    """The client's options with these names. Their paths have dots between the levels."""
+
+    def __init__(self, identity_claims: Sequence[str], ignored_claims: Sequence[str]) -> None:
+        self.identity_claims = _paths(identity_claims, "identity_claims")
+        self.ignored_claims = _paths(ignored_claims, "ignored_claims")
 
 
-def identity_of(claims: dict[str, Any], paths: Sequence[str]) -> str | None:
-    """Return a text that is equal for the claims of tokens that may replace each other.
+def _paths(option: Sequence[str], name: str) -> tuple[str, ...]:
+    paths = tuple(option)
+    if isinstance(option, str) or not all(isinstance(path, str) for path in paths):
+        raise TypeError(f"{name}: want a list of paths")
+    return paths
 
-    paths names further claims that count, with dots between the levels. Absurd claims give None.
-    """
-    if _exceeds_limits(claims, 0, 0):
+
+class Identity(NamedTuple):
+    """What a token says about its holder. Nothing has verified it."""
+
+    user: str  # is equal for an equal issuer, subject and identity_claims
+    claims: dict[str, Any] | None  # those that are not ignored; None unless it is a JWT
+
+
+def claims_of(token: str) -> dict[str, Any] | None:
+    """Return None unless the token is a JWT."""
+    try:
+        claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
+    except (ValueError, LookupError, RecursionError):
         return None
-    counted = {"iss", "sub", "o.id", *paths}
-
-    def parts_of(value: Any, prefix: str, in_rights: bool) -> Iterator[dict[str, Any]]:
-        for element in value if isinstance(value, list) else []:
-            yield from parts_of(element, prefix, in_rights)
-        members = _members_of(value)
-        present = {member.words for member in members}
-        for name, words, claim in members:
-            path = prefix + name
-            is_label_of_id = words.endswith(("name", "slug")) and words[:-4] + "id" in present
-            is_tenant = not in_rights and not is_label_of_id and _names_tenant(words)
-            if path in counted:
-                yield {path: claim}
-            elif is_tenant and (ids := _ids_of(claim)):
-                yield {path: ids}
-            yield from parts_of(claim, path + ".", in_rights or bool(_names_rights(words)))
-
-    return _canonical(list(parts_of(claims, "", in_rights=False)))
+    return claims if isinstance(claims, dict) else None
 
 
-def _exceeds_limits(value: Any, path_length: int, depth: int) -> bool:
-    if path_length > _MAX_PATH or depth > _MAX_DEPTH:
-        return True
+def identity_of(token: str, rules: ClaimRules) -> Identity:
+    claims = claims_of(token)
+    if claims is None:
+        return Identity("unknown", None)
+    if _is_too_deep(claims, 0):
+        return Identity(token, None)
+    user = [list(_select(claims, path)) for path in ("iss", "sub", *rules.identity_claims)]
+    return Identity(_canonical(user), _without(claims, [*_VOLATILE_CLAIMS, *rules.ignored_claims]))
+
+
+def describe_change(own: Identity, newer: Identity) -> str | None:
+    """Say why a user's new token cannot replace that of a call, or return None if it can."""
+    if own.claims is None or newer.claims is None:
+        return "the new token is no JWT, so it may stand for another caller; make the call again"
+    if paths := sorted(_differences(own.claims, newer.claims, "")):
+        return (
+            f"the new token has other claims ({', '.join(paths[:_MAX_NAMED])}); make the call "
+            "again, and list in ignored_claims the claims that do not affect what a call does"
+        )
+    return None
+
+
+def _differences(a: dict[str, Any], b: dict[str, Any], prefix: str) -> Iterator[str]:
+    """Yield the paths at which two objects differ."""
+    for name in a.keys() | b.keys():
+        if isinstance(a.get(name), dict) and isinstance(b.get(name), dict):
+            yield from _differences(a[name], b[name], f"{prefix}{name}.")
+        elif name not in a or name not in b or _canonical(a[name]) != _canonical(b[name]):
+            yield prefix + name
+
+
+def _select(value: Any, path: str) -> Iterator[Any]:
+    """Yield the values at a path. A name may contain dots, and a path passes through arrays."""
+    for element in value if isinstance(value, list) else ():
+        yield from _select(element, path)
+    for name in sorted(value) if isinstance(value, dict) else ():
+        if name == path:
+            yield value[name]
+        for rest in _below(name, [path]):
+            yield from _select(value[name], rest)
+
+
+def _without(value: Any, paths: list[str]) -> Any:
+    """Return a value without what _select finds at the paths."""
     if isinstance(value, list):
-        return any(_exceeds_limits(part, path_length, depth + 1) for part in value)
-    members = value.items() if isinstance(value, dict) else ()
-    return any(_exceeds_limits(part, path_length + len(name), depth + 1) for name, part in members)
-
-
-def _members_of(value: Any) -> list[_Member]:
-    """Return the members of an object that are not None, and none for any other value."""
-    members = value.items() if isinstance(value, dict) else ()
-    return [_Member(name, _words_of(name), claim) for name, claim in members if claim is not None]
-
-
-def _ids_of(value: Any) -> list[Any]:
-    """Return what identifies a tenant, without such attributes as its logo or the user's role."""
-    if isinstance(value, list):
-        return [id for element in value for id in _ids_of(element)]
+        return [_without(element, paths) for element in value]
     if not isinstance(value, dict):
-        return [] if isinstance(value, bool) else [value]
-    members = [
-        m for m in _members_of(value) if not _names_rights(m.words) and not _names_picture(m.words)
-    ]
-    matches = ([m for m in members if pattern.fullmatch(m.words)] for pattern in _IDENTIFIERS)
-    # Without a known identifier, any member may be it, or even its name, as in Keycloak.
-    counted = next((some for some in matches if some), members)
-    return [{member.name: _ids_of(member.claim)} for member in counted]
+        return value
+    return {
+        name: _without(member, _below(name, paths))
+        for name, member in value.items()
+        if name not in paths
+    }
 
 
-def _words_of(name: str) -> str:
-    """Turn "https://example.com/activeOrg_id" into "active org id"."""
-    name = re.sub("^https?://[^/]*", "", name)
-    name = re.sub("([a-z0-9])([A-Z])", r"\1 \2", name)
-    return re.sub("[^a-z0-9]+", " ", name.lower()).strip()
+def _below(name: str, paths: list[str]) -> list[str]:
+    """Return the rest of each path that leads through the member with this name."""
+    prefix = name + "."
+    return [path.removeprefix(prefix) for path in paths if path.startswith(prefix)]
 
 
 def _canonical(value: Any) -> str:
-    """Return a text that ignores the order of members and of elements, which providers vary."""
-    if isinstance(value, dict):
-        return "{" + ",".join(sorted(f"{k!r}:{_canonical(v)}" for k, v in value.items())) + "}"
-    if isinstance(value, list):
-        return "[" + ",".join(sorted(map(_canonical, value))) + "]"
-    return repr(value)
+    """Return a text that ignores the order of members. That of an array may have a meaning.
+
+    The operator == would not do, because True equals 1.
+    """
+    return json.dumps(value, sort_keys=True)
+
+
+def _is_too_deep(value: Any, depth: int) -> bool:
+    parts = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+    return depth > _MAX_DEPTH or any(_is_too_deep(part, depth + 1) for part in parts)

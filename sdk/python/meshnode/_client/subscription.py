@@ -64,7 +64,7 @@ async def follow(
         opened = False
         retry_after = None
         try:
-            headers = {**(await caller.bearer()).headers(), "accept": "text/event-stream"}
+            headers = {**(await caller.newest()).headers(), "accept": "text/event-stream"}
             lines = endpoints[index].request("GET", url, headers, b"", lambda: _MAX_SILENCE)
             async with aclosing(lines):
                 async for notice in _notices(lines, entries):

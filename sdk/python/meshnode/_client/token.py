@@ -1,18 +1,16 @@
 """Who makes a request."""
 
 import asyncio
-import base64
 import inspect
 import ipaddress
-import json
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, NamedTuple
 
 from .._common.errors import CallError
 from .._common.json import ABSENT
 from .._entity.context import running_loop
-from .identity import identity_of
+from .identity import ClaimRules, Identity, claims_of, describe_change, identity_of
 
 Token = str | Callable[[], str | Awaitable[str | None] | None] | None
 
@@ -47,22 +45,24 @@ class Bearer(NamedTuple):
 class Caller:
     """Makes one call, watch or subscription. It is shared only if it is not renewable.
 
-    Invariant: all tokens that it returns have the identity of the first.
+    Invariant: all tokens that it returns belong to the user of the first, and those of bearer
+    have the claims of the first.
     """
 
     def __init__(
         self,
         source: Token,
         token_only: bool,
-        identity_claims: Sequence[str],
+        rules: ClaimRules,
         address: str | None = None,
     ) -> None:
-        self._identity_claims = identity_claims
+        self.change: str | None = None  # why bearer has last kept the call's own token
+        self._rules = rules
         self._address = address
         self.renewable = callable(source)
         self._source = source
         self._token_only = token_only or self.renewable
-        self._first = Bearer() if source is ABSENT else None
+        self._own = Bearer() if source is ABSENT else None
         self._context = copy_context() if self.renewable else None
         self._early: list[Any] = []  # what the function has returned before the first attempt
 
@@ -70,31 +70,44 @@ class Caller:
         """Return the caller of a request that is made now, whoever may await or iterate it."""
         if not callable(self._source):
             return self
-        caller = Caller(self._source, True, self._identity_claims, self._address)
+        caller = Caller(self._source, True, self._rules, self._address)
         if not running_loop() and not inspect.iscoroutinefunction(self._source):
             caller._early.append(self._source())  # It may read a thread-local.
         return caller
 
     async def bearer(self, timeout: float | None = None) -> Bearer:
-        """Return the token for the next attempt. Only the first raises the function's own error."""
-        if not self._first:
-            self._first = await self._ask(timeout)
+        """Return the token for the next attempt of a call."""
+        self.change = None
+        newest = await self.newest(timeout)
+        if self._own and newest != self._own:
+            self.change = describe_change(self._identity(self._own), self._identity(newest))
+            if self.change:
+                return self._own
+            self._own = newest
+        return newest
+
+    async def newest(self, timeout: float | None = None) -> Bearer:
+        """Return the token for the next attempt of a watch or subscription, whatever its claims.
+
+        Only the first attempt raises the function's own error.
+        """
+        if not self._own:
+            self._own = await self._ask(timeout)
         elif self.renewable:
             try:
                 renewed = await self._ask(timeout)
             except Exception as error:
                 raise CallError(f"the token function failed: {error}", "not-executed") from error
-            if renewed != self._first and self._identity(renewed) != self._identity(self._first):
+            if self._identity(renewed).user != self._identity(self._own).user:
                 message = "the client's token now belongs to another user or tenant"
                 raise CallError(message, "not-executed", 401, "Unauthenticated")
             return renewed
-        return self._first
+        return self._own
 
-    def _identity(self, bearer: Bearer) -> str | None:
-        if not bearer.is_user:
-            return None
-        claims = _claims_of(bearer.token or "") or {}
-        return identity_of(claims, self._identity_claims) or bearer.token
+    def _identity(self, bearer: Bearer) -> Identity:
+        if bearer.token == _ANONYMOUS:
+            return Identity(_ANONYMOUS, {})
+        return identity_of(bearer.token or "", self._rules)
 
     async def _call_function(self, function: Any, context: Context) -> Any:
         if self._early:
@@ -125,16 +138,7 @@ class Caller:
         if not (text and text.isascii() and text.isprintable()):
             message = "the token is empty or malformed; for a visitor, use None"
             raise CallError(message, "not-executed", 401, "Unauthenticated")
-        return Bearer(text, self._token_only, is_user=_claims_of(text) is not None)
-
-
-def _claims_of(token: str) -> dict[str, Any] | None:
-    """Return None for an API token."""
-    try:
-        claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
-    except (ValueError, LookupError, RecursionError):
-        return None
-    return claims if isinstance(claims, dict) else None
+        return Bearer(text, self._token_only, is_user=claims_of(text) is not None)
 
 
 def parse_address(text: str) -> str:

@@ -44,10 +44,13 @@ def problem_error(problem: Any, outcome: CallOutcome) -> CallError:
 
 
 def _error_of(status: int, headers: Mapping[str, str], body: bytes) -> CallError:
-    # A problem without an outcome is the node's refusal of the request. Any other body is a
-    # proxy's.
     if headers.get("content-type", "").startswith("application/problem+json"):
-        return problem_error({**json.loads(body), "status": status}, "not-executed")
+        problem = {**json.loads(body), "status": status}
+        # A problem without an outcome refuses the request. But a proxy may use this type too, for a
+        # failure behind it. A node's own refusals have a status below 500, or ask for a delay.
+        is_refusal = status < 500 or problem.get("retry_after_ms")
+        if "outcome" in problem or is_refusal:
+            return problem_error(problem, "not-executed")
     error = CallError(f"HTTP {status}: {body[:200].decode(errors='replace')}", "unknown", status)
     if headers.get("retry-after", "").isdecimal():
         error.retry_after = float(headers["retry-after"]) or None

@@ -81,14 +81,14 @@ class AsyncWatch:
 
     async def _updates(self, outages: bool) -> AsyncGenerator[Update, None]:
         watcher = _Watcher(self._nodes, self._caller, self._path, self._line)
-        previous = None
+        previous: object = None
         epoch = None
         try:
             while True:
                 latest = await watcher.next()
                 if isinstance(latest, CallError):
                     hidden = not outages and _is_outage(latest, epoch is not None)
-                    if not hidden and previous != (previous := str(latest)):
+                    if not hidden and previous != (previous := (latest.status, str(latest))):
                         yield Update(error=latest)
                 elif previous != (previous := repr(latest.get("result"))):
                     reset = epoch not in (None, latest["epoch"])
@@ -156,7 +156,7 @@ class _Watcher:
             index = self._nodes.current
             before = self._latest
             try:
-                error = await self._attempt(self._endpoints[index], await self._caller.bearer())
+                error = await self._attempt(self._endpoints[index], await self._caller.newest())
             except CallError as failure:
                 error = failure
             self._sync = None

@@ -1,5 +1,6 @@
 import { CallError } from "../common/errors.js";
 import { randomToken } from "../common/json.js";
+import { changedError } from "./failures.js";
 import type { Nodes } from "./nodes.js";
 import { Call, type Get } from "./request.js";
 import { isOverload, isTransient, Retries, type RetryBudget } from "./retry.js";
@@ -79,7 +80,12 @@ export class Attempts {
     }
     if (this.unresolved && "call-id" in params) params.retry = "true";
 
-    const renew = !this.#renewedToken && needsToken(this.caller, error);
+    const isRefused = needsToken(this.caller, error);
+    if (isRefused && this.caller.change) {
+      const message = `the call's token is no longer valid, and ${this.caller.change}`;
+      throw this.#tokenError(changedError(message));
+    }
+    const renew = isRefused && !this.#renewedToken;
     this.#renewedToken ||= renew;
     if (!renew && !isTransient(error, retrying)) throw this.giveUp(error, index, silent);
     this.nodes.moveOnFrom(index, !renew && !isOverload(error));
@@ -95,7 +101,12 @@ export class Attempts {
     const left = this.#retryUntil - performance.now();
     const wait = isTransient(error, false) ? this.#retries.waitAfter(error, left, true) : undefined;
     if (wait !== undefined) return wait;
-    throw this.unresolved ? new CallError(error.message, "unknown", error) : error;
+    throw this.#tokenError(error);
+  }
+
+  /** Keeps the reason for which a call has no token, even if an earlier attempt was lost. */
+  #tokenError(error: CallError): CallError {
+    return this.unresolved ? new CallError(error.message, "unknown", error) : error;
   }
 
   /** Is `waitAfter` for an attempt that must be the last. It returns the request's error. */

@@ -77,6 +77,7 @@ export class Client<E extends Entity = Entity> {
       addresses,
       token,
       identityClaims,
+      ignoredClaims,
       socket,
       fetch,
       timeout,
@@ -97,7 +98,7 @@ export class Client<E extends Entity = Entity> {
   withToken(token: TokenSource, { address, ...unknown }: ViewOptions = {}): Client<E> {
     rejectOptions("withToken", unknown);
     const callers = callersOf(token, {
-      identityClaims: this.#nodes.identityClaims,
+      rules: this.#nodes.rules,
       tokenOnly: true,
       address: address ? parseAddress(address) : undefined,
     });
@@ -125,10 +126,10 @@ export class Client<E extends Entity = Entity> {
   }
 
   /**
-   * Makes a browser ask its `token` function again. If the token has another user or tenant (see
-   * `identityClaims`), the earlier calls and subscriptions fail, and the hooks drop their data. If
-   * only other claims differ, the watches are evaluated again. Later calls have the new token, even
-   * if you do not await this.
+   * Makes a browser ask its `token` function again. Later calls have the new token, even if you do
+   * not await this. If it has another user (see `identityClaims`), the earlier calls and
+   * subscriptions fail, and the hooks drop their data. If only other claims differ, the watches are
+   * evaluated again, and the earlier calls finish with their own token.
    */
   async refreshToken(): Promise<void> {
     await this.#nodes.session?.refresh();

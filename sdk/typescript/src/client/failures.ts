@@ -26,6 +26,11 @@ export function switchedError(outcome: CallOutcome): CallError {
   });
 }
 
+/** Returns the error of a call that has no token with the claims with which it was made. */
+export function changedError(message: string): CallError {
+  return new CallError(message, "not-executed", { status: 401, code: "Unauthenticated" });
+}
+
 /** Converts an exception that came before the request was sent. */
 export function unsent(cause: unknown, where: string): CallError {
   const error = failure(cause, where);

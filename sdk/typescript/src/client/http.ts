@@ -78,9 +78,12 @@ async function* partsOf(response: Response): AsyncGenerator<string> {
 export async function errorOf(response: HttpResponse): Promise<CallError> {
   const { status } = response;
   const text = await response.text();
-  // A problem without an outcome is the node's refusal of the request. Any other body is a proxy's.
   if (response.header("content-type")?.startsWith("application/problem+json")) {
-    return problemError({ ...parse(text), status }, "not-executed");
+    const problem = { ...parse(text), status };
+    // A problem without an outcome refuses the request. But a proxy may use this type too, for a
+    // failure behind it. A node's own refusals have a status below 500, or ask for a delay.
+    const isRefusal = status < 500 || problem.retry_after_ms > 0;
+    if (problem.outcome || isRefusal) return problemError(problem, "not-executed");
   }
   const retryAfter = Number(response.header("retry-after")) * 1000 || undefined;
   return new CallError(`HTTP ${status}: ${text.slice(0, 200)}`, "unknown", { status, retryAfter });

@@ -1,90 +1,137 @@
-// Decides which tokens belong to the same user: those with the same issuer, subject and tenant.
+// Decides which tokens belong to the same user, and which may replace each other in a call.
 // The Python SDK has the same rules, and sdk/conformance/identities.json has the cases for both.
 
-// These match a claim's name as `wordsOf` returns it.
-const tenant = "org|organi[sz]ation|tenant|workspace|team|account|actor";
-const id = "id|[gu]?uid|sub";
-const label = "slug|code|key|name|number";
-const namesTenant = new RegExp(`(^| )(${tenant})( ?(${id}|${label}))?$|^(tid|act)$`);
-const namesRights = new RegExp(`(^| )((role|group|permission|membership)s?|(${tenant})s)$`);
-const namesPicture = /(^| )(avatar|image|logo|picture)( url)?$/;
-/** The members that identify a tenant that is an object, in the order of preference. */
-const identifiers = [id, label].map((words) => new RegExp(`^((${tenant}) ?)?(${words})$`));
+import { parse } from "../common/json.js";
 
-/** Nobody has verified the claims, so their length and depth must not cause much work. */
-const maxPath = 256; // characters
-const maxDepth = 12;
+/** The claims that describe a token or a sign-in, in the standards and at the large providers. */
+const volatileClaims = `exp iat nbf jti nonce at_hash c_hash auth_time sid session_state
+  aio rh uti xms_ftd xms_idrel origin_jti event_id fva`.split(/\s+/);
+
+const maxDepth = 64; // Nobody has verified the claims, so they must not cause much work.
+const maxNamed = 8; // claims in an error
+
+/** The client's options with these names. Their paths have dots between the levels. */
+export interface ClaimRules {
+  identityClaims: readonly string[];
+  ignoredClaims: readonly string[];
+}
 
 /**
- * Returns a text that is equal for the claims of tokens that may replace each other. `paths` names
- * further claims that count, with dots between the levels. It returns nothing for absurd claims.
+ * What a token says about its holder. Nothing has verified it.
+ *
+ * Invariant: tokens with an equal `text` have an equal `user`.
  */
-export function identityOf(claims: object, paths: readonly string[]): string | undefined {
-  if (exceedsLimits(claims, 0, 0)) return undefined;
-  const counted = new Set(["iss", "sub", "o.id", ...paths]);
-  const parts: unknown[] = [];
-  const visit = (value: unknown, prefix: string, inRights: boolean) => {
-    for (const element of Array.isArray(value) ? value : []) visit(element, prefix, inRights);
-    const members = membersOf(value);
-    const present = new Set(members.map(({ words }) => words));
-    for (const { name, words, claim } of members) {
-      const path = prefix + name;
-      const isLabelOfId = /(name|slug)$/.test(words) && present.has(`${words.slice(0, -4)}id`);
-      const isTenant = !inRights && !isLabelOfId && namesTenant.test(words);
-      const ids = counted.has(path) ? [claim] : isTenant ? idsOf(claim) : [];
-      if (ids.length > 0) parts.push({ [path]: ids });
-      visit(claim, `${path}.`, inRights || namesRights.test(words));
+export interface Identity {
+  /** Is equal for the tokens of one user: an issuer, a subject and the `identityClaims`. */
+  user: string;
+  /** Is equal for the tokens that may replace each other in a call. */
+  text: string;
+  /** The claims that are not ignored. Is absent if the token has none that can be read. */
+  claims?: Claims;
+}
+
+type Claims = Record<string, unknown>;
+
+/** Checks and copies the options. */
+export function claimRules({
+  identityClaims = [],
+  ignoredClaims = [],
+}: Partial<ClaimRules>): ClaimRules {
+  for (const [name, paths] of Object.entries({ identityClaims, ignoredClaims })) {
+    if (!Array.isArray(paths) || paths.some((path) => typeof path !== "string")) {
+      throw new TypeError(`${name}: want an array of paths`);
     }
-  };
-  visit(claims, "", false);
-  return canonical(parts);
+  }
+  return { identityClaims: [...identityClaims], ignoredClaims: [...ignoredClaims] };
 }
 
-function exceedsLimits(value: unknown, pathLength: number, depth: number): boolean {
-  if (pathLength > maxPath || depth > maxDepth) return true;
-  const members = typeof value === "object" && value ? Object.entries(value) : [];
-  return members.some(([name, part]) => exceedsLimits(part, pathLength + name.length, depth + 1));
+/** Returns nothing unless the token is a JWT. */
+export function claimsOf(token: string): Claims | undefined {
+  try {
+    const payload = token.split(".")[1]!.replaceAll("-", "+").replaceAll("_", "/");
+    const bytes = Uint8Array.from(atob(payload), (character) => character.charCodeAt(0));
+    const claims = parse(new TextDecoder().decode(bytes));
+    return isObject(claims) ? claims : undefined;
+  } catch {
+    return undefined;
+  }
 }
 
-/** Returns the members of an object that are not null, and none for any other value. */
-function membersOf(value: unknown) {
-  return Object.entries(isObject(value) ? value : {})
-    .filter(([, claim]) => claim !== null)
-    .map(([name, claim]) => ({ name, words: wordsOf(name), claim }));
+/** Without claims, nothing says for whom a token stands, so no other token may replace it. */
+export function identityOf(token: string, all: Claims | undefined, rules: ClaimRules): Identity {
+  if (!all) return { user: "unknown", text: `unknown ${token}` };
+  if (isTooDeep(all, 0)) return { user: token, text: token };
+  const user = canonical(["iss", "sub", ...rules.identityClaims].map((path) => select(all, path)));
+  const claims = without(all, [...volatileClaims, ...rules.ignoredClaims]) as Claims;
+  return { user, text: user + canonical(claims), claims };
 }
 
-/** Returns what identifies a tenant, without such attributes as its logo or the user's role. */
-function idsOf(value: unknown): unknown[] {
-  if (Array.isArray(value)) return value.flatMap(idsOf);
-  if (!isObject(value)) return typeof value === "boolean" ? [] : [value];
-  const members = membersOf(value).filter(
-    ({ words }) => !namesRights.test(words) && !namesPicture.test(words),
+/** Says why a user's new token cannot replace that of a call, and what to do about it. */
+export function describeChange(own: Identity, newer: Identity): string {
+  if (!own.claims || !newer.claims) {
+    return "the new token is no JWT, so it may stand for another caller; make the call again";
+  }
+  const paths = differences(own.claims, newer.claims, "").sort().slice(0, maxNamed);
+  return (
+    `the new token has other claims (${paths.join(", ")}); make the call again, ` +
+    "and list in ignoredClaims the claims that do not affect what a call does"
   );
-  const matches = identifiers.map((pattern) => members.filter(({ words }) => pattern.test(words)));
-  // Without a known identifier, any member may be it, or even its name, as in Keycloak.
-  const counted = matches.find((some) => some.length > 0) ?? members;
-  return counted.map(({ name, claim }) => ({ [name]: idsOf(claim) }));
 }
 
-/** Turns "https://example.com/activeOrg_id" into "active org id". */
-function wordsOf(name: string): string {
-  return name
-    .replace(/^https?:\/\/[^/]*/, "")
-    .replace(/([a-z0-9])([A-Z])/g, "$1 $2")
-    .toLowerCase()
-    .replace(/[^a-z0-9]+/g, " ")
-    .trim();
+/** Returns the paths at which two values differ. */
+function differences(a: unknown, b: unknown, path: string): string[] {
+  if (canonical(a) === canonical(b)) return [];
+  if (!isObject(a) || !isObject(b)) return [path];
+  const inA = new Map(Object.entries(a));
+  const inB = new Map(Object.entries(b));
+  return [...new Set([...inA.keys(), ...inB.keys()])].flatMap((name) =>
+    differences(inA.get(name), inB.get(name), path ? `${path}.${name}` : name),
+  );
 }
 
-function isObject(value: unknown): value is Record<string, unknown> {
+/** Returns the values at a path. A name may contain dots, and a path passes through arrays. */
+function select(value: unknown, path: string): unknown[] {
+  if (Array.isArray(value)) return value.flatMap((element) => select(element, path));
+  if (!isObject(value)) return [];
+  return Object.keys(value)
+    .sort()
+    .flatMap((name) =>
+      name === path ? [value[name]] : below(name, [path]).flatMap((p) => select(value[name], p)),
+    );
+}
+
+/** Returns a value without what `select` finds at the paths. */
+function without(value: unknown, paths: string[]): unknown {
+  if (Array.isArray(value)) return value.map((element) => without(element, paths));
+  if (!isObject(value)) return value;
+  return Object.fromEntries(
+    Object.entries(value)
+      .filter(([name]) => !paths.includes(name))
+      .map(([name, member]) => [name, without(member, below(name, paths))]),
+  );
+}
+
+/** Returns the rest of each path that leads through the member with this name. */
+function below(name: string, paths: string[]): string[] {
+  const prefix = `${name}.`;
+  return paths.filter((path) => path.startsWith(prefix)).map((path) => path.slice(prefix.length));
+}
+
+/** Returns a text that ignores the order of members. That of an array may have a meaning. */
+function canonical(value: unknown): string {
+  if (Array.isArray(value)) return `[${value.map(canonical)}]`;
+  if (!isObject(value)) return typeof value === "string" ? JSON.stringify(value) : `${value}`;
+  const members = Object.entries(value).map(
+    ([name, member]) => `${JSON.stringify(name)}:${canonical(member)}`,
+  );
+  return `{${members.sort()}}`;
+}
+
+function isTooDeep(value: unknown, depth: number): boolean {
+  const parts = typeof value === "object" && value ? Object.values(value) : [];
+  return depth > maxDepth || parts.some((part) => isTooDeep(part, depth + 1));
+}
+
+function isObject(value: unknown): value is Claims {
   return typeof value === "object" && value !== null && !Array.isArray(value);
-}
-
-/** Returns a text that ignores the order of members and of elements, which providers vary. */
-function canonical(value: any): string {
-  if (typeof value !== "object" || !value) return `${typeof value}${JSON.stringify(`${value}`)}`;
-  const parts = Object.entries(value).map(
-    ([name, part]) => (Array.isArray(value) ? "" : JSON.stringify(name)) + canonical(part),
-  );
-  return `[${parts.sort()}]`;
 }

@@ -1,4 +1,5 @@
 import type { Link } from "./link.js";
+import type { Bearer } from "./token.js";
 
 const maxPipelined = 128;
 
@@ -14,7 +15,11 @@ export class Lane {
   #sent = 0;
   #link: Link | undefined; // on which the next call may follow; absent after a failure
 
-  constructor(private readonly onEmpty: () => void) {}
+  constructor(
+    /** Returns the link that would take a call with this token, if there is one. */
+    private readonly linkOf: (bearer: Bearer) => Link | undefined,
+    private readonly onEmpty: () => void,
+  ) {}
 
   enter(fitsSocket: boolean): Place {
     const place = new Place(this, fitsSocket);
@@ -29,9 +34,11 @@ export class Lane {
 
   maySend(place: Place): boolean {
     if (this.#places[this.#sent] !== place) return false;
-    const canFollow =
-      place.fitsSocket && this.#link?.retired === false && this.#sent < maxPipelined;
-    return !this.isBusy || canFollow;
+    if (!this.isBusy) return true;
+    const link = this.#link;
+    if (!link || link.retired || !place.fitsSocket || this.#sent >= maxPipelined) return false;
+    // A call with other claims takes another link, where nothing would keep it behind these.
+    return !place.bearer || this.linkOf(place.bearer) === link;
   }
 
   /** Records that the next call is in flight on a link, or else over HTTP. */
@@ -65,6 +72,8 @@ export class Lane {
 /** One call's place in its lane. Always call `done`, once. */
 export class Place {
   wake: (() => void) | undefined;
+  /** The token of its attempt, once that is known. */
+  bearer: Bearer | undefined;
 
   constructor(
     readonly lane: Lane,

@@ -7,7 +7,8 @@ import { failure, problemError, unsent } from "./failures.js";
 import { maxLine, transports } from "./http.js";
 import type { Monitor } from "./monitor.js";
 import { Operation, type Start } from "./operation.js";
-import { type Bearer, renewalDelay, type Session, visitorHeaders } from "./token.js";
+import type { Session } from "./session.js";
+import { type Bearer, haveEqualClaims, renewalDelay, visitorHeaders } from "./token.js";
 import type { Watchdog } from "./watchdog.js";
 
 /** A node limits the calls of a socket separately from its subscriptions and waits for runs. */
@@ -58,11 +59,14 @@ const maxIdleLinks = 32;
  * One WebSocket.
  *
  * Invariant: the operations up to `#lastSent` may have reached the node, and no later one has. None
- * is sent before the node's hello.
+ * is sent before the node's hello. All its tokens have equal claims, because a node before 0.6 runs
+ * a waiting call with the socket's newest token.
  */
 export class Link {
   /** Whether it takes no new operations, and closes after its last. */
   retired = false;
+  /** Whether it closes after its last operation, but takes new ones until then. */
+  closesWhenIdle: boolean;
   greeted = false;
   /** Whether it has got a reply, or has lasted for a tick after the node's hello. */
   hasWorked = false;
@@ -97,6 +101,7 @@ export class Link {
     delay: number,
     private readonly monitor?: Monitor,
   ) {
+    this.closesWhenIdle = owner.backend && bearer.isUser;
     const connect = () => void this.#connect().catch((cause) => this.close(cause));
     if (delay > 0) {
       this.#timer = setTimeout(connect, delay);
@@ -135,10 +140,10 @@ export class Link {
     this.#open[operation.start.allowance]--;
     if (this.#operations.size > 0) return;
     this.#setBusy(false);
-    if (this.retired || (this.owner.backend && this.bearer.isUser)) this.close();
+    if (this.retired || this.closesWhenIdle) this.close();
   }
 
-  /** Sends a browser's newest token. If its claims differ, the node checks the watches again. */
+  /** Sends a browser's newest token. */
   renew() {
     const bearer = this.owner.session?.browserBearer;
     if (bearer && this.greeted) this.#sendToken(bearer);
@@ -148,7 +153,7 @@ export class Link {
   retireIfThawed() {
     const gap = Date.now() - this.#lastTick;
     const wasFrozen = gap > minFreeze && cpuTime() - this.#cpuAtTick < gap * minBusyShare;
-    if (wasFrozen) this.#retire();
+    if (wasFrozen) this.retire();
   }
 
   close(cause: unknown = new Error("the socket has closed")) {
@@ -285,7 +290,7 @@ export class Link {
     } else if (line.hello) {
       this.#onHello(line.hello);
     } else if (line.move) {
-      this.#retire();
+      this.retire();
     } else if (line.error) {
       this.close(problemError(line.error, "not-executed"));
     }
@@ -294,7 +299,7 @@ export class Link {
   /** A node that is cut off from its cluster still answers pings, so only its refusals tell. */
   #noteUnavailable() {
     this.#unavailableSince ??= Date.now();
-    if (Date.now() - this.#unavailableSince > maxUnavailable) this.#retire();
+    if (Date.now() - this.#unavailableSince > maxUnavailable) this.retire();
   }
 
   /** The node also answers a renewed token with a hello. */
@@ -310,11 +315,11 @@ export class Link {
   }
 
   /** Lets the calls finish here, and makes the subscriptions reopen elsewhere. */
-  #retire() {
+  retire() {
     this.retired = true;
     for (const operation of this.#operations.values()) {
       if (operation.start.type !== "call") {
-        operation.fail(this.#errorOf(operation, new Error("the node is leaving")));
+        operation.fail(this.#errorOf(operation, new Error("the socket is being replaced")));
       }
     }
     if (this.#operations.size === 0) this.close();
@@ -324,7 +329,6 @@ export class Link {
     const renew = async () => {
       this.#renewBefore(expiry); // in case the function fails, or returns the same token
       this.owner.session?.discard(this.#token);
-      // Another user's token has closed this link by the time that it arrives.
       await this.owner.session?.current().then(
         (bearer) => this.#sendToken(bearer),
         () => {},
@@ -335,8 +339,9 @@ export class Link {
     unref(this.#timer);
   }
 
-  #sendToken({ token }: Bearer) {
-    if (token === this.#token || this.#closed) return;
+  #sendToken(bearer: Bearer) {
+    const { token } = bearer;
+    if (token === this.#token || this.#closed || !haveEqualClaims(bearer, this.bearer)) return;
     this.#token = token;
     this.#send(JSON.stringify({ token }));
   }

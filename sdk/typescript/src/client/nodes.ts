@@ -2,11 +2,13 @@ import { runningHandler, shared } from "../common/shared.js";
 import { closedError } from "./failures.js";
 import type { Fetch, HttpRequest, HttpResponse } from "./http.js";
 import { adaptFetch, errorOf, transports } from "./http.js";
+import { type ClaimRules, claimRules } from "./identity.js";
 import { Monitor } from "./monitor.js";
 import type { Operation, Start } from "./operation.js";
 import type { ClientOptions } from "./options.js";
 import { Pool } from "./pool.js";
 import { type Answer, Call, type Get } from "./request.js";
+import { Session } from "./session.js";
 import { Socket } from "./socket.js";
 import {
   type Bearer,
@@ -14,7 +16,6 @@ import {
   type Callers,
   callersOf,
   ownRights,
-  Session,
   visitorHeaders,
 } from "./token.js";
 import type { Watchdog } from "./watchdog.js";
@@ -41,7 +42,7 @@ export class Nodes {
   /** Is set if the client has one user at a time, and a token function. */
   readonly session: Session | undefined;
   readonly callers: Callers;
-  readonly identityClaims: readonly string[];
+  readonly rules: ClaimRules;
   /** Those of the running attempts. */
   readonly watchdogs = new Set<Watchdog>();
   /** Where the next attempt goes, except on a browser's socket. */
@@ -57,8 +58,8 @@ export class Nodes {
   status: ConnectionStatus = "connecting";
   /** Are called when `user` or `status` changes. */
   readonly listeners = new Set<() => void>();
-  /** Are called when a browser has another token of the same user. */
-  readonly renewalListeners = new Set<() => void>();
+  /** Are called when the session has another token of the same user. */
+  readonly renewalListeners = new Set<(claimsChanged: boolean) => void>();
   #monitors: Monitor[] = []; // empty if there is no other address to move to
   #fetch: Fetch;
   #stayUntil: number | undefined;
@@ -69,7 +70,7 @@ export class Nodes {
   constructor(options: ClientOptions) {
     // The app's token is valid only at its own node, so other addresses do not get it.
     const env = options.addresses ? {} : (globalThis.process?.env ?? {});
-    const inBrowser = "document" in globalThis || "importScripts" in globalThis;
+    const inBrowser = hasBrowserGlobals();
     const backend = inBrowser || options.fetch ? undefined : transports.backend;
     this.#fetch = backend?.fetch ?? adaptFetch(options.fetch ?? ((url, init) => fetch(url, init)));
     this.#hasDefaultAddress = !options.addresses;
@@ -86,26 +87,20 @@ export class Nodes {
         "socket: this runtime has no WebSocket; pass a class, such as that of the package ws",
       );
     }
-    const { identityClaims = [] } = options;
-    if (!Array.isArray(identityClaims))
-      throw new TypeError("identityClaims: want an array of paths");
-    this.identityClaims = identityClaims;
+    const rules = claimRules(options);
+    this.rules = rules;
     const token = "token" in options ? options.token : env.MESHNODE_APP_TOKEN;
     if (typeof token === "function" && (inBrowser || socket)) {
-      const session = new Session(
-        token,
-        inBrowser,
-        identityClaims,
-        () => this.#switchUser(),
-        () => this.#renewToken(),
-      );
+      // A server can have a global `document` too, and must not share a token between requests.
+      const session = new Session(token, inBrowser && !transports.backend, rules, {
+        onSwitch: () => this.#switchUser(),
+        onRenewal: (claimsChanged) => this.#renewToken(claimsChanged),
+      });
       this.session = session;
       this.callers = () => session.caller();
     } else {
       this.callers =
-        token || "token" in options
-          ? callersOf(token, { identityClaims, tokenOnly: false })
-          : ownRights();
+        token || "token" in options ? callersOf(token, { rules, tokenOnly: false }) : ownRights();
     }
     if (socket) {
       this.socket = new Socket(
@@ -154,9 +149,8 @@ export class Nodes {
     return !call.stream && !this.#largeMethods.has(call.method);
   }
 
-  /** Returns the token of an attempt. */
-  async bearerOf(caller: Caller, watchdog: Watchdog): Promise<Bearer> {
-    const bearer = caller.bearer();
+  /** Waits for the token of an attempt. */
+  async awaitToken(bearer: Bearer | Promise<Bearer>, watchdog: Watchdog): Promise<Bearer> {
     return bearer instanceof Promise
       ? await watchdog.before(bearer, "waiting for the token")
       : bearer;
@@ -178,7 +172,8 @@ export class Nodes {
     const { pool } = this;
     const { allowance, bearer } = start;
     caller.checkCurrent?.();
-    if (!pool || this.#harness()) return this.socketOf(caller)?.link(bearer).open(start, watchdog);
+    if (!pool || this.#harness())
+      return this.socketOf(caller)?.link(bearer, index).open(start, watchdog);
     // A user's sockets count against their quota, so a call opens none.
     if (bearer.isUser && start.type === "call" && !pool.has(index, bearer)) return undefined;
     if (!bearer.isUser) this.#rotate(bearer);
@@ -240,10 +235,14 @@ export class Nodes {
     if (storeTime) this.clockOffset = storeTime * 1000 - Date.now();
   }
 
-  /** Has the open watches evaluated with the new token, whose roles may differ. */
-  #renewToken() {
-    this.socket?.renew();
-    for (const listener of this.renewalListeners) listener();
+  /** Has the watches and subscriptions evaluated with the new token, whose roles may differ. */
+  #renewToken(claimsChanged: boolean) {
+    for (const listener of this.renewalListeners) listener(claimsChanged);
+    if (claimsChanged) {
+      this.socket?.replaceLink();
+    } else {
+      this.socket?.renew();
+    }
   }
 
   /** Ends all that was started for the previous user. */
@@ -261,6 +260,11 @@ export class Nodes {
     this.socket?.close();
     this.pool?.close();
   }
+}
+
+/** A web worker has a `location`. Cloudflare's servers can have `importScripts` without it. */
+function hasBrowserGlobals(): boolean {
+  return "document" in globalThis || ("importScripts" in globalThis && "location" in globalThis);
 }
 
 function baseUrl(address: string): string {

@@ -19,13 +19,18 @@ export interface ClientOptions {
    */
   token?: TokenSource;
   /**
-   * Further claims that tell users apart, as paths with dots, such as "app_metadata.shop". A token
-   * with another identity fails the earlier calls, and makes the hooks drop their data.
-   *
-   * These always count: `iss`, `sub`, `tid`, `o.id`, and at any depth the claims that name an
-   * organization, tenant, workspace, team, account or actor. List any other claim for a tenant.
+   * The claims that tell users apart besides `iss` and `sub`, as paths with dots, such as
+   * "app_metadata.shop". A token of another user fails the earlier calls, and makes the hooks drop
+   * their data.
    */
   identityClaims?: string[];
+  /**
+   * The claims that do not affect what a call does, such as "picture", as paths with dots. A call
+   * that waits or is retried takes a newer token only if all other claims are equal, except for
+   * those that describe the token itself, such as `exp` and `jti`. Otherwise the call keeps its own
+   * token, and fails with the status 401 if that expires.
+   */
+  ignoredClaims?: string[];
   /**
    * By default, Node.js, Bun and Deno keep one WebSocket per address, and use HTTP where that fails.
    * `true`, or the class of a WebSocket, selects what browsers have by default: a single socket,

@@ -166,7 +166,7 @@ export class Requests {
     try {
       const { caller } = attempts;
       bearer = caller.renewable
-        ? await nodes.bearerOf(caller, watchdog)
+        ? await nodes.awaitToken(caller.bearer(), watchdog)
         : (caller.bearer() as Bearer);
       answers = await this.#send(attempts, bearer, place, index, watchdog);
       first = await answers.next();
@@ -198,13 +198,14 @@ export class Requests {
       const left = attempts.timeLeft();
       if (left < Infinity) request.params.timeout = duration(Math.max(left, 1))!;
     };
+    if (place) place.bearer = bearer;
     // From the last check on, nothing may come between a call and its link.
     for (let ready = place?.ready; ready; ready = place?.ready)
       await watchdog.before(ready, behindOthers);
     if (watchdog.aborted) throw unsent(watchdog.reason, "before it was sent");
     caller.checkCurrent?.();
     const follows = place?.lane.isBusy;
-    place?.lane.sent(place.fitsSocket ? this.#nodes.socket!.link(bearer) : undefined);
+    place?.lane.sent(place.fitsSocket ? this.#nodes.socket!.link(bearer, index) : undefined);
     if (request instanceof Call && this.#nodes.prefersSocket(request)) {
       const body = () => {
         setTimeLeft();

@@ -58,19 +58,16 @@ export async function* follow(
   const path = `/v1/entities/${percentEncode(kind, "kind")}/${percentEncode(key, "key")}/events`;
   let failures = 0; // since the last notice
   let refusals = 0; // of the token, since the last notice
+  nodes.renewalListeners.add(subscriber.onRenewal);
   try {
     for (let attempt = 0; !nodes.closed; attempt++) {
       const index = nodes.current;
       const watchdog = new Watchdog(signal, Infinity, nodes.watchdogs);
       let retryAfter: number | undefined;
       try {
-        const bearer = await nodes.bearerOf(caller, watchdog);
-        const operation = await nodes.open(
-          subscriber.begin(bearer, watchdog),
-          caller,
-          index,
-          watchdog,
-        );
+        subscriber.begin(watchdog);
+        const bearer = await nodes.awaitToken(caller.newest(), watchdog);
+        const operation = await nodes.open(subscriber.line(bearer), caller, index, watchdog);
         const notices = operation
           ? subscriber.notices(operation)
           : await noticesOverHttp(nodes, path + subscriber.query(), bearer, index, watchdog);
@@ -95,6 +92,7 @@ export async function* follow(
       failures++;
     }
   } finally {
+    nodes.renewalListeners.delete(subscriber.onRenewal);
     subscriber.close();
   }
 }
@@ -127,7 +125,7 @@ export class Subscriber {
   #established: Operation | undefined; // holds the presence entry until the next attempt has opened
   #attempt: Operation | undefined;
   #watchdog: Watchdog | undefined; // of the latest attempt
-  #overHttp = false;
+  #transport: "undecided" | "socket" | "http" = "undecided"; // likewise
   #throttle: ReturnType<typeof setTimeout> | undefined;
 
   constructor(
@@ -147,29 +145,42 @@ export class Subscriber {
   #sendPresence() {
     const sent = this.presence!;
     this.#attempt?.setPresence(sent);
-    if (this.#overHttp) this.#watchdog?.abort(new Error("only a new request can change the value"));
+    if (this.#transport === "http") {
+      this.#watchdog?.abort(new Error("only a new request can change the value"));
+    }
     this.#throttle = setTimeout(() => {
       this.#throttle = undefined;
       if (this.presence !== sent) this.#sendPresence();
     }, presenceInterval);
   }
 
+  /** A socket that is replaced ends the attempt by itself, and keeps its presence meanwhile. */
+  readonly onRenewal = (claimsChanged: boolean) => {
+    if (claimsChanged && this.#transport !== "socket") {
+      this.#watchdog?.abort(new Error("the claims have changed"));
+    }
+  };
+
   /** Makes the attempt one over HTTP, and returns its query string. */
   query(): string {
     this.close();
-    this.#overHttp = true;
+    this.#transport = "http";
     const parameters = [];
     if (this.after) parameters.push(`after=${percentEncode(this.after, "after")}`);
     if (this.presence) parameters.push(`presence=${percentEncode(this.presence, "presence")}`);
     return parameters.length > 0 ? `?${parameters.join("&")}` : "";
   }
 
-  /** Begins an attempt, and returns its line. */
-  begin(bearer: Bearer, watchdog: Watchdog): Start {
-    const target = stringify({ kind: this.kind, key: this.key, after: this.after }).slice(1, -1);
+  /** Begins an attempt. */
+  begin(watchdog: Watchdog) {
     if (this.#attempt !== this.#established) this.#attempt?.close();
     this.#watchdog = watchdog;
-    this.#overHttp = false;
+    this.#transport = "undecided";
+  }
+
+  /** Returns the attempt's line. */
+  line(bearer: Bearer): Start {
+    const target = stringify({ kind: this.kind, key: this.key, after: this.after }).slice(1, -1);
     const body = () => (this.presence ? `{${target},"presence":${this.presence}}` : `{${target}}`);
     return { type: "subscribe", allowance: "waits", bearer, body };
   }
@@ -177,6 +188,7 @@ export class Subscriber {
   /** Yields the notices of an attempt over the socket. */
   async *notices(operation: Operation): AsyncGenerator<unknown> {
     this.#attempt = operation;
+    this.#transport = "socket";
     for (;;) {
       const { notice, error } = await operation.next();
       if (error) throw problemError(error, "not-executed");

@@ -1,8 +1,14 @@
 import { CallError } from "../common/errors.js";
-import { parse } from "../common/json.js";
 import { switchedError } from "./failures.js";
 import { transports } from "./http.js";
-import { identityOf } from "./identity.js";
+import {
+  type ClaimRules,
+  claimsOf,
+  describeChange,
+  type Identity,
+  identityOf,
+} from "./identity.js";
+import type { Session } from "./session.js";
 
 const maxWait = 10_000; // for the token function, before it is called again
 const anonymous = "(anonymous)";
@@ -14,8 +20,7 @@ export type TokenSource = string | null | (() => string | null | Promise<string 
 export interface Bearer {
   /** Is absent if the process calls with its own rights, and has none. */
   token?: string;
-  /** Is equal for the tokens that may replace each other. Nothing has verified it. */
-  identity: string;
+  identity: Identity;
   isUser: boolean;
   /** Whether the node must not add the rights of an open port or a client certificate. */
   tokenOnly: boolean;
@@ -26,7 +31,12 @@ export interface Bearer {
 
 /** What a Bearer needs beside its token. */
 export interface BearerOptions extends Pick<Bearer, "tokenOnly" | "address"> {
-  identityClaims: readonly string[];
+  rules: ClaimRules;
+}
+
+/** Reports whether two tokens may replace each other in a call. */
+export function haveEqualClaims(a: Bearer, b: Bearer): boolean {
+  return a.identity.text === b.identity.text;
 }
 
 /**
@@ -69,11 +79,16 @@ export type Callers = () => Caller;
 /**
  * Who makes one call, watch or subscription.
  *
- * Invariant: all tokens that it returns have the identity that started the operation.
+ * Invariant: all tokens that it returns belong to the user who started the operation, and those of
+ * `bearer` have the claims with which that user started it.
  */
 export interface Caller {
-  /** Returns the token for the next attempt. */
+  /** Returns the token for the next attempt of a call. */
   bearer(): Bearer | Promise<Bearer>;
+  /** Returns the token for the next attempt of a watch or subscription, whatever its claims. */
+  newest(): Bearer | Promise<Bearer>;
+  /** Is set if `bearer` has last kept the call's own token, and says why. */
+  readonly change?: string;
   /** On a server, returns the token of the first attempt before that begins. */
   first?(): Bearer | Promise<Bearer>;
   /** Whether a refused token can be followed by another. */
@@ -82,6 +97,28 @@ export interface Caller {
   readonly session?: Session;
   /** Throws if that client has another user by now. */
   checkCurrent?(): void;
+}
+
+/** The caller of a token function. */
+export class RenewableCaller implements Caller {
+  readonly renewable = true;
+  change: string | undefined;
+  #own: Bearer | undefined;
+
+  constructor(
+    /** Returns the token with which the call was made. It is used only after `newest`. */
+    private readonly original: () => Promise<Bearer>,
+    readonly newest: () => Promise<Bearer>,
+  ) {}
+
+  async bearer(): Promise<Bearer> {
+    const newest = await this.newest();
+    const own = this.#own ?? (await this.original());
+    const isEqual = haveEqualClaims(own, newest);
+    this.change = isEqual ? undefined : describeChange(own.identity, newest.identity);
+    this.#own = isEqual ? newest : own;
+    return this.#own;
+  }
 }
 
 /** Reports whether a node has refused a token that the caller can renew. */
@@ -100,8 +137,9 @@ export class TokenFailure extends CallError {
 
 /** Returns the callers of a process that calls with its own rights, and has no token. */
 export function ownRights(): Callers {
-  const bearer = { identity: "", isUser: false, tokenOnly: false, renewAt: Infinity };
-  const caller = { bearer: () => bearer, renewable: false };
+  const identity = { user: "", text: "" };
+  const bearer = { identity, isUser: false, tokenOnly: false, renewAt: Infinity };
+  const caller = { bearer: () => bearer, newest: () => bearer, renewable: false };
   return () => caller;
 }
 
@@ -112,7 +150,7 @@ export function callersOf(source: TokenSource | undefined, options: BearerOption
   }
   let known: Bearer | undefined;
   const bearer = () => (known ??= bearerOf(source, options));
-  const caller = { bearer, first: bearer, renewable: false };
+  const caller = { bearer, newest: bearer, first: bearer, renewable: false };
   return () => caller;
 }
 
@@ -124,123 +162,15 @@ function requestCaller(source: () => unknown, options: BearerOptions): Caller {
   );
   first.catch(() => {}); // The first attempt reports it.
   let attempts = 0;
-  return {
-    renewable: true,
-    first: () => first,
-    async bearer() {
-      const isFirst = attempts++ === 0;
-      const original = await first;
-      if (isFirst) return original;
-      const renewed = await askForRetry(inContext, options);
-      if (renewed.identity !== original.identity) throw switchedError("not-executed");
-      return renewed;
-    },
+  const newest = async () => {
+    const isFirst = attempts++ === 0;
+    const original = await first;
+    if (isFirst) return original;
+    const renewed = await askForRetry(inContext, options);
+    if (renewed.identity.user !== original.identity.user) throw switchedError("not-executed");
+    return renewed;
   };
-}
-
-/**
- * The one user of a browser, or of an ordered socket.
- *
- * Invariant: `#known` is the answer of the latest ask that has succeeded, and `onSwitch` is called
- * whenever its identity changes.
- */
-export class Session {
-  #known: Bearer | undefined;
-  #latest: Promise<Bearer> | undefined; // absent if the function must be asked again
-  #asking = false;
-  #options: BearerOptions;
-  /** The time since the app may last have changed the user. Its first token tells who that is. */
-  #period: { identity?: string } = {};
-
-  constructor(
-    private readonly source: () => unknown,
-    /** Whether it keeps a token. Elsewhere, any call may be another user's. */
-    private readonly inBrowser: boolean,
-    identityClaims: readonly string[],
-    private readonly onSwitch: () => void,
-    /** Is called when a browser has another token of the same user. */
-    private readonly onRenewal: () => void,
-  ) {
-    this.#options = { identityClaims, tokenOnly: !inBrowser };
-  }
-
-  /** A browser's newest token. */
-  get browserBearer(): Bearer | undefined {
-    return this.inBrowser ? this.#known : undefined;
-  }
-
-  /** Asks the function again, because the user may have changed. */
-  refresh(): Promise<void> {
-    this.#period = {};
-    return this.recheck();
-  }
-
-  /** Asks the function again. A failure changes nothing, and the next call tries again. */
-  async recheck(): Promise<void> {
-    await this.#ask().catch(() => {});
-  }
-
-  /** Returns the token of the current user, whoever that is. */
-  async current(): Promise<Bearer> {
-    if (!this.#asking && Date.now() >= (this.#known?.renewAt ?? 0)) this.#latest = undefined;
-    const asked = this.#latest ?? this.#ask();
-    const bearer = await asked;
-    return asked === this.#latest ? bearer : await this.current();
-  }
-
-  /** Drops a token that a node has refused or will soon refuse, unless it has been replaced. */
-  discard(token: string | undefined) {
-    if (!this.#asking && this.#known?.token === token) this.#latest = undefined;
-  }
-
-  caller(): Caller {
-    if (!this.inBrowser) void this.refresh();
-    const period = this.#period;
-    const asked = period.identity === undefined ? (this.#latest ?? this.#ask()) : undefined;
-    const isOther = () => period.identity !== this.#known?.identity;
-    const inContext = transports.backend?.bind(this.source) ?? this.source;
-    let attempts = 0;
-    const bearer = async () => {
-      let own = attempts++ === 0 ? await asked : undefined;
-      // On a server, the current token may be that of another request, and claims can be forged.
-      if (!this.inBrowser) own ??= await askForRetry(inContext, this.#options);
-      const current = await this.current();
-      const sent = this.inBrowser ? current : own!;
-      // A period whose user was never known counts as another's.
-      if (isOther() || sent.identity !== period.identity) throw switchedError("not-executed");
-      return sent;
-    };
-    const checkCurrent = () => {
-      if (period.identity !== undefined && isOther()) throw switchedError("not-executed");
-    };
-    return { bearer, checkCurrent, renewable: true, session: this };
-  }
-
-  #ask(): Promise<Bearer> {
-    const period = this.#period;
-    const asked = askForRetry(this.source, this.#options);
-    this.#latest = asked;
-    this.#asking = true;
-    const settle = (bearer?: Bearer) => {
-      period.identity ??= bearer?.identity;
-      if (this.#latest !== asked) return;
-      this.#asking = false;
-      if (!bearer) {
-        this.#latest = undefined;
-        return;
-      }
-      const previous = this.#known ?? bearer;
-      this.#known = bearer;
-      if (period.identity !== bearer.identity) this.#period = { identity: bearer.identity };
-      if (previous.identity !== bearer.identity) {
-        this.onSwitch();
-      } else if (this.inBrowser && previous.token !== bearer.token) {
-        this.onRenewal();
-      }
-    };
-    asked.then(settle, () => settle());
-    return asked;
-  }
+  return Object.assign(new RenewableCaller(() => first, newest), { first: () => first });
 }
 
 function ask(source: () => unknown): Promise<unknown> {
@@ -253,7 +183,7 @@ function ask(source: () => unknown): Promise<unknown> {
 }
 
 /** Asks for a token. If that is missing, it throws an error after which a call tries again. */
-async function askForRetry(source: () => unknown, options: BearerOptions): Promise<Bearer> {
+export async function askForRetry(source: () => unknown, options: BearerOptions): Promise<Bearer> {
   try {
     return bearerOf(await ask(source), options);
   } catch (cause: any) {
@@ -267,24 +197,13 @@ function bearerOf(value: unknown, options: BearerOptions): Bearer {
     const message = "the token is undefined, empty or malformed; for a visitor, use null";
     throw new CallError(message, "not-executed", { status: 401, code: "Unauthenticated" });
   }
-  const claims = claimsOf(token);
-  const isUser = token === anonymous || claims !== undefined;
+  const claims = token === anonymous ? { sub: anonymous } : claimsOf(token);
   return {
     token,
-    identity: isUser ? (identityOf(claims ?? {}, options.identityClaims) ?? token) : "an API token",
-    isUser,
+    identity: identityOf(token, claims, options.rules),
+    isUser: claims !== undefined,
     tokenOnly: options.tokenOnly,
     address: token === anonymous ? options.address : undefined,
     renewAt: Date.now() + renewalDelay((Number(claims?.exp) * 1000 || Infinity) - Date.now()),
   };
-}
-
-/** Returns nothing unless the token is a JWT. */
-function claimsOf(token: string): Record<string, any> | undefined {
-  try {
-    const payload = token.split(".")[1]!.replaceAll("-", "+").replaceAll("_", "/");
-    return parse(atob(payload)) ?? undefined;
-  } catch {
-    return undefined;
-  }
 }

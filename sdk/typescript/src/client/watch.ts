@@ -73,7 +73,8 @@ export class Watcher {
   #waiting: { calls: number; resolve(): void }[] = [];
   #stop = new AbortController();
   #operation: Operation | undefined;
-  #overHttp: Watchdog | undefined;
+  #watchdog: Watchdog | undefined; // of the running attempt
+  #overHttp = false;
   #reopening = false;
 
   constructor(
@@ -83,12 +84,12 @@ export class Watcher {
     private readonly target: Target,
     private readonly onChange: () => void,
   ) {
-    nodes.renewalListeners.add(this.#reopenOverHttp);
+    nodes.renewalListeners.add(this.#onRenewal);
     this.#run().catch(() => {}); // only `close` interrupts it
   }
 
   close() {
-    this.nodes.renewalListeners.delete(this.#reopenOverHttp);
+    this.nodes.renewalListeners.delete(this.#onRenewal);
     this.#stop.abort();
     this.#cover(Infinity);
   }
@@ -100,16 +101,21 @@ export class Watcher {
     if (calls > this.#requested) {
       this.#requested = calls;
       this.#operation?.sync(calls);
-      this.#reopenOverHttp();
+      if (this.#overHttp) this.#reopen(); // Only a new request is sure to see a write.
     }
     return synced;
   }
 
-  /** Without a socket, only a new request is sure to see a write, or to have a new token. */
-  #reopenOverHttp = () => {
-    this.#reopening = this.#overHttp !== undefined;
-    this.#overHttp?.abort(new Error("the watch is reopened"));
+  /** A socket renews its token by itself, but only with equal claims. */
+  #onRenewal = (claimsChanged: boolean) => {
+    if (claimsChanged || this.#overHttp) this.#reopen();
   };
+
+  /** Replaces the running attempt, without showing an error. */
+  #reopen() {
+    this.#reopening = this.#watchdog !== undefined;
+    this.#watchdog?.abort(new Error("the watch is reopened"));
+  }
 
   #cover(calls: number) {
     this.#covered = Math.max(this.#covered, calls);
@@ -131,19 +137,24 @@ export class Watcher {
   async #run() {
     const { nodes } = this;
     const { signal } = this.#stop;
+    let reopened: Caller | undefined;
     for (let failures = 0; !nodes.closed; ) {
       const index = nodes.current;
       const watchdog = new Watchdog(signal, Infinity, nodes.watchdogs);
       const before = this.latest;
       const { user } = nodes;
-      const caller = this.callers();
+      // On a server, a new caller asks for a token, whose claims could reopen all watches again.
+      const caller: Caller = reopened ?? this.callers();
+      this.#watchdog = watchdog;
       const cause = await this.#attempt(caller, index, watchdog).catch((cause) => cause);
       this.#operation?.close();
       this.#operation = undefined;
-      this.#overHttp = undefined;
+      this.#watchdog = undefined;
+      this.#overHttp = false;
       watchdog.close();
       signal.throwIfAborted();
-      if (this.#reopening || nodes.closed || nodes.user !== user) continue;
+      reopened = this.#reopening && nodes.user === user ? caller : undefined;
+      if (reopened || nodes.closed || nodes.user !== user) continue;
 
       if (this.latest !== before) failures = 0;
       const error = failure(cause, nodes.addresses[index]!);
@@ -167,7 +178,7 @@ export class Watcher {
     const receive = ({ error, ...result }: any) =>
       this.#show(error ? { error: problemError(error, "answered") } : result, calls);
     this.#reopening = false;
-    const bearer = await this.nodes.bearerOf(caller, watchdog);
+    const bearer = await this.nodes.awaitToken(caller.newest(), watchdog);
     this.#operation = await this.nodes.open(
       { type: "watch", allowance: "waits", bearer, body },
       caller,
@@ -184,7 +195,7 @@ export class Watcher {
     }
 
     body();
-    this.#overHttp = watchdog;
+    this.#overHttp = true;
     watchdog.reset(maxSilence);
     const request = { method: "GET", headers: { accept: "text/event-stream" } } as const;
     for await (const line of lines(
