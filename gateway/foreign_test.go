@@ -145,6 +145,25 @@ func TestGetOpensAStreamWithProofOfItsSender(t *testing.T) {
 	})
 }
 
+func TestPresenceNeedsProofOfItsSenderFromAnUnknownClient(t *testing.T) {
+	runFiles(t, filesConfig{}, func(t *testing.T, f *files) {
+		at := f.listen(New(f.nodes[0], Config{}))
+		for agent, want := range map[string]int{
+			"":                          200, // node:http
+			"node":                      200,
+			"Python/3.13 aiohttp/3.11":  200,
+			"curl/8.14.1":               200,
+			"Opera/9.80 (Android)":      403,
+			"Notes/2.1 (embedded view)": 403,
+		} {
+			link := form{method: "GET", headers: []string{"User-Agent", agent}}
+			if got := f.submit(link, at+"/v1/entities/file/k/events?presence=1"); got != want {
+				t.Errorf("%q: %d; want %d", agent, got, want)
+			}
+		}
+	})
+}
+
 func TestVisitorsBehindACDNHaveTheirOwnQuotas(t *testing.T) {
 	cfg := openToUsers()
 	cfg.authorize = false

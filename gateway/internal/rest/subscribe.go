@@ -24,9 +24,8 @@ func (api *API) subscribe(w http.ResponseWriter, r *route.Request) error {
 	if r.IsWebSocket() {
 		return problem.BadRequest("this path sends server-sent events; for a WebSocket, subscribe at /v1/connect")
 	}
-	// Presence runs the method PresenceChanged. On an open port, the SDKs ask for it without a token, so the check applies
-	// only to browsers. A page cannot replace their User-Agent without sending its Origin.
-	if isBrowser := strings.HasPrefix(r.UserAgent(), "Mozilla/"); isBrowser && r.Query.Has("presence") {
+	// Presence runs the method PresenceChanged. On an open port, the SDKs ask for it without a token.
+	if r.Query.Has("presence") && !isKnownNonBrowser(r.UserAgent()) {
 		if err := auth.CheckGetWithEffects(r.Request); err != nil {
 			return err
 		}
@@ -117,4 +116,14 @@ func writeNotice(out *respond.Stream, n invoke.Notice) error {
 	}
 	others := invoke.Notice{Seq: n.Seq, Missed: n.Missed, Transient: n.Transient, Reset: n.Reset, Set: n.Set, Left: n.Left}
 	return out.Printf("event: %s\nid: %s\ndata: %s\n", n.Type, n.ID, format.Line(others))
+}
+
+// isKnownNonBrowser reports whether a User-Agent is that of an SDK's runtime, of curl or of Go. The browser inside an
+// app can have any other name. A page cannot replace or remove the header without sending its Origin.
+func isKnownNonBrowser(userAgent string) bool {
+	switch product, _, _ := strings.Cut(userAgent, "/"); product {
+	case "", "node", "undici", "Bun", "Deno", "Python", "curl", "Go-http-client":
+		return true
+	}
+	return false
 }
