@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/store"
@@ -99,4 +100,32 @@ func TestCheckDoesNotPassWhatItCannotReplay(t *testing.T) {
 		expect(workflow.Runs{Backup: bytes.NewReader(file[:len(file)-10])}, same, "damaged")
 		expect(workflow.Runs{}, same, "exactly one")
 	})
+}
+
+func TestCheckTellsARaceFromAnAllWhateverItsBranchesAreNamed(t *testing.T) {
+	wait := func(run *workflow.Run, _ int) (string, error) { return "", run.Sleep("wait", time.Hour) }
+	all := func(run *workflow.Run, _ int) (string, error) {
+		_, err := workflow.All(run, []int{0}, 0, wait)
+		return "", err
+	}
+	race := func(name string) function {
+		return func(run *workflow.Run, _ int) (string, error) {
+			_, err := workflow.Race(run, workflow.Branches[string]{name: func(run *workflow.Run) (string, error) { return wait(run, 0) }})
+			return "", err
+		}
+	}
+	for _, name := range []string{"approved", "all approved", "all 3", "race over"} {
+		runHarness(t, func(h *harness) {
+			h.deploy(race(name))
+			h.must(h.job.Start(h.t.Context(), h.n, "x", 0))
+			<-time.After(time.Minute)
+			runs := workflow.Runs{Cluster: h.n}
+			if _, err := workflow.Check(h.t.Context(), runs, h.job.Code(all)); !strings.Contains(fmt.Sprint(err), `is now in "all 1/0"`) {
+				h.t.Errorf("an all replaces the race with the branch %q: %v; want a mismatch", name, err)
+			}
+			if _, err := workflow.Check(h.t.Context(), runs, h.job.Code(race("all renamed"))); err != nil {
+				h.t.Errorf("the branch %q is renamed: %v", name, err)
+			}
+		})
+	}
 }

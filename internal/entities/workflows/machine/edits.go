@@ -3,8 +3,8 @@ package machine
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
@@ -16,14 +16,24 @@ import (
 // noTimeout is the operation.delay of a wait without one.
 const noTimeout = -1
 
-// groups finds each race and all in the path of a branch.
-var groups = regexp.MustCompile(`/(race|all) `)
+// groupsIn returns "race" or "all" for each such group in the path of a branch, as in "branch 1/race 2/NAME/all 1/0". The
+// user chooses the NAME that follows a race, so it never counts as a group.
+func groupsIn(path string) (kinds []string) {
+	segments := strings.Split(path, "/")
+	for i := 0; i < len(segments)-1; i++ {
+		if kind, _, _ := strings.Cut(segments[i], " "); kind == "race" || kind == "all" {
+			kinds = append(kinds, kind)
+			i++
+		}
+	}
+	return kinds
+}
 
 // checkStart returns an error if an operation has begun that the new code would refuse, or if a race and an all have
 // replaced each other around it.
 func (h *history) checkStart(old *recordedOp, o *operation) error {
 	if old.Branch != o.Branch {
-		before, now := groups.FindAllString("/"+old.Branch, -1), groups.FindAllString("/"+o.Branch, -1)
+		before, now := groupsIn(old.Branch), groupsIn(o.Branch)
 		if len(before) == len(now) && !slices.Equal(before, now) {
 			return mismatch("%s has begun in %q, and is now in %q", o.Op, old.Branch, o.Branch)
 		}
