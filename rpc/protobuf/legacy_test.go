@@ -59,3 +59,18 @@ func TestLegacyMessagesAreCheckedBeforeTheyAreDecoded(t *testing.T) {
 		t.Errorf("from a caller without protobuf: %+v, %v", arrived, err)
 	}
 }
+
+func TestAStructThatEmbedsALegacyMessageKeepsItsOwnFields(t *testing.T) {
+	type envelope struct {
+		Format string `protobuf:"bytes,1,opt"`
+		tree
+	}
+	var arrived envelope
+	body, err := rpc.Encode(nil, &envelope{Format: "v2"})
+	if err == nil {
+		err = rpc.Decode(body, &arrived)
+	}
+	if err != nil || arrived.Format != "v2" {
+		t.Errorf("got the format %q, %v; want v2", arrived.Format, err)
+	}
+}

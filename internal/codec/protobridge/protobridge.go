@@ -40,8 +40,22 @@ type LegacyMessage interface {
 
 // IsLegacyMessage reports whether one of those has generated t. A struct that embeds a message is none.
 func IsLegacyMessage(t reflect.Type) bool {
-	if t.Kind() != reflect.Struct || t.NumField() == 0 || !reflect.PointerTo(t).Implements(reflect.TypeFor[LegacyMessage]()) {
+	if t.Kind() != reflect.Struct || t.NumField() == 0 || !hasLegacyMethods(t) {
 		return false
 	}
-	return strings.Contains(string(t.Field(0).Tag), "protobuf")
+	for f := range t.Fields() {
+		if f.Anonymous && hasLegacyMethods(f.Type) && !isProtobufField(f) { // gogo can embed a field of a message.
+			return false
+		}
+	}
+	return isProtobufField(t.Field(0))
+}
+
+func hasLegacyMethods(t reflect.Type) bool {
+	methods := reflect.TypeFor[LegacyMessage]()
+	return t.Implements(methods) || reflect.PointerTo(t).Implements(methods)
+}
+
+func isProtobufField(f reflect.StructField) bool {
+	return f.Tag.Get("protobuf") != "" || f.Tag.Get("protobuf_oneof") != ""
 }
