@@ -4,8 +4,10 @@ import math
 from datetime import date
 from typing import Annotated, Any
 
+from annotated_types import GroupedMetadata, Lt
 from meshnode import CallError, Entity, JsonError
 from pydantic import BaseModel, Field, SecretStr
+from pydantic.fields import FieldInfo
 from support import NodeTest
 from test_hints import holder
 
@@ -62,6 +64,19 @@ class PydanticTest(NodeTest):
             "Put",
             5,
         )
+
+    def test_a_constraint_applies_wherever_its_class_is_declared(self):
+        class Column(FieldInfo):
+            pass
+
+        class Small(GroupedMetadata):
+            def __iter__(self):
+                yield Lt(5)
+
+        for constraint in (Column(lt=5), Small()):
+            with self.subTest(constraint):
+                h = self.subject(holder(Annotated[int, constraint], 0))
+                self.fails(400, "less than 5", h.call, "Put", 5)
 
     def test_refuses_a_state_that_would_not_come_back(self):
         for name, value in (

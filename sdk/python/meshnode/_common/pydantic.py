@@ -25,8 +25,10 @@ def is_model(kind: Any) -> bool:
 
 
 def is_constraint(annotation: Any) -> bool:
-    module = type(annotation).__module__
-    return is_model(annotation) or module.startswith(("pydantic", "annotated_types"))
+    """Report whether an annotation is meant for pydantic, which includes a user's subclass."""
+    modules = (base.__module__ for base in type(annotation).__mro__)
+    is_inherited = any(module.startswith(("pydantic", "annotated_types")) for module in modules)
+    return is_model(annotation) or is_inherited
 
 
 def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
