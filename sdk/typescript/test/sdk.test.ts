@@ -39,6 +39,10 @@ test("JSON keeps large integers apart from large floats", () => {
   assert.deepEqual(parse(stringify(value)), value);
 });
 
+test("JSON accepts an object whose prototype is empty, as parsers of queries make it", () => {
+  assert.equal(stringify(Object.assign(Object.create(Object.create(null)), { a: 1 })), `{"a":1}`);
+});
+
 test("JSON refuses what it would change", () => {
   for (const bad of [
     [undefined],
@@ -49,6 +53,7 @@ test("JSON refuses what it would change", () => {
     new String(""),
     1n,
     new (class extends Array {})(),
+    Object.create(Object.assign(Object.create(null), { inherited: 1 })),
   ]) {
     assert.throws(() => stringify({ "a b": [bad] }), {
       name: "JsonError",

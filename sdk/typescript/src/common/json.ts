@@ -66,7 +66,7 @@ function checkContainer(value: any, depth: number, strings: boolean): boolean {
   // Other realms, such as Jest's, have their own Array.prototype and Object.prototype.
   const plain = isArray
     ? Array.isArray(prototype)
-    : prototype === Object.prototype || !prototype || !Object.getPrototypeOf(prototype);
+    : prototype === Object.prototype || !prototype || addsNoData(prototype);
   if (!plain) {
     const isBinary = ArrayBuffer.isView(value) || value instanceof ArrayBuffer;
     const hint = isBinary ? "encode it as base64" : "convert it to plain data";
@@ -96,6 +96,11 @@ function checkContainer(value: any, depth: number, strings: boolean): boolean {
     if (error instanceof Refusal) error.path = pathSegment(at) + error.path;
     throw error;
   }
+}
+
+/** Reports whether a prototype is a root, and has no members that JSON.stringify would drop. */
+function addsNoData(prototype: object): boolean {
+  return !Object.getPrototypeOf(prototype) && Object.keys(prototype).length === 0;
 }
 
 /** Reports whether JSON.stringify may write a float so that it reads back as an integer. */
