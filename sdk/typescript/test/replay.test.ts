@@ -75,6 +75,39 @@ test("a transformed default fails the run before its function starts", async (t)
   assert.deepEqual(inputs, []);
 });
 
+const instant = new Date(0);
+const dateOrText = z.union([z.date(), z.string()]);
+
+for (const [name, schema, first, later] of [
+  ["a date, then null", z.any(), instant, null],
+  ["a date, then a word", dateOrText, instant, "never"],
+  ["dates, then none", z.array(dateOrText), [instant], []],
+  ["a bigint, then null", z.any(), 5n, null],
+] as [string, z.ZodType, unknown, unknown][]) {
+  test(`a replay pauses if it cannot know the type of a default: ${name}`, async (t) => {
+    let value = first;
+    const { handle } = await startWith(t, z.object({ due: schema.default(() => value) }), {});
+    value = later;
+    await assert.rejects(handle.result(), /paused.*due/);
+  });
+}
+
+for (const [name, schema, first, later] of [
+  ["only text is valid", z.string().nullable(), instant.toISOString(), null],
+  ["text becomes a date", z.coerce.date().nullable(), instant, null],
+  ["the default is still a date", z.any(), instant, new Date(1)],
+  ["the default is still text", z.any(), instant.toISOString(), new Date(1).toISOString()],
+] as [string, z.ZodType, unknown, unknown][]) {
+  test(`a replay knows the type of a default: ${name}`, async (t) => {
+    let value = first;
+    const input = z.object({ due: schema.default(() => value) });
+    const { handle, inputs } = await startWith(t, input, {});
+    value = later;
+    await handle.result();
+    assert.deepEqual(inputs.at(-1), { due: first });
+  });
+}
+
 for (const object of [z.object, z.strictObject]) {
   const renamed = (clock: () => number) =>
     object({ created_at: z.number().default(clock) }).transform((o) => ({

@@ -72,11 +72,35 @@ export async function convertAgain(
   // Only a whole default has all required members. But a constant one may not convert twice.
   for (const parts of [changed, changed.flatMap(membersOf).filter(hasChanged)]) {
     const restorable = parts.filter((part) => isRecordable(part.fresh));
-    const completed = fill(input, await onlyFields(convert, input, restorable), restore);
+    const fields = await onlyFields(convert, input, restorable);
+    const completed = fill(input, fields, (part) => restore(part, asFreshType));
     closest = await convert(completed).catch(() => closest);
-    if (includes(jsonOf(closest), recorded)) break;
+    if (!includes(jsonOf(closest), recorded)) continue;
+    return (await hasUnknownType(convert, input, fields, closest)) ? fresh : closest;
   }
   return closest;
+}
+
+/**
+ * The journal has dates and bigints as text. Reports whether a field could also have been one of
+ * those, with the same JSON as in `output`: if its default is now null, only the schema can tell.
+ */
+async function hasUnknownType(
+  convert: Convert,
+  input: unknown,
+  fields: AddedPart[],
+  output: unknown,
+): Promise<boolean> {
+  const doubtful = fields.filter(
+    (part) => !isDeepStrictEqual(restore(part, asFreshType), restore(part, asOtherType)),
+  );
+  for (const field of doubtful) {
+    const valueFor = (part: AddedPart) => restore(part, part === field ? asOtherType : asFreshType);
+    const other = await convert(fill(input, fields, valueFor)).catch(() => output);
+    const [a, b] = [output, other].map((value) => field.path.reduce(own, value));
+    if (includes(jsonOf(b), field.recorded) && firstDifference(a, b)) return true;
+  }
+  return false;
 }
 
 /**
@@ -154,22 +178,43 @@ function fill(input: unknown, parts: AddedPart[], valueFor: (part: AddedPart) =>
   return root.input;
 }
 
-/** Returns the recorded part with the types of the fresh one, and with its newly added members. */
-function restore({ fresh, recorded }: Pick<AddedPart, "fresh" | "recorded">): unknown {
-  if (typeof recorded === "string") {
-    if (isDate(fresh)) return new Date(recorded);
-    return typeof fresh === "bigint" && /^-?\d+$/.test(recorded) ? BigInt(recorded) : recorded;
-  }
+/** Returns the value for which a recorded text stands. */
+type Revive = (text: string, fresh: unknown) => unknown;
+
+const integerText = /^-?\d+$/;
+
+function asFreshType(text: string, fresh: unknown): unknown {
+  if (isDate(fresh)) return new Date(text);
+  return typeof fresh === "bigint" && integerText.test(text) ? BigInt(text) : text;
+}
+
+/** Is asFreshType, but returns a date or a bigint wherever `fresh` does not speak against that. */
+function asOtherType(text: string, fresh: unknown): unknown {
+  if (isDateText(text) && !isDateText(fresh)) return new Date(text);
+  if (integerText.test(text) && typeof fresh !== "string") return BigInt(text);
+  return asFreshType(text, fresh);
+}
+
+function isDateText(value: unknown): boolean {
+  return typeof value === "string" && new Date(value).toJSON() === value;
+}
+
+/** Returns the recorded part with its texts revived, and with the fresh one's added members. */
+function restore(
+  { fresh, recorded }: Pick<AddedPart, "fresh" | "recorded">,
+  revive: Revive,
+): unknown {
+  if (typeof recorded === "string") return revive(recorded, fresh);
   if (typeof recorded === "bigint") return Number(recorded); // A bigint is recorded as a string.
   if (Array.isArray(recorded)) {
     return recorded.map((item, i) =>
-      restore({ fresh: own(fresh, i) ?? own(fresh, 0), recorded: item }),
+      restore({ fresh: own(fresh, i) ?? own(fresh, 0), recorded: item }, revive),
     );
   }
   if (!isPlainObject(recorded)) return recorded;
   const restored = isPlainObject(fresh) ? { ...fresh } : {};
   for (const [name, member] of Object.entries(recorded)) {
-    define(restored, name, restore({ fresh: own(fresh, name), recorded: member }));
+    define(restored, name, restore({ fresh: own(fresh, name), recorded: member }, revive));
   }
   return restored;
 }
