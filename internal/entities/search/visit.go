@@ -113,19 +113,21 @@ func (s *search) scope(filter ...any) string {
 	return string(text)
 }
 
-// authorize asks the entity's Authorize, and returns the version that the caller may see. That version is nil if the owner
-// runs release 0.4. If Authorize fails for one entity, such as a damaged one, the others are still shown.
-func (s *search) authorize(key, storedIndex string) (visible bool, _ *entityrpc.Authorized, _ error) {
+// authorize asks the entity's Authorize, and returns the version that the caller may see, or nil. If Authorize fails for one
+// entity, such as a damaged one, the others are still shown.
+func (s *search) authorize(key, storedIndex string) (*entityrpc.Authorized, error) {
 	req := &entityrpc.AccessRequest{Users: []rpc.Identity{s.info.Caller}, Method: s.info.Method, Describe: true, Index: storedIndex}
 	body, _ := rpc.Encode(nil, req) // It has only strings and numbers.
 	reply, err := s.visit(Visit{Method: s.checkAccessName, Key: key, Request: body})
 	if code := rpc.CodeOf(err); code != rpc.OK && code != rpc.Internal { // The error may name the key.
-		return false, nil, rpc.Errorf(rpc.Unavailable, "cannot check the access to an entity of %s: %v", s.kind.Name(), code)
+		return nil, rpc.Errorf(rpc.Unavailable, "cannot check the access to an entity of %s: %v", s.kind.Name(), code)
 	}
 	var verdicts entityrpc.Verdicts
 	admitted := err == nil && rpc.Decode(reply, &verdicts) == nil && verdicts.Err(req.Method, key) == nil
-	isDeleted := verdicts.Entity != nil && !verdicts.Entity.Exists
-	return admitted && !isDeleted, verdicts.Entity, nil
+	if !admitted || verdicts.Entity == nil || !verdicts.Entity.Exists {
+		return nil, nil
+	}
+	return verdicts.Entity, nil
 }
 
 // authorizeMatch gives m the value of the version that the caller may see, and reports whether that version matches too.
@@ -133,8 +135,8 @@ func (s *search) authorizeMatch(m *entityrpc.Match, selection *index.Selection, 
 	if !s.authorizes {
 		return true, nil
 	}
-	visible, authorized, err := s.authorize(m.Key, selection.StoredName)
-	if visible && authorized != nil {
+	authorized, err := s.authorize(m.Key, selection.StoredName)
+	if authorized != nil {
 		*m, visible = selection.Match(m.Key, string(authorized.IndexValue), cursor)
 	}
 	return visible, err
@@ -152,11 +154,11 @@ func (s *search) list(req entityrpc.ListRequest) (page *entityrpc.Page, err erro
 		After:   func(e *entityrpc.Summary) string { return e.Key + "\x00" },
 		Compare: func(a, b *entityrpc.Summary) int { return cmp.Compare(a.Key, b.Key) },
 		Visit: func(e *entityrpc.Summary, _ string) (bool, int, error) {
-			visible, authorized, err := s.authorize(e.Key, "")
+			authorized, err := s.authorize(e.Key, "")
 			if authorized != nil {
 				*e = entityrpc.Summary{Key: e.Key, Version: authorized.Version, Schema: authorized.Schema}
 			}
-			return visible, 0, err
+			return authorized != nil, 0, err
 		},
 		Pace:  s.pace,
 		Scope: s.scope(req.Prefix),
