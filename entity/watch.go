@@ -90,7 +90,7 @@ func decodeReply(m *rpc.Spec, body []byte) (any, error) {
 }
 
 // readTracked calls a query or a find for a watched handler, so that the watch follows what the call reads. That needs
-// the handler's own node, and no options. Otherwise handled is false, and the watch runs again at each check.
+// the handler's own node, and no options. Otherwise handled is false, and the call reaches runtime.Run.ServeQuery.
 func readTracked(ctx context.Context, c rpc.Caller, m *rpc.Spec, key string, req any, opts []rpc.CallOption) (reply any, handled bool, err error) {
 	r, inHandler := ctx.Value(callid.ParentKey{}).(*runtime.Run)
 	if !inHandler || len(opts) > 0 || !realtime.TracksQueries(r) || c != rpc.Caller(r.Node()) {

@@ -30,6 +30,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/messages/pauses"
 	"github.com/meshnode/meshnode/internal/entities/realtime"
 	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
+	"github.com/meshnode/meshnode/internal/entities/realtime/readset"
 	"github.com/meshnode/meshnode/internal/entities/search"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/singleton"
@@ -174,6 +175,7 @@ func (h *Host) AddKind(cfg KindConfig) (*Kind, error) {
 	}
 
 	// Each feature uses only the kernel, and those before it.
+	cfg.Access.NewReads = func() access.Reads { return new(readset.Set) }
 	guard := access.NewGuard(kind, h.Env.Policy, h.usage, cfg.Access)
 	holds := pauses.Of(kind)
 	live := h.realtime.NewKind(kind, guard, cfg.Realtime)

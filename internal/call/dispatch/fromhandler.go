@@ -58,3 +58,17 @@ func waitingTransaction(ctx context.Context, call *rpc.Call, parent callid.Paren
 	}
 	return ""
 }
+
+// queryServer is the part of a callid.Parent that needs an rpc.Call.
+type queryServer interface {
+	ServeQuery(ctx, lifetime context.Context, call *rpc.Call, independent bool) (served bool, _ error)
+}
+
+// OfferToHandler lets an entity's handler serve its own call, even one with rpc.Independent. The handler does that if it must
+// know the versions that the call reads. lifetime is that of the calling node or client, and identifies it.
+func OfferToHandler(ctx, lifetime context.Context, call *rpc.Call) (served bool, _ error) {
+	if parent, inEntity := ctx.Value(callid.ParentKey{}).(queryServer); inEntity {
+		return parent.ServeQuery(ctx, lifetime, call, rpcstate.OfCall(call).Independent)
+	}
+	return false, nil
+}

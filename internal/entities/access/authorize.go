@@ -35,14 +35,14 @@ func (g *Guard) Authorizes(caller *rpc.Identity) bool {
 	return caller.Role == rpc.RoleUser && g.HasAuthorize()
 }
 
-// isInline reports whether the kind's handlers ask Authorize by themselves, with QuestionFor.
+// isInline reports whether the kind's handlers ask Authorize by themselves; see CallInline.
 func (g *Guard) isInline() bool {
 	m, _ := g.kind.FindMethod(g.authorizeName)
 	return m.Inline
 }
 
-// QuestionFor returns what Authorize must admit before the run's handler starts, or nil if there is nothing to ask.
-func QuestionFor(r *runtime.Run, req any) *Question {
+// questionFor returns what Authorize must admit before the run's handler starts, or nil if there is nothing to ask.
+func questionFor(r *runtime.Run, req any) *Question {
 	info := r.Info()
 	if info.Caller.Role != rpc.RoleUser || r.IsPrechecked() {
 		return nil
@@ -67,17 +67,19 @@ func (g *Guard) CheckRun(r *runtime.Run, req any) error {
 	if g.isInline() {
 		return nil // The SDK runs Authorize in the handler's request.
 	}
-	if err := g.admitCaller(r, req); err != nil {
+	if err := g.admitCaller(r, req, g.cfg.NewReads()); err != nil {
 		return err
 	}
 	return r.ConfirmCheck()
 }
 
 // CheckAgain implements runtime.Guard.
-func (g *Guard) CheckAgain(r *runtime.Run, req any) error { return g.admitCaller(r, req) }
+func (g *Guard) CheckAgain(r *runtime.Run, req any) error {
+	return g.admitCaller(r, req, g.cfg.NewReads())
+}
 
-func (g *Guard) admitCaller(r *runtime.Run, req any) error {
-	verdicts, err := g.decide(r, QuestionFor(r, req))
+func (g *Guard) admitCaller(r *runtime.Run, req any, reads Reads) error {
+	verdicts, err := g.decide(r, questionFor(r, req), reads)
 	switch {
 	case err != nil:
 		return r.Reject(err)
@@ -101,16 +103,16 @@ func (g *Guard) AdmitAll(r *runtime.Run, m *runtime.Method, req any, callers []r
 		return admitted, nil
 	}
 	r.RequireConfirmation()
-	verdicts, err := g.decide(r, newQuestion(r, method, req, callers))
+	verdicts, err := g.decide(r, newQuestion(r, method, req, callers), g.cfg.NewReads())
 	for i, verdict := range verdicts {
 		admitted[i] = admitted[i] && verdict == entityrpc.Admitted
 	}
 	return admitted, err
 }
 
-// decide is Config.Decide, during which the run is a query's.
-func (g *Guard) decide(r *runtime.Run, q *Question) (verdicts []entityrpc.Verdict, err error) {
-	triedEffects := r.Check(func() { verdicts, err = g.cfg.Decide(r, q) })
+// ask is Config.Decide, during which the run is a query's. Its admissions are not confirmed yet.
+func (g *Guard) ask(r *runtime.Run, q *Question, reads Reads) (verdicts []entityrpc.Verdict, err error) {
+	triedEffects := r.Check(reads, func() { verdicts, err = g.cfg.Decide(r, q) })
 	switch {
 	case triedEffects:
 		return nil, rpc.Errorf(rpc.Internal, "%s is a query, so it must have no effects", g.authorizeName)
@@ -172,25 +174,36 @@ func (g *Guard) Deny(r *runtime.Run) error {
 
 func (g *Guard) serveCheckAccess(r *runtime.Run, request any) (_ any, err error) {
 	req := request.(*entityrpc.AccessRequest)
-	q := newQuestion(r, req.Method, nil, req.Users)
+	var message any
 	if req.Message {
-		if q.Request, err = g.checkMessage(r.Key(), req); err != nil {
+		if message, err = g.checkMessage(r.Key(), req); err != nil {
 			return nil, err
 		}
 	}
+	if !req.Describe {
+		return g.decideOnCurrent(r, req, message)
+	}
+	reply, err := g.answer(r, req, message, g.cfg.NewReads())
+	if err != nil || reply.Entity == nil {
+		return reply, err
+	}
+	r.RequireConfirmation()
+	return reply, r.ConfirmCheck()
+}
+
+// answer returns the reply of CheckAccess for the run's state. request is Question.Request.
+func (g *Guard) answer(r *runtime.Run, req *entityrpc.AccessRequest, request any, reads Reads) (_ *entityrpc.Verdicts, err error) {
 	reply := &entityrpc.Verdicts{Users: slices.Repeat([]entityrpc.Verdict{entityrpc.Admitted}, len(req.Users))}
 	if g.HasAuthorize() {
-		if reply.Users, err = g.decide(r, q); err != nil {
+		if reply.Users, err = g.decide(r, newQuestion(r, req.Method, request, req.Users), reads); err != nil {
 			return nil, visibility.Hide(err)
 		}
 	}
 	reply.ReadOthers = r.MadeCalls()
-	if !req.Describe || !slices.Contains(reply.Users, entityrpc.Admitted) {
-		return reply, nil
+	if slices.Contains(reply.Users, entityrpc.Admitted) {
+		reply.Entity = g.describe(r.Input(), req.Index)
 	}
-	reply.Entity = g.describe(r.Input(), req.Index)
-	r.RequireConfirmation()
-	return reply, r.ConfirmCheck()
+	return reply, nil
 }
 
 // describe returns what a page may show of a snapshot that Authorize has admitted.

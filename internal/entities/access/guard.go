@@ -3,7 +3,7 @@
 // Two checks guard each way in which a user reaches an entity. The policy checks names and keys, and needs no state: the
 // node's server applies it to the called key, and Guard.CheckCaller to the rest of the request. The kind's Authorize checks
 // the state: Guard.CheckRun applies it before each handler, unless an SDK does so in the handler's request. Where no
-// handler runs, the built-in query CheckAccess asks it.
+// handler runs, the built-in query CheckAccess asks it. reads.go confirms what Authorize has read of other entities.
 //
 // Package verdicts keeps its answers about subscribers current, and usage counts the bytes that are stored for each user.
 // Package blocks keeps the blocked users. Messages and runs have further limits for users, in a users.go of their features.
@@ -30,6 +30,8 @@ import (
 type Config struct {
 	// Decide runs the kind's Authorize, and returns a verdict for each user. It is called only if the kind may have that query.
 	Decide func(*runtime.Run, *Question) ([]entityrpc.Verdict, error)
+	// NewReads returns an empty Reads.
+	NewReads func() Reads
 	// CheckRequest, if set, can refuse a request of a caller who is no admin, before its turn.
 	CheckRequest func(caller rpc.Identity, key string, req any) error
 }

@@ -14,7 +14,7 @@ type AccessRequest struct {
 	// before Authorize.
 	Message bool   `json:"message,omitempty"`
 	Request []byte `json:"request,omitempty"`
-	// Describe requests Verdicts.Entity. Index is the stored name of the index for its IndexValue.
+	// Describe means that a page shows Verdicts.Entity. Index is the stored name of the index for its IndexValue.
 	Describe bool   `json:"describe,omitempty"`
 	Index    string `json:"index,omitempty"`
 }
@@ -34,7 +34,7 @@ type Verdicts struct {
 	Users []Verdict `json:"users"`
 	// ReadOthers means that Authorize has made calls, so its verdicts may change although the entity does not.
 	ReadOthers bool `json:"read_others,omitempty"`
-	// Entity is set if the request has Describe, and a user is admitted. Release 0.4 never sets it.
+	// Entity is set if a user is admitted. An owner with release 0.5 sets it only for a request with Describe.
 	Entity *Authorized `json:"entity,omitempty"`
 }
 

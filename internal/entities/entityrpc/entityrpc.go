@@ -70,6 +70,9 @@ func TakesPrefix(method string) bool {
 	return method == kind+"."+listName || method == kind+"."+findName
 }
 
+// IsFind reports whether a full name is that of Find.
+func IsFind(method string) bool { return method == wire.ServiceOf(method)+"."+findName }
+
 // maxKindName is the maximum length of a kind's name in bytes.
 const maxKindName = 100
 

@@ -17,6 +17,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/realtime/live"
+	"github.com/meshnode/meshnode/internal/entities/realtime/readset"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -34,6 +35,8 @@ const (
 type evaluation struct {
 	*live.Evaluation
 	realtime *Kind
+	// creations is runtime.Kind.Creations before the query has read its state.
+	creations uint64
 	// last is nil unless the query has run on this node.
 	last atomic.Pointer[recordedRun]
 }
@@ -65,7 +68,7 @@ func (e *evaluation) sharedCall() live.Call {
 
 // evaluate serves live.Methods.Evaluate.
 func (rt *Kind) evaluate(ctx context.Context, req *live.Evaluation) (*live.Outcome, error) {
-	e := &evaluation{Evaluation: req, realtime: rt}
+	e := &evaluation{Evaluation: req, realtime: rt, creations: rt.kind.Creations(req.Target.Key)}
 	call, err := rt.callOf(e)
 	if err != nil {
 		return rt.outcomeOf(e, nil, err), nil
@@ -124,13 +127,19 @@ func (rt *Kind) callOf(e *evaluation) (*rpc.Call, error) {
 	return call, err
 }
 
+// unknownRun describes a run whose reads this node has not seen.
+func (rt *Kind) unknownRun() *recordedRun {
+	run := &recordedRun{Recorder: live.NewRecorder()}
+	run.Add(rt.epochOf(rt.lineages.Add(1)))
+	run.MarkPersonal()
+	run.MarkUntracked()
+	return run
+}
+
 func (rt *Kind) outcomeOf(e *evaluation, reply []byte, err error) *live.Outcome {
 	run := e.last.Load()
 	if run == nil { // It was refused, or has run on another node.
-		run = &recordedRun{Recorder: live.NewRecorder()}
-		run.Add(rt.epochOf(rt.lineages.Add(1)))
-		run.MarkPersonal()
-		run.MarkUntracked()
+		run = rt.unknownRun()
 	}
 	if rpc.CodeOf(err) == rpc.Internal || err != nil && e.Target.Method == rt.findName {
 		run.MarkUntracked() // It may pass without any change.
@@ -162,12 +171,16 @@ func (rt *Kind) ObserveQuery(info *rpc.Info) runtime.QueryObserver {
 type remoteEvaluation struct{}
 
 func (remoteEvaluation) Run(q runtime.Query) (any, error) { return q.Invoke(nil) }
-func (remoteEvaluation) Forwarded()                       {}
+func (remoteEvaluation) Forwarded(runtime.Query)          {}
+func (remoteEvaluation) AllowsCachedRead() bool           { return false }
+
+// AllowsCachedRead implements runtime.QueryObserver.
+func (e *evaluation) AllowsCachedRead() bool { return e.AllowsCached }
 
 // Run implements runtime.QueryObserver.
 func (e *evaluation) Run(q runtime.Query) (reply any, err error) {
 	run := &recordedRun{Recorder: live.NewRecorder()}
-	own := e.realtime.recordOwnRead(q.Run, run.Recorder)
+	own := e.realtime.recordOwnRead(q.Run, run.Recorder, e.creationsOf(q))
 	if e.Purpose == live.Shared {
 		reply, err = e.runShared(q, run, own)
 	} else {
@@ -177,8 +190,21 @@ func (e *evaluation) Run(q runtime.Query) (reply any, err error) {
 	return reply, err
 }
 
-// Forwarded implements runtime.QueryObserver.
-func (e *evaluation) Forwarded() { e.last.Store(nil) }
+// creationsOf returns the live.Read.Creations of a run. Two such sums are equal only if the count has not grown from before
+// the first read until after the second.
+func (e *evaluation) creationsOf(q runtime.Query) uint64 {
+	if e.Purpose != live.Nested || q.State().Data != nil {
+		return 0
+	}
+	return e.creations + e.realtime.kind.Creations(q.Key())
+}
+
+// Forwarded implements runtime.QueryObserver. The version lets package readset confirm the other member's result.
+func (e *evaluation) Forwarded(q runtime.Query) {
+	run := e.realtime.unknownRun()
+	e.realtime.recordOwnRead(q.Run, run.Recorder, e.creationsOf(q))
+	e.last.Store(run)
+}
 
 // runShared decides about each viewer, and then gets the result for all, both on the query's state.
 func (e *evaluation) runShared(q runtime.Query, run *recordedRun, own live.Read) (any, error) {
@@ -211,8 +237,7 @@ func (e *evaluation) runShared(q runtime.Query, run *recordedRun, own live.Read)
 
 // checkViewersAgain is runtime.Guard.CheckAgain for a shared result. It removes viewers from admitted.
 func (e *evaluation) checkViewersAgain(q runtime.Query, admitted []bool) error {
-	// The recorder is new, because that of the first check would repeat its answers.
-	return q.Precheck(live.NewRecorder(), func(r *runtime.Run, req any) error {
+	return q.Precheck(nil, func(r *runtime.Run, req any) error {
 		still, err := e.realtime.guard.AdmitAll(r, q.Method(), req, e.Viewers)
 		for i := range admitted {
 			admitted[i] = admitted[i] && still[i]
@@ -240,7 +265,7 @@ func (e *evaluation) sharedResult(q runtime.Query, run *recordedRun, own live.Re
 	}
 
 	recorder := live.NewRecorder()
-	rt.recordOwnRead(q.Run, recorder)
+	rt.recordOwnRead(q.Run, recorder, 0)
 	reply, err = q.Invoke(recorder)
 	if err != nil {
 		return nil, nil, err
@@ -264,8 +289,21 @@ func recorderOf(r *runtime.Run) *live.Recorder {
 // IsWatched reports whether the run belongs to the evaluation of a watched query.
 func IsWatched(r *runtime.Run) bool { return recorderOf(r) != nil }
 
-// TracksQueries reports whether the handler's queries must go through Query. A transaction's need its isolation instead.
-func TracksQueries(r *runtime.Run) bool { return IsWatched(r) && !r.HasLoans() && !r.Returned() }
+// TracksQueries reports whether the handler's queries may go through Query, which keeps its result shareable. The kernel
+// passes all others to Kind.Read, or to the reader of a check.
+func TracksQueries(r *runtime.Run) bool {
+	return IsWatched(r) && !r.HasLoans() && !r.Returned() && !r.IsChecking()
+}
+
+// Read implements runtime.Reader for the handler of a watched query.
+func (rt *Kind) Read(ctx context.Context, r *runtime.Run, call *rpc.Call) ([]byte, error) {
+	q, err := readset.QueryOf(call)
+	if err != nil {
+		return nil, err
+	}
+	outcome, err := q.Evaluate(ctx, r.Node(), false)
+	return readset.Answer(r, outcome, err)
+}
 
 // Query makes a query or a find for a watched handler, whose result then depends on that one's reads too.
 func Query(ctx context.Context, r *runtime.Run, call live.Call) ([]byte, error) {

@@ -69,10 +69,11 @@ func mix(numbers ...uint64) (hash uint64) {
 	return hash
 }
 
-// recordOwnRead records the run's state.
-func (rt *Kind) recordOwnRead(r *runtime.Run, recorder *live.Recorder) live.Read {
+// recordOwnRead records the run's state. creations is live.Read.Creations.
+func (rt *Kind) recordOwnRead(r *runtime.Run, recorder *live.Recorder, creations uint64) live.Read {
 	key := strings.Clone(r.Key())
 	read := live.Read{Type: live.Participant, Kind: rt.kind.Name(), Key: key, Version: uint64(r.Input().Version), Topic: live.EntityTopic(rt.kind.Name(), key)}
+	read.Creations = creations
 	if !r.IsParticipant() {
 		var known bool
 		read.Type = live.Entity
@@ -88,7 +89,7 @@ func (rt *Kind) recordOwnRead(r *runtime.Run, recorder *live.Recorder) live.Read
 // ObserveParticipant implements runtime.Observer.
 func (rt *Kind) ObserveParticipant(r *runtime.Run) {
 	recorder := recorderOf(r)
-	rt.recordOwnRead(r, recorder)
+	rt.recordOwnRead(r, recorder, 0)
 	if rt.guard.Authorizes(&r.Info().Caller) {
 		recorder.MarkPersonal() // That Authorize decides about one viewer only.
 	}

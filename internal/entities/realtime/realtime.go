@@ -1,5 +1,6 @@
 // Package realtime is the owner's side of all that a client follows: events, presence sets, watched queries, and the chunks
-// of a streamed reply. Packages live and chunks have the caller's side.
+// of a streamed reply. Packages live and chunks have the caller's side. Package readset uses the evaluations of watches to
+// confirm what Authorize reads.
 //
 // entityrpc.Watch subscribes to events, and live.Methods.Watch watches a query. A subscription may also join its key's
 // presence set, which the owner keeps in memory.
@@ -86,7 +87,7 @@ type Kind struct {
 	findName        string        // the full name of entityrpc.Find
 	checkAccessName string        // the full name of entityrpc.CheckAccess
 	instance        uint64        // differs between processes
-	lineages        atomic.Uint64 // the last one that was made up; see outcomeOf
+	lineages        atomic.Uint64 // the last one that was made up; see unknownRun
 
 	rosters     presence.Rosters
 	hints       live.Publisher
@@ -140,7 +141,7 @@ func (rt *Kind) collect(s *metrics.Sink) {
 	s.Counter(gaps, rt.kind.Name())
 	s.Family("meshnode_entities_presence_rejected_total", "Subscriptions ended by an invalid presence value or a full set. An increase indicates a faulty client or a crowded key.", "kind")
 	s.Counter(rt.presenceRejected.Load(), rt.kind.Name())
-	s.Family("meshnode_entities_watch_evaluations_total", "Evaluations of watched queries, each for one viewer or for a node's viewers that share it.", "kind")
+	s.Family("meshnode_entities_watch_evaluations_total", "Evaluations of watched queries, each for one viewer or for a node's viewers that share it, and of the queries that Authorize makes.", "kind")
 	s.Counter(rt.evaluated.Load(), rt.kind.Name())
 	s.Family("meshnode_entities_watch_errors_total", "Evaluations that were refused or have failed. Their viewers get the error.", "kind")
 	s.Counter(rt.evaluationsFailed.Load(), rt.kind.Name())

@@ -86,6 +86,9 @@ func (cc *clientCall) run(ctx context.Context) error {
 			defer parent.EndOperation()
 		}
 		defer dispatch.ReportToHandler(ctx, call)
+		if handled, err := dispatch.OfferToHandler(ctx, c.ctx, call); handled {
+			return err
+		}
 		own := call.Metadata
 		defer func() { call.Metadata = own }()
 		if err := dedup.AwaitCommits(ctx, cc.deadline); err != nil {

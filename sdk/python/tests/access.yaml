@@ -10,5 +10,8 @@ rules:
   - role: user
     methods: [expense.Start, expense.Signal]
     signals: [approved]
+  - role: user
+    methods: [file.Edit, file.Read, file.Copy, file.FindStates, file.WatchEvents]
+    send: true
   - role: anonymous
     methods: [agent.Read]

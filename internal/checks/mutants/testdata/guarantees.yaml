@@ -849,6 +849,36 @@
       old: 'laterReads.Load() < 2'
       new: 'laterReads.Load() < 3'
 
+- name: reads-confirmed-by-their-results
+  why: A query that returns the same result again seems to have been true in between.
+  package: entity
+  test: TestAuthorizeNeedsAllEntitiesAtOneMoment
+  reports: never had access
+  edits:
+    - file: internal/entities/realtime/readset/readset.go
+      old: '!sameVersions(e.outcome, outcomes[i])'
+      new: '!sameAnswer(e.outcome, outcomes[i])'
+
+- name: reads-miss-a-brief-entity
+  why: An entity that is missing in two reads has the same version in both.
+  package: entity
+  test: TestAuthorizeNeedsAllEntitiesAtOneMoment
+  reports: never had access
+  edits:
+    - file: internal/entities/realtime/reads.go
+      old: read.Creations = creations
+      new: read.Creations = 0 * creations
+
+- name: reads-newer-than-the-subscribed-state
+  why: A subscription is checked again after each commit, so its state seems to need no confirmation.
+  package: entity
+  test: TestAuthorizeNeedsAllEntitiesAtOneMoment
+  reports: never had access
+  edits:
+    - file: internal/entities/access/reads.go
+      old: current && err == nil {
+      new: current || err == nil {
+
 - name: typed-address-opens-stream
   why: Sec-Fetch-Site "none" seems to mean that the user has typed the address.
   package: gateway
@@ -996,8 +1026,8 @@
   reports: got the result of
   edits:
     - file: internal/entities/kernel/runtime/query.go
-      old: if r.reads != nil && !r.IsChecking() {
-      new: if r.reads != nil && r.IsChecking() {
+      old: reads != nil && !r.IsChecking()
+      new: reads != nil && r.IsChecking()
 
 - name: watch-has-no-periodic-check
   why: Hints arrive on a reliable stream.

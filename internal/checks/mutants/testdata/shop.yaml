@@ -53,8 +53,8 @@
   reports: broke tenants-are-isolated
   edits:
     - file: internal/entities/kernel/runtime/query.go
-      old: 'if r.reads != nil && !r.IsChecking() {'
-      new: 'if r.reads != nil && r.IsChecking() {'
+      old: 'reads != nil && !r.IsChecking()'
+      new: 'reads != nil && r.IsChecking()'
 
 - name: shop-cancellation-ends-a-compensation
   why: A cancellation applies to whatever the run is doing.

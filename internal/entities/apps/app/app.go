@@ -180,9 +180,14 @@ func (k *kind) handleIn(process appproto.Process, r *runtime.Run, request any) (
 		return nil, err
 	}
 	req.Process = process
-	req.Authorize = questionOf(access.QuestionFor(r, request))
 	req.Watched = realtime.IsWatched(r)
-	resp, err := k.invoke(r, req)
+	var resp *appproto.Response
+	err = k.Guard.CallInline(r, request, func(ctx context.Context, q *access.Question) (err error) {
+		req.Authorize = questionOf(q)
+		req.Returned = nil // The handler of an earlier call has not started.
+		resp, err = k.invoke(ctx, r, req)
+		return err
+	})
 	if err != nil || !resp.Shareable {
 		r.UseCaller()
 	}
@@ -234,13 +239,13 @@ func jsonOf(state []byte) ([]byte, error) {
 	return jsonpack.ToJSON(state)
 }
 
-// invoke calls the app. While the app restarts, the call waits, until another node owns its key.
-func (k *kind) invoke(r *runtime.Run, req *appproto.Request) (*appproto.Response, error) {
+// invoke calls the app. While the app restarts, the call waits, until another node owns its key. ctx must derive from r.
+func (k *kind) invoke(ctx context.Context, r *runtime.Run, req *appproto.Request) (*appproto.Response, error) {
 	timeout := runtime.TimeLeft(r)
 	if own := k.find(req.Method).Timeout; own > 0 {
 		timeout = min(timeout, own)
 	}
-	ctx, cancel := context.WithTimeout(r, timeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		began := time.Now()
@@ -251,6 +256,8 @@ func (k *kind) invoke(r *runtime.Run, req *appproto.Request) (*appproto.Response
 		switch {
 		case err == nil:
 			return resp, nil
+		case ctx.Err() == context.Canceled && !canceled: // by the guard, which calls again
+			return nil, err
 		case busy:
 			return nil, r.Shed(rejection)
 		case r.Streamed() && down:

@@ -85,7 +85,7 @@ func (k *kind) decideEach(r *runtime.Run, q *access.Question) (verdicts []entity
 
 // ask returns the decoded reply of a call, and ignores its effects.
 func (k *kind) ask(r *runtime.Run, req *appproto.Request) (reply any, _ error) {
-	resp, err := k.invoke(r, req)
+	resp, err := k.invoke(r, r, req)
 	if fault, ok := errors.AsType[*appproto.Fault](err); ok {
 		return nil, k.report(req, fault)
 	} else if err != nil {

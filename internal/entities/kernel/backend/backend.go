@@ -223,8 +223,9 @@ type Config struct {
 	Catalog  *entityrpc.Catalog
 	Kind     string
 	Limits
-	Feeds *feed.Hub // receives the committed events
-	Stats *Stats
+	Feeds     *feed.Hub // receives the committed events
+	Stats     *Stats
+	Creations *Creations
 	// Reindexed gets the index entries of a durable entity around each commit. It must not block, and may be nil.
 	Reindexed func(key string, before, after []store.IndexEntry)
 	Memory    *membudget.Budget

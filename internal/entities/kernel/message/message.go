@@ -107,7 +107,7 @@ func fits(metadata map[string]string) bool {
 // stays unchanged.
 func ContinueTrace(msg *messages.Message, parent map[string]string) {
 	traced := map[string]string{}
-	for _, key := range []string{"traceparent", "tracestate", "baggage"} {
+	for _, key := range TraceKeys() {
 		if value := parent[key]; value != "" {
 			traced[key] = value
 		}
@@ -124,3 +124,6 @@ func ContinueTrace(msg *messages.Message, parent map[string]string) {
 		msg.Metadata = traced
 	}
 }
+
+// TraceKeys returns the metadata keys of the trace context.
+func TraceKeys() []string { return []string{"traceparent", "tracestate", "baggage"} }

@@ -1,17 +1,96 @@
 package runtime
 
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
 // This file has the kernel's side of Guard.
 
-// Check calls check with the run's effects forbidden and its cache disabled. It reports whether check has tried to add effects.
-func (r *Run) Check(check func()) (triedEffects bool) {
+// Check calls check with the run's effects forbidden and its cache disabled, and lets reader serve the queries of check. It
+// reports whether check has tried to add effects.
+func (r *Run) Check(reader Reader, check func()) (triedEffects bool) {
 	r.mu.Lock()
 	r.checking = true
 	r.mu.Unlock()
-	check()
+	r.CheckInline(reader, check)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.checking = false
 	return r.effectInQuery
+}
+
+// CheckInline calls handle, in which an app runs both the check and the handler. reader serves the queries of the check,
+// which the app marks as independent.
+func (r *Run) CheckInline(reader Reader, handle func()) {
+	if r.observers == nil {
+		r.observers = new(observers)
+	}
+	set := func(reader Reader) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.observers.checkReader = reader
+	}
+	set(reader)
+	defer set(nil)
+	handle()
+}
+
+// ServeQuery implements the handler's side of dispatch.OfferToHandler. It serves the queries and finds that a check or an
+// observed query makes through the run's own node.
+func (r *Run) ServeQuery(ctx, lifetime context.Context, call *rpc.Call, independent bool) (served bool, err error) {
+	reader := r.readerOf(independent)
+	if reader == nil || lifetime != r.call.kind.host.env.Lifetime || !r.isQuery(ctx, call) {
+		return false, nil
+	}
+	if _, err := r.awaitCommits(ctx); err != nil {
+		return true, err
+	}
+
+	// ctx derives from the run, so the reader's own calls with it would count as the handler's.
+	detached, cancel := context.WithCancel(r.call.Context)
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	if call.Timeout > 0 {
+		detached, cancel = context.WithTimeout(detached, call.Timeout)
+		defer cancel()
+	}
+	reply, err := reader.Read(detached, r, call)
+	switch {
+	case err == nil:
+		call.Reply, err = call.Spec.Reply().Decode(reply)
+	case ctx.Err() != nil:
+		err = rpc.AsError(ctx.Err()) // It tells a deadline from a cancellation.
+	}
+	return true, err
+}
+
+// readerOf returns nil if the run need not know what a call reads.
+func (r *Run) readerOf(independent bool) Reader {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.returned || r.observers == nil:
+		return nil
+	case r.observers.checkReader != nil && (r.checking || independent):
+		return r.observers.checkReader
+	case r.observers.reads != nil:
+		return r.call.kind.hooks.Observer
+	}
+	return nil
+}
+
+// isQuery reports whether a call is one of an entity's query, or a find.
+func (r *Run) isQuery(ctx context.Context, call *rpc.Call) bool {
+	if call.Dest.Kind != rpc.ToKey || call.OneWay || call.Spec.IsStream() {
+		return false
+	}
+	name := call.Spec.Name()
+	kind := r.call.kind.host.env.Catalog.KindOf(ctx, name)
+	declared, _ := kind.Find(name)
+	return declared.Query || kind != nil && entityrpc.IsFind(name)
 }
 
 // IsChecking reports whether Check is in progress.

@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
@@ -15,6 +16,8 @@ import (
 //
 // That one rule covers plain and watched queries, participants, and the visits of a page. A method needs no confirmation,
 // because it holds its entity's turn, and its commit checks the versions. A query on loans leaves that check to its commit too.
+//
+// Package access confirms that the other entities which one check reads are consistent with each other.
 
 // confirmation is a call's state under that rule.
 //
@@ -82,7 +85,7 @@ func (r *Run) confirm() {
 	if commitChecks || r.confirmationFailure() != nil {
 		return
 	}
-	unchanged, err := r.Root().isCurrent()
+	unchanged, err := r.Root().IsCurrent()
 	switch {
 	case err != nil:
 		root.confirmation.failure.Store(rpc.Errorf(rpc.Unavailable, "cannot confirm the authorization for %s: %v", root, err))
@@ -91,15 +94,26 @@ func (r *Run) confirm() {
 	}
 }
 
-// isCurrent reports whether no entity of the snapshot has changed. That includes the participants without a check of
+// IsCurrent reports whether no entity of a query's snapshot has changed. That includes the participants without a check of
 // their own, because the called entity's check guards them.
-func (r *Run) isCurrent() (bool, error) {
+func (r *Run) IsCurrent() (bool, error) {
 	c := r.call
 	if r.txn != nil {
 		return r.txn.Unchanged()
 	}
 	unchanged, err := c.kind.backend.Unchanged(c, []backend.Known{{Call: &c.Call, Key: c.Key, Version: r.input.Version}})
 	return err == nil && unchanged[0], err
+}
+
+// OnLatest calls use with another run of a query without participants, on the latest committed state. It calls use again if a
+// commit overtakes a read of rows.
+func (r *Run) OnLatest(use func(*Run) error) (err error) {
+	failure := r.call.kind.Read(r.Call(), func(s backend.Snapshot) {
+		latest := &Run{call: r.call, input: s}
+		latest.observe(r.Reads())
+		err = latest.finish(use(latest))
+	})
+	return cmp.Or(failure, err)
 }
 
 func (r *Run) confirmationFailure() error {

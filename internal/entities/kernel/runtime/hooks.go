@@ -81,8 +81,16 @@ func (t Turn) Shed(err error) error {
 	return err
 }
 
-// Observer follows a kind's reads and commits. Its methods must not block.
+// Reader makes a query or a find for a run, and learns the versions that it reads.
+type Reader interface {
+	// Read returns the encoded reply. ctx does not derive from the run.
+	Read(ctx context.Context, r *Run, call *rpc.Call) ([]byte, error)
+}
+
+// Observer follows a kind's reads and commits. Its methods must not block, except that of Reader.
 type Observer interface {
+	// Reader serves the runs that have Reads.
+	Reader
 	// ObserveQuery returns nil unless it wants to follow a call of a query.
 	ObserveQuery(*rpc.Info) QueryObserver
 	// ObserveParticipant runs before the handler of a participant whose transaction has Reads. The run shares those.
@@ -97,8 +105,10 @@ type Observer interface {
 type QueryObserver interface {
 	// Run returns the reply, usually that of q.Invoke. It is called again if a commit overtakes the query.
 	Run(q Query) (reply any, err error)
-	// Forwarded reports that another member will answer, so that no earlier Run counts.
-	Forwarded()
+	// Forwarded reports that another member will answer, on q's state or a later one, so that no earlier Run counts.
+	Forwarded(q Query)
+	// AllowsCachedRead reports whether Method.CachedRead applies.
+	AllowsCachedRead() bool
 }
 
 // Reads learns what the result of an observed query depends on, beyond its entities. It is safe for concurrent use.

@@ -67,12 +67,17 @@ func (h *transcript) CheckTurn(runtime.Turn) error                          { re
 func (*transcript) HoldsTimer(context.Context, string, time.Duration) bool  { return false }
 func (*transcript) HoldsEviction() bool                                     { return false }
 func (h *transcript) ObserveQuery(*rpc.Info) runtime.QueryObserver          { return h }
-func (*transcript) ObserveParticipant(*runtime.Run)                         {}
-func (h *transcript) Changed(key string)                                    { _ = h.add("changed " + key) }
-func (*transcript) Reindexed(_ string, _, _ []store.IndexEntry)             {}
-func (h *transcript) Run(q runtime.Query) (any, error)                      { return q.Invoke(h) }
-func (*transcript) Forwarded()                                              {}
-func (h *transcript) MarkPersonal()                                         { _ = h.add("personal") }
+func (*transcript) Read(context.Context, *runtime.Run, *rpc.Call) ([]byte, error) {
+	return nil, nil
+}
+
+func (*transcript) ObserveParticipant(*runtime.Run)             {}
+func (h *transcript) Changed(key string)                        { _ = h.add("changed " + key) }
+func (*transcript) Reindexed(_ string, _, _ []store.IndexEntry) {}
+func (h *transcript) Run(q runtime.Query) (any, error)          { return q.Invoke(h) }
+func (*transcript) AllowsCachedRead() bool                      { return false }
+func (*transcript) Forwarded(runtime.Query)                     {}
+func (h *transcript) MarkPersonal()                             { _ = h.add("personal") }
 
 func (h *transcript) MarkUntracked() { _ = h.add("untracked") }
 
@@ -118,7 +123,7 @@ func TestCheckCanHaveNoEffects(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, s store.Store) {
 		k := start(t, setup{store: s})
 		k.wantCode("a", method(func(r *runtime.Run) error {
-			if !r.Check(func() { _ = appendText(r, "x") }) {
+			if !r.Check(nil, func() { _ = appendText(r, "x") }) {
 				t.Error("Check has not noticed the effect")
 			}
 			return nil
@@ -131,8 +136,8 @@ func TestObserverLearnsWhatAQueryDependsOn(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, s store.Store) {
 		h := new(transcript)
 		start(t, setup{store: s, hooks: h.hooks()}).wantCode("a", query(func(r *runtime.Run) error {
-			r.Check(r.UseCaller)     // A check decides about the caller, but not about the result.
-			err := r.AwaitCommits(r) // as before each call
+			r.Check(nil, r.UseCaller) // A check decides about the caller, but not about the result.
+			err := r.AwaitCommits(r)  // as before each call
 			r.UseCaller()
 			return err
 		}), rpc.OK)

@@ -74,6 +74,7 @@ type Kind struct {
 
 	declared  atomic.Pointer[declared] // replaces cfg.Declaration
 	feeds     *feed.Hub
+	creations backend.Creations
 	batches   batchLinks
 	keyedTxns sync.Map // see awaitDuplicates
 	stats     stats
@@ -148,6 +149,9 @@ func (k *Kind) Backend() backend.Backend { return k.backend }
 // Feeds returns the buffers of the entities' events, or nil before Start.
 func (k *Kind) Feeds() *feed.Hub { return k.feeds }
 
+// Creations is backend.Creations.Of.
+func (k *Kind) Creations(key string) uint64 { return k.creations.Of(key) }
+
 // NewState is KindConfig.NewState.
 func (k *Kind) NewState() (backend.State, *rpc.Error) { return k.cfg.NewState() }
 
@@ -161,6 +165,8 @@ func (k *Kind) newBackend() (backend.Backend, error) {
 		Feeds:    k.feeds,
 		Memory:   k.host.env.Memory,
 		Stats:    &k.stats.Stats,
+
+		Creations: &k.creations,
 	}
 	if observer := k.hooks.Observer; observer != nil {
 		k.feeds.OnChange = observer.Changed

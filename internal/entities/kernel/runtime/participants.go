@@ -286,7 +286,7 @@ func (r *Run) participantCall(ctx context.Context, m *Method, id store.EntityID,
 	c.Dedup = &backend.Dedup{Request: request}
 	c.run = &c.first
 	c.first.call = c
-	c.first.reads = r.reads
+	c.first.observe(r.Reads())
 	if r.call.confirmation != nil {
 		c.confirmation = new(confirmation)
 	}

@@ -32,7 +32,7 @@ func (c *call) query() (reply any, err error) {
 		r.txn = t
 		switch needed = r.readerNeeded(); {
 		case needed != nil && observer != nil:
-			observer.Forwarded()
+			observer.Forwarded(Query{r})
 		case needed != nil:
 		case observer != nil:
 			r.reply, err = observer.Run(Query{r})
@@ -52,7 +52,8 @@ func (c *call) query() (reply any, err error) {
 	if c.borrows() {
 		failure = c.readWithParticipants(use)
 	} else {
-		failure = c.kind.backend.Read(&c.Call, c.method.CachedRead && observer == nil, func(s backend.Snapshot) bool { return use(s, nil) })
+		cached := c.method.CachedRead && (observer == nil || observer.AllowsCachedRead())
+		failure = c.kind.backend.Read(&c.Call, cached, func(s backend.Snapshot) bool { return use(s, nil) })
 	}
 	switch {
 	case failure != nil:
@@ -100,7 +101,8 @@ func (q Query) Precheck(reads Reads, check func(r *Run, req any) error) error {
 	if err != nil {
 		return err
 	}
-	r := &Run{call: q.call, input: q.input, reads: reads}
+	r := &Run{call: q.call, input: q.input}
+	r.observe(reads)
 	err = r.finish(check(r, req))
 	q.prechecked = err == nil
 	return err
@@ -108,24 +110,44 @@ func (q Query) Precheck(reads Reads, check func(r *Run, req any) error) error {
 
 // Invoke runs the handler. Call it at most once. reads may be nil.
 func (q Query) Invoke(reads Reads) (reply any, err error) {
-	q.reads = reads
+	q.observe(reads)
 	err = q.invoke()
 	return q.reply, err
 }
 
+// observers learn what a run reads. They are apart from the Run, because most runs have none.
+//
+// Invariant: a run gets them before the application's code starts.
+type observers struct {
+	reads       Reads  // nil unless the run's query is observed
+	checkReader Reader // see Check and CheckInline; Run.mu guards it
+}
+
+// observe ignores nil.
+func (r *Run) observe(reads Reads) {
+	if reads != nil {
+		r.observers = &observers{reads: reads}
+	}
+}
+
 // Reads returns nil unless the run belongs to an observed query.
-func (r *Run) Reads() Reads { return r.reads }
+func (r *Run) Reads() Reads {
+	if r.observers == nil {
+		return nil
+	}
+	return r.observers.reads
+}
 
 // UseCaller records that the handler may know who calls it, so that its result is for that caller alone.
 func (r *Run) UseCaller() {
-	if r.reads != nil && !r.IsChecking() {
-		r.reads.MarkPersonal()
+	if reads := r.Reads(); reads != nil && !r.IsChecking() {
+		reads.MarkPersonal()
 	}
 }
 
 // UseUntracked records that the handler's result can change without a commit.
 func (r *Run) UseUntracked() {
-	if r.reads != nil {
-		r.reads.MarkUntracked()
+	if reads := r.Reads(); reads != nil {
+		reads.MarkUntracked()
 	}
 }

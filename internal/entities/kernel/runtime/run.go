@@ -27,7 +27,7 @@ type Run struct {
 	input       backend.Snapshot
 	chunks      ChunkWriter  // nil unless the caller wants chunks
 	txn         *transaction // nil without participants
-	reads       Reads        // nil unless its query is observed
+	observers   *observers   // nil until it has one
 	reply       any
 	replyBuffer [16]byte // saves an allocation
 	operations  operations
@@ -123,8 +123,12 @@ func (r *Run) Version(ctx context.Context) (uint64, error) {
 }
 
 func (r *Run) version(ctx context.Context) (uint64, error) {
-	r.madeCalls.Store(true) // Each call waits for the commits first.
 	r.UseUntracked()
+	return r.awaitCommits(ctx)
+}
+
+func (r *Run) awaitCommits(ctx context.Context) (uint64, error) {
+	r.madeCalls.Store(true) // Each call waits for the commits first.
 	c := r.call
 	version := r.input.Version
 	err := error(nil)
@@ -269,7 +273,7 @@ func (r *Run) invoke() (err error) {
 		r.input.Cache = nil
 	}
 	hooks := &r.call.kind.hooks
-	if r.IsParticipant() && r.reads != nil {
+	if r.IsParticipant() && r.Reads() != nil {
 		hooks.Observer.ObserveParticipant(r)
 	}
 	defer func() {

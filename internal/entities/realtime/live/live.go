@@ -76,7 +76,7 @@ const (
 	Opening Purpose = iota // for a new viewer
 	Rerun                  // for one viewer
 	Shared                 // a rerun for viewers whose earlier results were shareable
-	Nested                 // for the handler of a watched query
+	Nested                 // for the handler of a watched query, or for Authorize
 )
 
 // Evaluation is the request of Methods.Evaluate.
@@ -85,6 +85,8 @@ type Evaluation struct {
 	Purpose Purpose
 	// Viewers has one caller, unless the purpose is Shared. If it is empty, the node is the caller.
 	Viewers []rpc.Identity
+	// AllowsCached lets a query that is declared as a cached read be one. Release 0.5 ignores it.
+	AllowsCached bool
 }
 
 // Outcome is what a query returns for as long as its reads are current.
@@ -124,6 +126,8 @@ type Read struct {
 	Version uint64
 	Stamp   uint64
 	Topic   Topic
+	// Creations is set for a missing entity in a Nested evaluation. It differs between two reads if the entity has existed in between.
+	Creations uint64
 }
 
 // Topic names what a hint is about. A collision only causes a needless evaluation.
@@ -157,7 +161,8 @@ func Evaluate(ctx context.Context, n Node, e *Evaluation) (outcome *Outcome, err
 	err = errNoKind(e.Target)
 	// A keyed call would hold the partition's gate, for which the query itself waits during a handoff.
 	for _, peer := range table.Owners(table.Partition(e.Target.Key), 2, nil) {
-		outcome, err = evaluateOf(kind).Call(ctx, dispatch.IsolatedCaller{Caller: n}, e, rpc.Peer(peer))
+		// Authorize reads what is committed, even if a transaction waits for it.
+		outcome, err = evaluateOf(kind).Call(ctx, dispatch.IsolatedCaller{Caller: n}, e, rpc.Peer(peer), rpc.Independent())
 		if !errors.Is(err, rpc.Unavailable) {
 			break
 		}

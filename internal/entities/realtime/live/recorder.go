@@ -34,6 +34,15 @@ type Call struct {
 	Caller rpc.Identity
 }
 
+// Evaluation returns the request that evaluates the call.
+func (c Call) Evaluation(purpose Purpose) *Evaluation {
+	e := &Evaluation{Target: c.Target, Purpose: purpose}
+	if c.Caller != (rpc.Identity{}) {
+		e.Viewers = []rpc.Identity{c.Caller}
+	}
+	return e
+}
+
 func NewRecorder() *Recorder {
 	return &Recorder{reads: map[Read]struct{}{}, epochs: map[uint64]struct{}{}, nested: map[Call]func() (*Outcome, error){}}
 }
@@ -68,14 +77,9 @@ func (r *Recorder) MarkPersonal() { r.update(func() { r.personal = true }) }
 // prove that the result is current.
 func (r *Recorder) MarkUntracked() { r.update(func() { r.untracked = true }) }
 
-// Evaluate makes a call, and records its reads. Equal calls share one evaluation, because Authorize makes the same one
-// for each viewer. Do not modify the outcome.
+// Evaluate makes a call, and records its reads. Equal calls share one evaluation. Do not modify the outcome.
 func (r *Recorder) Evaluate(ctx context.Context, n Node, call Call, purpose Purpose) (*Outcome, error) {
-	e := &Evaluation{Target: call.Target, Purpose: purpose}
-	if call.Caller != (rpc.Identity{}) {
-		e.Viewers = []rpc.Identity{call.Caller}
-	}
-	evaluate := once(func() (*Outcome, error) { return Evaluate(ctx, n, e) })
+	evaluate := once(func() (*Outcome, error) { return Evaluate(ctx, n, call.Evaluation(purpose)) })
 	r.update(func() {
 		const maxNested = 16 // It retains their results.
 		if earlier := r.nested[call]; earlier != nil {

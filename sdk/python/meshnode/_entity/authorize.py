@@ -80,12 +80,14 @@ class Guard:
             return False
         if isinstance(error, CallError) and error.status in _OUTAGES:
             raise error
-        if not self._logged_failure:
+        if not self._logged_failure and not self._run.cancelled:
             log.error("Authorize failed for key %r", self._run.call["key"], exc_info=error)
         self._logged_failure = True
         return None
 
     def _enforce(self, verdict: bool | None) -> None:
+        if self._run.cancelled:  # The node does that if it cannot confirm what Authorize has read.
+            raise Denied
         if verdict is None:
             raise EntityError(500, "Authorize failed; see the app's log")
         if not verdict:

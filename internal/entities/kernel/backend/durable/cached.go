@@ -20,6 +20,9 @@ func (e *entity) rememberLocked(record store.Record) {
 	if report := e.backend.cfg.Reindexed; report != nil && !e.checked.IsZero() {
 		report(e.key, e.committed.Indexes, record.Indexes)
 	}
+	if e.committed.Version == 0 && record.Version != 0 {
+		e.backend.cfg.Creations.Add(e.key)
+	}
 	e.committed = record
 	e.checked = time.Now()
 }

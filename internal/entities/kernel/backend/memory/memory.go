@@ -3,6 +3,7 @@
 package memory
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"sync"
@@ -66,6 +67,8 @@ type shard struct {
 	entities  map[string]*entity
 	takeovers int    // open calls that this node serves as a fallback owner
 	lineage   uint64 // 0 until Lineage needs it, and again after an import
+	// deleted is the latest stamp of a deleted entity. New entities start after it, so that no key repeats a version.
+	deleted stamp
 }
 
 // entity implements backend.Entity.
@@ -273,11 +276,14 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 		if effects.KeepsAge {
 			written = e.written.time()
 		}
-		e.recordWrite(sh.stampAfter(e.written, written), e.state.Collections)
+		e.recordWrite(sh.stampAfter(cmp.Or(e.written, sh.deleted), written), e.state.Collections)
 	}
 	e.cache = effects.Cache
 	switch effects.Op {
 	case store.Put, store.Patch:
+		if e.state.Data == nil {
+			sh.cfg.Creations.Add(e.key)
+		}
 		if e.state = effects.State; effects.Rows != nil {
 			e.rows.Apply(effects.Rows, e.state.Collections)
 		}
@@ -289,6 +295,7 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 
 func (e *entity) deleteLocked() {
 	e.cancelTimersLocked()
+	e.shard.deleted = max(e.shard.deleted, e.written)
 	e.state = backend.State{}
 	e.rows = nil
 	e.shard.cfg.Feeds.Advance(e.key, entityrpc.Position{})
