@@ -63,7 +63,7 @@ type Notice[E any] struct {
 	// Transient means that the event was emitted, or that the gap concerns only emitted events.
 	Transient bool
 	// Gap means that events are missing, or that the entity was deleted, has lost its state or had a merge
-	// conflict. Read the state again.
+	// conflict. Read the state again. No new subscription replays the events of a deleted entity.
 	Gap    bool
 	Missed uint64 // the number of events in a Gap; 0 if it is unknown
 	// Presence is the whole presence set, sorted by connection. Such a notice is also Transient.

@@ -47,5 +47,8 @@ func (rt *Kind) presenceChanged(key string) bool {
 	return true
 }
 
+// Deleted implements runtime.Observer.
+func (rt *Kind) Deleted(key string) { rt.rosters.Deleted(key) }
+
 // PresenceOf returns the presence set of a key, as this node knows it.
 func (rt *Kind) PresenceOf(key string) []entityrpc.PresenceEntry { return rt.rosters.Get(key) }

@@ -35,18 +35,21 @@ const (
 
 // subscription is one open stream of entityrpc.Watch.
 //
-// Invariant: it sends something to a user only with a verdict that covers all commits before it.
+// Invariant: it sends something to a user only with a verdict that covers all commits before it. Such a verdict is
+// about the current entity, so it covers no event of a deleted one.
 type subscription struct {
-	realtime   *Kind
-	call       *backend.Call
-	stream     *rpc.ServerStream[entityrpc.WatchRequest, entityrpc.Event]
-	subscriber rpc.Identity     // with a Connection if it asks for presence
-	ticket     *verdicts.Ticket // nil unless the subscriber is a user
-	changes    uint64           // see noteChanges
-	open       bool             // the subscriber has had a message, here or on another node
-	events     *feed.Subscriber
-	cursor     entityrpc.Cursor // after the latest event
-	rewinds    uint64           // see withRewinds
+	realtime         *Kind
+	call             *backend.Call
+	stream           *rpc.ServerStream[entityrpc.WatchRequest, entityrpc.Event]
+	subscriber       rpc.Identity     // with a Connection if it asks for presence
+	ticket           *verdicts.Ticket // nil unless the subscriber is a user
+	changes          uint64           // see noteChanges
+	deletions        uint64           // see noteChanges
+	deletionsAtStart uint64
+	open             bool // the subscriber has had a message, here or on another node
+	events           *feed.Subscriber
+	cursor           entityrpc.Cursor // after the latest event
+	rewinds          uint64           // see withRewinds
 
 	// These are nil without presence.
 	presence    *presence.Member
@@ -93,6 +96,7 @@ func (rt *Kind) subscribe(ctx context.Context, stream *rpc.ServerStream[entityrp
 		}
 	}
 	open := s.events.Start(req.After) // before it joins, so that it gets what PresenceChanged publishes
+	s.deletionsAtStart = s.events.Deletions()
 	if req.Presence != "" {
 		return s.serveWithPresence(req, &open)
 	}
@@ -105,7 +109,8 @@ func (s *subscription) serveWithPresence(req *entityrpc.WatchRequest, open *enti
 	if s.subscriber.Connection == "" { // a digest, so that nobody can choose another's connection
 		s.subscriber.Connection = callid.Digest("presence", dispatch.Principal(s.subscriber), req.Presence)
 	}
-	s.presence = rt.rosters.Join(c.Key, &s.subscriber, req.After != nil)
+	s.presence = rt.rosters.Join(c.Key, &s.subscriber, req.After != nil, s.isGuarded())
+	s.admitPresence()
 	s.rejected = make(chan error, 1)
 	err := s.setPresence(req.Value)
 	if err == nil {
@@ -158,7 +163,12 @@ func (s *subscription) serve(first *entityrpc.Event) error {
 		changed := s.noteChanges()
 		if err := s.sendAll(batch); err != nil {
 			return err
-		} else if more == nil {
+		}
+		if s.mayReadDeleted() {
+			s.events.Start(new(s.withRewinds(s.cursor))) // That gives a gap for the events that sendEvent has dropped.
+			more = nil
+		}
+		if more == nil {
 			continue
 		}
 		verdictExpires, err := s.authorizeIdle()
@@ -216,14 +226,17 @@ func (s *subscription) sendAll(batch []entityrpc.Event) error {
 }
 
 func (s *subscription) send(e *entityrpc.Event) error {
-	if err := s.authorize(verdicts.MaxAge); err != nil {
-		return err
-	}
 	s.open = true
 	return s.stream.Send(e)
 }
 
 func (s *subscription) sendEvent(e *entityrpc.Event) error {
+	if err := s.authorize(verdicts.MaxAge); err != nil {
+		return err
+	}
+	if e.Type != entityrpc.TypeOpen && s.mayReadDeleted() { // The verdict may be about the entity's successor.
+		return nil
+	}
 	e.Cursor = s.withRewinds(e.Cursor)
 	data, addressed := entityrpc.Deliver(e.Data, &s.subscriber)
 	if e.Data, s.cursor = data, e.Cursor; !addressed { // move its cursor, or the next owner would report a gap
@@ -231,6 +244,9 @@ func (s *subscription) sendEvent(e *entityrpc.Event) error {
 	}
 	return s.send(e)
 }
+
+// mayReadDeleted reports whether the subscriber's next events may be of an entity about which Authorize cannot be asked any more.
+func (s *subscription) mayReadDeleted() bool { return s.isGuarded() && s.events.MayReadDeleted() }
 
 // withRewinds converts a cursor of the feed to one for the subscriber, and back. A store that has gone back in time uses
 // positions again, so a cursor from before must match none of them, which gives a gap.
@@ -250,12 +266,20 @@ func (s *subscription) sendPresence() error {
 			return nil
 		}
 	}
+	deletions := s.events.Deletions()
 	var notice *entityrpc.Event
 	if notice, s.presenceDue = s.presence.Next(); notice == nil {
 		return nil
 	}
 	notice.Cursor = s.cursor
 	s.noteChanges()
+	if err := s.authorize(verdicts.MaxAge); err != nil {
+		return err
+	}
+	if s.isGuarded() && s.events.Deletions() != deletions { // The notice may have members of the deleted entity.
+		s.presence.Restart()
+		return nil
+	}
 	return s.send(notice)
 }
 
@@ -265,6 +289,7 @@ func (s *subscription) isGuarded() bool { return s.ticket != nil && s.realtime.g
 // noteChanges makes the next verdicts cover all commits so far. It returns a channel that is closed at the next one, or nil.
 func (s *subscription) noteChanges() (next <-chan struct{}) {
 	if s.isGuarded() {
+		s.deletions = s.events.Deletions() // Each deletion is a change too.
 		s.changes, next = s.events.Changes()
 	}
 	return next
@@ -283,13 +308,27 @@ func (s *subscription) authorize(maxAge time.Duration) error {
 		s.realtime.guard.CountDeniedSubscription()
 	case refusal != nil && (s.open || rpc.CodeOf(cmp.Or(err, refusal)) != rpc.Internal):
 		return rpc.Errorf(rpc.Unavailable, "%s", rpc.AsError(refusal).Message)
+	case refusal == nil:
+		s.admitPresence()
 	}
 	return refusal
+}
+
+// admitPresence follows an admission. After a deletion, only one to an existing entity makes the subscriber present again.
+func (s *subscription) admitPresence() {
+	switch {
+	case s.presence == nil || s.ticket == nil:
+	case !s.isGuarded(): // A deploy may have removed Authorize.
+		s.presence.Admit(func() bool { return true })
+	case s.deletions == s.deletionsAtStart || s.ticket.Existed():
+		s.presence.Admit(func() bool { return s.events.Deletions() == s.deletions })
+	}
 }
 
 // authorizeIdle is authorize for a subscriber that is sent nothing. It returns a channel that fires when to call it again.
 func (s *subscription) authorizeIdle() (again <-chan time.Time, _ error) {
 	if !s.isGuarded() {
+		s.admitPresence()
 		return nil, nil
 	}
 	maxAge, _ := s.ticket.IdleAge()

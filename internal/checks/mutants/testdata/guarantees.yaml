@@ -879,6 +879,46 @@
       old: current && err == nil {
       new: current || err == nil {
 
+- name: successor-replays-deleted-events
+  why: A subscriber that names a place in the buffer seems to have been there.
+  package: entity
+  test: TestSuccessorGetsNoEventOfADeletedEntity
+  reports: the successor's member gets
+  edits:
+    - file: internal/entities/kernel/feed/subscriber.go
+      old: s.next = max(s.next, f.start)
+      new: s.next = max(s.next, f.first)
+
+- name: successor-of-another-node-goes-unnoticed
+  why: An entity that still exists seems to be the same one.
+  package: entity
+  test: TestSuccessorGetsNoEventOfADeletedEntity
+  reports: another node that creates the successor
+  edits:
+    - file: internal/entities/kernel/backend/durable/deletion.go
+      old: return !e.idleLocked()
+      new: return true
+
+- name: successor-admits-to-deleted-events
+  why: A verdict that is newer than an event seems to cover it.
+  package: entity
+  test: TestAdmissionCoversNoEventOfADeletedEntity
+  reports: never a member
+  edits:
+    - file: internal/entities/realtime/subscription.go
+      old: e.Type != entityrpc.TypeOpen && s.mayReadDeleted()
+      new: 'false'
+
+- name: successor-keeps-presence
+  why: A subscriber whom Authorize refuses leaves the set by itself.
+  package: entity
+  test: TestSuccessorHasNoPresenceOfADeletedEntity
+  reports: the presence set has "alice"
+  edits:
+    - file: internal/entities/realtime/presence/deletion.go
+      old: p.hidden = p.guarded
+      new: p.hidden = false
+
 - name: typed-address-opens-stream
   why: Sec-Fetch-Site "none" seems to mean that the user has typed the address.
   package: gateway

@@ -68,6 +68,7 @@ type Ticket struct {
 	verdict    entityrpc.Verdict
 	err        error
 	readOthers bool
+	existed    bool
 }
 
 // New returns an empty table.
@@ -120,6 +121,13 @@ func (t *Ticket) Check(ctx context.Context, changes uint64, maxAge time.Duration
 		t.table.mu.Lock()
 	}
 	return entityrpc.Undecided, ctx.Err()
+}
+
+// Existed reports whether the latest verdict has admitted the user to an entity that existed.
+func (t *Ticket) Existed() bool {
+	t.table.mu.Lock()
+	defer t.table.mu.Unlock()
+	return t.existed
 }
 
 // IdleAge returns the maxAge for a subscriber that is sent nothing, and when the verdict will reach it.
@@ -190,6 +198,7 @@ func (table *Table) ask(id groupID, tickets []*Ticket, changes uint64) {
 			if t.err = err; err == nil && len(reply.Users) == len(tickets) {
 				t.verdict = reply.Users[i]
 				t.readOthers = reply.ReadOthers
+				t.existed = t.verdict == entityrpc.Admitted && reply.Entity != nil && reply.Entity.Exists
 			}
 		}
 	}()

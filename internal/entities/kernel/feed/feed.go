@@ -6,7 +6,6 @@ package feed
 import (
 	"cmp"
 	"container/list"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,6 +30,8 @@ const (
 type Hub struct {
 	// OnChange, if set before the first use, gets the key of each Changed. It must not block.
 	OnChange func(key string)
+	// OnDelete, if set before the first use, gets the key of each deletion. It must not block, or use the Hub.
+	OnDelete func(key string)
 
 	budget *membudget.Budget
 	memory *membudget.Cache // counts size and transientSize
@@ -73,7 +74,8 @@ func NewHub(budget *membudget.Budget) *Hub {
 // feed is the recent history of one entity.
 //
 // Invariant: entries[i] has the index first+i. An entry with an event directly succeeds the position
-// before it, which is base for the first one. base is meaningless while updates is 0.
+// before it, which is base for the first one. base is meaningless while updates is 0. The entries before the index
+// start belong to deleted entities.
 type feed struct {
 	key string
 	// element is the feed's place in Hub.written, or nil.
@@ -81,6 +83,7 @@ type feed struct {
 
 	base    entityrpc.Position
 	first   uint64
+	start   uint64
 	entries []entry
 	// size is that of entries, in bytes.
 	size int
@@ -93,6 +96,10 @@ type feed struct {
 	// changes counts the calls of Changed, and the jumps. changed is to it what wake is to the entries.
 	changes uint64
 	changed chan struct{}
+	// deletions may count one deletion several times. Reading it needs no lock.
+	deletions atomic.Uint64
+	// deletedEpoch is that of the latest deleted entity that has published events, or 0.
+	deletedEpoch uint64
 }
 
 // entry is a published event, or a jump of the position without one.
@@ -118,18 +125,6 @@ func (f *feed) before(i int) entityrpc.Position {
 		return f.entries[i-1].Position
 	}
 	return f.base
-}
-
-// afterDeletion returns the index that follows the latest deletion of the given epoch or an earlier
-// one. If the feed holds none, it returns the first index.
-func (f *feed) afterDeletion(epoch uint64) uint64 {
-	for i, e := range slices.Backward(f.entries) {
-		isDeletion := e.Position.Seq == 0
-		if isDeletion && f.before(i).Epoch <= epoch {
-			return f.first + uint64(i) + 1
-		}
-	}
-	return f.first
 }
 
 // resumeAt is before for a subscriber's messages. After a deletion it keeps the deleted epoch, because
@@ -244,11 +239,16 @@ func (h *Hub) feedLocked(key string) *feed {
 // advanceLocked records the entity's position. If the feed knows another one, that is a jump.
 func (h *Hub) advanceLocked(f *feed, to entityrpc.Position) {
 	f.updates++
+	from := f.position()
 	if f.updates == 1 {
 		f.base = to
-	} else if f.position() != to {
+	} else if from != to {
 		f.countChange() // Another node has committed, or the entity was deleted.
 		h.appendLocked(f, to, nil)
+		if from.Epoch != 0 && from.Epoch != to.Epoch {
+			f.deletedEpoch = from.Epoch
+			h.deletedLocked(f)
+		}
 	}
 }
 

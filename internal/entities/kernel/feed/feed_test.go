@@ -90,12 +90,27 @@ func TestResumeAroundDeletion(t *testing.T) {
 	h.Publish("k", batchOf(at(0, 0), time.UnixMicro(5), make([][]byte, 2)))
 	h.Advance("k", at(0, 0))
 	deleted := h.Subscribe("k").Start(nil).Position
-	expect(at(0, 0), "5-1 5-2 gap(0):5-0")
+	expect(at(0, 0), "gap(0):5-0")
+	expect(at(5, 1), "gap(0):5-0")
 	expect(deleted, "")
 	publish(h, "k", at(0, 0), 1, 1)
 	expect(deleted, "9-1")
 	h.Advance("k", at(0, 0))
-	expect(deleted, "9-1 gap(0):9-0")
+	expect(deleted, "gap(0):9-0")
+}
+
+// The key has been at another node, which has deleted the entity and created the next one.
+func TestAnotherEpochHidesEarlierEvents(t *testing.T) {
+	h := NewHub(membudget.New(1 << 30))
+	publish(h, "k", at(1, 1), 2, 1)
+	publish(h, "k", at(2, 3), 1, 1)
+	for _, after := range []entityrpc.Position{at(0, 0), at(1, 1)} {
+		s := h.Subscribe("k")
+		s.Start(&entityrpc.Cursor{Position: after})
+		if got, want := drain(s), "gap(0):2-3 2-4"; got != want {
+			t.Errorf("after %v: %q, want %q", after, got, want)
+		}
+	}
 }
 
 func TestSlowSubscriberGetsGap(t *testing.T) {

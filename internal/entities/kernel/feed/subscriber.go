@@ -1,6 +1,10 @@
 package feed
 
-import "github.com/meshnode/meshnode/internal/entities/entityrpc"
+import (
+	"cmp"
+
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+)
 
 // Subscriber reads one entity's feed. It is for one goroutine.
 //
@@ -15,6 +19,9 @@ type Subscriber struct {
 	next uint64
 	// cursor is that of the latest message.
 	cursor entityrpc.Cursor
+	// deletions and emittedStart are those of the feed at Start.
+	deletions    uint64
+	emittedStart entityrpc.Position
 }
 
 // Subscribe returns a subscriber to an entity. Report the entity's position with Advance, then call
@@ -64,18 +71,22 @@ func (s *Subscriber) HasReached(p *entityrpc.Cursor) bool {
 }
 
 // Start positions the subscriber, at the end of the feed if from is nil. It returns the message of
-// TypeOpen.
+// TypeOpen. The subscriber gets no event of an entity that has been deleted by now, whatever from says. Start may be repeated.
 func (s *Subscriber) Start(from *entityrpc.Cursor) entityrpc.Event {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	f := s.feed
 	s.last = f.position()
 	s.next = f.end()
+	s.deletions = f.deletions.Load()
+	s.emittedStart = f.transient.start
 	if from == nil {
 		s.cursor = entityrpc.Cursor{Position: f.resumeAt(len(f.entries)), Emitted: f.transient.last}
 	} else {
 		s.cursor = *from
 		s.rewind(from.Position)
+		s.next = max(s.next, f.start)
+		s.cursor.Emitted = cmp.Or(from.Emitted, s.emittedStart)
 	}
 	return entityrpc.Event{Type: entityrpc.TypeOpen, Cursor: s.cursor}
 }
@@ -87,7 +98,10 @@ func (s *Subscriber) rewind(after entityrpc.Position) {
 	if after.Seq == 0 {
 		// The subscriber has seen no event yet, or none since a deletion.
 		s.last = entityrpc.Position{}
-		s.next = f.afterDeletion(after.Epoch)
+		if after.Epoch < f.deletedEpoch {
+			s.last.Epoch = f.deletedEpoch // It has missed a whole entity, which is a gap.
+		}
+		s.next = f.first
 		return
 	}
 	if after == s.last {

@@ -15,6 +15,7 @@ import (
 // buffer, and is 0 before its first event.
 type transient struct {
 	last    entityrpc.Position
+	start   entityrpc.Position // last, as it was at the latest deletion
 	entries []emitted
 	// size is that of entries, in bytes.
 	size int
@@ -99,13 +100,17 @@ func (s *Subscriber) nextTransient() (event entityrpc.Event, ok bool) {
 		at.Epoch = t.last.Epoch // The subscriber has started before the buffer's first event.
 	}
 
-	// base is the position that precedes the entries.
+	// base is the position that precedes the entries, and oldest the one that precedes those that the subscriber may read.
 	base := entityrpc.Position{Epoch: t.last.Epoch, Seq: t.last.Seq - uint64(len(t.entries))}
-	inBuffer := at.Epoch == base.Epoch && base.Seq <= at.Seq && at.Seq <= t.last.Seq
+	oldest := base
+	if s.emittedStart.Epoch == base.Epoch {
+		oldest.Seq = max(base.Seq, s.emittedStart.Seq)
+	}
+	inBuffer := at.Epoch == oldest.Epoch && oldest.Seq <= at.Seq && at.Seq <= t.last.Seq
 	if !inBuffer {
 		s.hub.gaps.Add(1)
-		s.cursor.Emitted = base
-		gap := entityrpc.Event{Type: entityrpc.TypeGap, Cursor: s.cursor, Missed: missed(at, base), Transient: true}
+		s.cursor.Emitted = oldest
+		gap := entityrpc.Event{Type: entityrpc.TypeGap, Cursor: s.cursor, Missed: missed(at, oldest), Transient: true}
 		return gap, true
 	}
 

@@ -97,6 +97,8 @@ type Observer interface {
 	ObserveParticipant(*Run)
 	// Changed runs after a commit that has changed the state or the rows of an entity.
 	Changed(key string)
+	// Deleted is feed.Hub.OnDelete.
+	Deleted(key string)
 	// Reindexed is backend.Config.Reindexed.
 	Reindexed(key string, before, after []store.IndexEntry)
 }

@@ -73,6 +73,7 @@ func (*transcript) Read(context.Context, *runtime.Run, *rpc.Call) ([]byte, error
 
 func (*transcript) ObserveParticipant(*runtime.Run)             {}
 func (h *transcript) Changed(key string)                        { _ = h.add("changed " + key) }
+func (*transcript) Deleted(string)                              {}
 func (*transcript) Reindexed(_ string, _, _ []store.IndexEntry) {}
 func (h *transcript) Run(q runtime.Query) (any, error)          { return q.Invoke(h) }
 func (*transcript) AllowsCachedRead() bool                      { return false }

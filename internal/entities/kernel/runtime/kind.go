@@ -170,6 +170,7 @@ func (k *Kind) newBackend() (backend.Backend, error) {
 	}
 	if observer := k.hooks.Observer; observer != nil {
 		k.feeds.OnChange = observer.Changed
+		k.feeds.OnDelete = observer.Deleted
 		cfg.Reindexed = observer.Reindexed
 	}
 	if k.hooks.Holds != nil {

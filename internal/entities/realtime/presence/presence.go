@@ -48,7 +48,7 @@ type Rosters struct {
 
 // roster is the presence set of one entity.
 //
-// Invariant: entries has the value of each connection's newest subscription that has one. changes[i] has the index
+// Invariant: entries has the value of each connection's newest subscription that has one, and is not hidden. changes[i] has the index
 // first+i. It always keeps more changes than there are entries, so a reset never costs more than what it replaces.
 type roster struct {
 	all *Rosters
@@ -86,8 +86,13 @@ type Member struct {
 	// isUser means that the subscriber is an end user, whose share of the set is limited.
 	isUser bool
 
+	// guarded means that the subscriber's admission ends with its entity; see Rosters.Deleted.
+	guarded bool
+
 	// roster.mu guards the fields below.
 
+	// hidden means that the value is no part of the set until Admit.
+	hidden bool
 	// value is nil if the subscription contributes no entry.
 	value []byte
 	// closing means that Close was called, and the value only lingers.
@@ -117,8 +122,9 @@ func (all *Rosters) rosterLocked(key string) *roster {
 	return r
 }
 
-// Join adds a subscription without a value. resumed means that it may come from another owner. Call Close afterwards.
-func (all *Rosters) Join(key string, subscriber *rpc.Identity, resumed bool) *Member {
+// Join adds a subscription without a value. resumed means that it may come from another owner. A guarded one is hidden
+// until Admit. Call Close afterwards.
+func (all *Rosters) Join(key string, subscriber *rpc.Identity, resumed, guarded bool) *Member {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	r := all.rosterLocked(key)
@@ -130,6 +136,8 @@ func (all *Rosters) Join(key string, subscriber *rpc.Identity, resumed bool) *Me
 		connection: subscriber.Connection,
 		user:       subscriber.Name,
 		isUser:     subscriber.Role == rpc.RoleUser,
+		guarded:    guarded,
+		hidden:     guarded,
 	}
 	// The new subscription takes the place of those of its connection that only linger.
 	open := slices.DeleteFunc(r.subscribers[p.connection], func(old *Member) bool { return old.closing })
@@ -255,7 +263,7 @@ func (r *roster) removeIfUnused() {
 func (r *roster) refreshLocked(connection string) {
 	entry := &entityrpc.PresenceEntry{Connection: connection}
 	for _, p := range r.subscribers[connection] {
-		if p.value != nil {
+		if p.value != nil && !p.hidden {
 			entry.User = p.user
 			entry.Value = p.value
 		}

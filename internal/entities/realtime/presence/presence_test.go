@@ -16,7 +16,7 @@ func TestJoinsSendEachEntryOncePerSubscriber(t *testing.T) {
 		var joined []*Member
 		sent := 0
 		for i := range n {
-			joined = append(joined, all.Join("k", &rpc.Identity{Connection: strconv.Itoa(i)}, false))
+			joined = append(joined, all.Join("k", &rpc.Identity{Connection: strconv.Itoa(i)}, false, false))
 			if err := joined[i].Set([]byte{1}); err != nil {
 				t.Fatal(err)
 			}
@@ -58,7 +58,7 @@ func TestOneUserCannotFillASet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := &Rosters{MaxSize: 2 * maxUserSize, Changed: func(string) bool { return true }}
 		join := func(user string) (*Member, error) {
-			p := all.Join("k", &rpc.Identity{Name: user, Role: rpc.RoleUser, Connection: user}, false)
+			p := all.Join("k", &rpc.Identity{Name: user, Role: rpc.RoleUser, Connection: user}, false, false)
 			return p, p.Set([]byte{1})
 		}
 		first, err := join("eve")

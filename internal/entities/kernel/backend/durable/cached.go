@@ -73,6 +73,7 @@ func (e *entity) replaceCached(known, loaded store.Record) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.committed.Version == known.Version {
+		e.noteLoadedLocked(known, loaded)
 		e.committed = detach(loaded)
 	}
 }

@@ -1,6 +1,7 @@
 package durable
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
@@ -165,4 +166,19 @@ func (d *Draft) merge(next *Draft) {
 		own.events = append(own.events, p.events...)
 		own.emitted = append(own.emitted, p.emitted...)
 	}
+}
+
+// rejection returns the caller's error for a transaction that the store does not accept.
+func rejection(id store.EntityID, cause error) *rpc.Error {
+	err := rpc.Errorf(rpc.InvalidArgument, "%s %.128q was not changed: %v", id.Kind, id.Key, cause)
+	switch {
+	case errors.Is(cause, store.ErrFull), errors.Is(cause, store.ErrDamaged):
+		err.Code = rpc.Unavailable
+	case errors.Is(cause, store.ErrTooLarge):
+		err.Code = rpc.ResourceExhausted
+		err.RetryAfter = rpc.NeverRetry
+	case !errors.Is(cause, store.ErrInvalid):
+		err.Code = rpc.Internal
+	}
+	return err
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/hold"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
-	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -64,6 +63,8 @@ type entity struct {
 	committed store.Record
 	// checked is when committed was last set, or a refresh was tried. It is zero if neither has happened.
 	checked time.Time
+	// replaced is the latest version of committed whose entity noteLoadedLocked has reported as deleted.
+	replaced store.Version
 
 	// cachedBytes is what Backend.states counts for the entity. It changes only while the entity has a pin, so
 	// Backend.mu is enough to read it while it has none.
@@ -92,8 +93,10 @@ func (e *entity) uncommitted() int {
 func (e *entity) idle() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.pipeline.Len() == 0 && e.lent == nil
+	return e.idleLocked()
 }
+
+func (e *entity) idleLocked() bool { return e.pipeline.Len() == 0 && e.lent == nil }
 
 func (e *entity) Begin(c *backend.Call) (backend.Snapshot, error) {
 	e.mu.Lock()
@@ -150,6 +153,7 @@ func (e *entity) reloadLocked(c *backend.Call) error {
 		e.native = false
 		e.cache = nil
 	}
+	e.noteLoadedLocked(known, record)
 	e.pipeline.Load(record)
 	e.rememberLocked(record)
 	e.recountLocked()
@@ -341,6 +345,7 @@ func (e *entity) Finish(outcome store.Outcome, err error) {
 func (e *entity) confirmLocked(version store.Version) {
 	feeds := e.backend.cfg.Feeds
 	e.backend.advanceRows(e.pipeline.Sent(), version)
+	deletes := e.pipeline.Sent().Op == store.Delete
 	if changesData(e.pipeline.Sent()) {
 		feeds.Changed(e.key)
 	}
@@ -352,7 +357,7 @@ func (e *entity) confirmLocked(version store.Version) {
 		close(run.Done)
 	}
 	e.rememberLocked(e.pipeline.Committed())
-	feeds.Advance(e.key, SnapshotOf(e.committed).Position)
+	e.advanceFeedLocked(deletes)
 }
 
 // rollBackLocked discards all uncommitted runs, and queues their calls again. cause is the error for
@@ -377,19 +382,4 @@ func (e *entity) rollBackLocked(cause error) {
 		e.backend.countPending(-run.bytes)
 		close(run.Done)
 	}
-}
-
-// rejection returns the caller's error for a transaction that the store does not accept.
-func rejection(id store.EntityID, cause error) *rpc.Error {
-	err := rpc.Errorf(rpc.InvalidArgument, "%s %.128q was not changed: %v", id.Kind, id.Key, cause)
-	switch {
-	case errors.Is(cause, store.ErrFull), errors.Is(cause, store.ErrDamaged):
-		err.Code = rpc.Unavailable
-	case errors.Is(cause, store.ErrTooLarge):
-		err.Code = rpc.ResourceExhausted
-		err.RetryAfter = rpc.NeverRetry
-	case !errors.Is(cause, store.ErrInvalid):
-		err.Code = rpc.Internal
-	}
-	return err
 }

@@ -163,7 +163,7 @@ func (e *entity) applySettlementLocked(s *Settlement) {
 		e.pipeline.Load(record)
 		e.native = false // Another process may have encoded the state.
 		e.rememberLocked(record)
-		feeds.Advance(e.key, SnapshotOf(e.committed).Position)
+		e.advanceFeedLocked(record.Version == 0)
 	}
 }
 

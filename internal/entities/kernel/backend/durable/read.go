@@ -61,13 +61,7 @@ func (b *Backend) read(c *backend.Call, cached bool) (store.Record, error) {
 		}
 	}
 
-	var known store.Record
-	if e := b.peek(c.Key); e != nil {
-		e.mu.Lock()
-		known = e.committed
-		e.mu.Unlock()
-	}
-	return b.reload(c, known)
+	return b.readLatest(c, func(known store.Record) (store.Record, error) { return b.reload(c, known) })
 }
 
 // reload returns the record of the call's entity. If that is still the known one, it reads only its version.
@@ -151,11 +145,14 @@ func (b *Backend) SyncFeed(c *backend.Call, sub *feed.Subscriber) bool {
 	ctx, cancel := context.WithTimeout(c, syncFeedTimeout)
 	defer cancel()
 	updates := sub.Updates()
-	v, err := b.store.Load(ctx, store.Read{Entity: b.idOf(c.Key)})
+	record, err := b.readLatest(c, func(store.Record) (store.Record, error) {
+		v, err := b.store.Load(ctx, store.Read{Entity: b.idOf(c.Key)})
+		return v.Record, err
+	})
 	if err != nil {
 		return false
 	}
-	position := SnapshotOf(v.Record).Position
+	position := SnapshotOf(record).Position
 	if e := b.peek(c.Key); e == nil || e.idle() {
 		sub.Advance(position, updates)
 	}

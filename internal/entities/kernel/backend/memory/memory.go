@@ -299,6 +299,7 @@ func (e *entity) deleteLocked() {
 	e.state = backend.State{}
 	e.rows = nil
 	e.shard.cfg.Feeds.Advance(e.key, entityrpc.Position{})
+	e.shard.cfg.Feeds.Deleted(e.key)
 }
 
 // notify makes a one-way call. The node counts and logs one that it drops. A client interceptor that
