@@ -859,6 +859,76 @@
       old: 'laterReads.Load() < 2'
       new: 'laterReads.Load() < 3'
 
+- name: reads-confirmed-by-their-results
+  why: A query that returns the same result again seems to have been true in between.
+  package: entity
+  test: TestAuthorizeNeedsAllEntitiesAtOneMoment
+  reports: never had access
+  edits:
+    - file: internal/entities/realtime/readset/readset.go
+      old: '!sameVersions(e.outcome, outcomes[i])'
+      new: '!sameAnswer(e.outcome, outcomes[i])'
+
+- name: reads-miss-a-brief-entity
+  why: An entity that is missing in two reads has the same version in both.
+  package: entity
+  test: TestAuthorizeNeedsAllEntitiesAtOneMoment
+  reports: never had access
+  edits:
+    - file: internal/entities/realtime/reads.go
+      old: read.Creations = creations
+      new: read.Creations = 0 * creations
+
+- name: reads-newer-than-the-subscribed-state
+  why: A subscription is checked again after each commit, so its state seems to need no confirmation.
+  package: entity
+  test: TestAuthorizeNeedsAllEntitiesAtOneMoment
+  reports: never had access
+  edits:
+    - file: internal/entities/access/reads.go
+      old: current && err == nil {
+      new: current || err == nil {
+
+- name: successor-replays-deleted-events
+  why: A subscriber that names a place in the buffer seems to have been there.
+  package: entity
+  test: TestSuccessorGetsNoEventOfADeletedEntity
+  reports: the successor's member gets
+  edits:
+    - file: internal/entities/kernel/feed/subscriber.go
+      old: s.next = max(s.next, f.start)
+      new: s.next = max(s.next, f.first)
+
+- name: successor-of-another-node-goes-unnoticed
+  why: An entity that still exists seems to be the same one.
+  package: entity
+  test: TestSuccessorGetsNoEventOfADeletedEntity
+  reports: another node that creates the successor
+  edits:
+    - file: internal/entities/kernel/backend/durable/deletion.go
+      old: return !e.idleLocked()
+      new: return true
+
+- name: successor-admits-to-deleted-events
+  why: A verdict that is newer than an event seems to cover it.
+  package: entity
+  test: TestAdmissionCoversNoEventOfADeletedEntity
+  reports: never a member
+  edits:
+    - file: internal/entities/realtime/subscription.go
+      old: e.Type != entityrpc.TypeOpen && s.mayReadDeleted()
+      new: 'false'
+
+- name: successor-keeps-presence
+  why: A subscriber whom Authorize refuses leaves the set by itself.
+  package: entity
+  test: TestSuccessorHasNoPresenceOfADeletedEntity
+  reports: the presence set has "alice"
+  edits:
+    - file: internal/entities/realtime/presence/deletion.go
+      old: p.hidden = p.guarded
+      new: p.hidden = false
+
 - name: typed-address-opens-stream
   why: Sec-Fetch-Site "none" seems to mean that the user has typed the address.
   package: gateway
@@ -1006,8 +1076,8 @@
   reports: got the result of
   edits:
     - file: internal/entities/kernel/runtime/query.go
-      old: if r.reads != nil && !r.IsChecking() {
-      new: if r.reads != nil && r.IsChecking() {
+      old: reads != nil && !r.IsChecking()
+      new: reads != nil && r.IsChecking()
 
 - name: watch-has-no-periodic-check
   why: Hints arrive on a reliable stream.

@@ -20,6 +20,9 @@ func (e *entity) rememberLocked(record store.Record) {
 	if report := e.backend.cfg.Reindexed; report != nil && !e.checked.IsZero() {
 		report(e.key, e.committed.Indexes, record.Indexes)
 	}
+	if e.committed.Version == 0 && record.Version != 0 {
+		e.backend.cfg.Creations.Add(e.key)
+	}
 	e.committed = record
 	e.checked = time.Now()
 }
@@ -70,6 +73,7 @@ func (e *entity) replaceCached(known, loaded store.Record) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.committed.Version == known.Version {
+		e.noteLoadedLocked(known, loaded)
 		e.committed = detach(loaded)
 	}
 }
