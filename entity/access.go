@@ -25,8 +25,8 @@ import (
 //   - For a subscription, it runs again before the events of a commit that has changed the state or a row. A change of
 //     another entity that it has read takes effect within five seconds.
 //
-// It may query other entities through the handler's own node. It admits only if all of them have permitted that at one
-// moment, so it may run again.
+// Authorize may query other entities through the handler's own node. An admission counts only if the results of those
+// queries were all true at one moment. Otherwise Authorize runs again.
 type Access struct {
 	// Method is the name of the method or query, such as "Add", or else "WatchEvents", "ListStates" or "FindStates".
 	Method string `json:"method"`

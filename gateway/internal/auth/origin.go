@@ -76,8 +76,8 @@ func sameOrigin(origin, host string) bool {
 	return err == nil && u.Host != "" && strings.EqualFold(u.Host, host)
 }
 
-// mayBeRebound reports whether a request's Host could be an attacker's, as in DNS rebinding. That is true of a name in any
-// domain, because a neighbor can answer for one in .local, or for a single label.
+// mayBeRebound reports whether a request's Host could be an attacker's, as in DNS rebinding. A name outside the public
+// domains can be an attacker's too: any host on the local network can answer for a name in .local, or for a single label.
 func (a *Authenticator) mayBeRebound(r *http.Request) bool {
 	local, isServed := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	name := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), "."))

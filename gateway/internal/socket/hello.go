@@ -132,7 +132,7 @@ func (s *socket) renew(token string) error {
 	return nil
 }
 
-// isSuperseded reports whether an earlier principal of the socket has expired, and no renewal has extended its claims.
+// isSuperseded reports whether who is an expired principal of the socket, and the current principal has other claims.
 // A renewal keeps the socket open, so without this check a queue of calls could keep withdrawn claims in use.
 func (s *socket) isSuperseded(who *auth.Principal) bool {
 	current := s.who.Load()

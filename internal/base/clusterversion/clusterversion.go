@@ -26,8 +26,8 @@ const (
 
 	Newest = ConsistentAuthorization
 
-	// OldestMember is the newest version of the oldest release that may run beside this one. It concerns only what members
-	// support: a store or a backup may have any version from Oldest on.
+	// OldestMember is the version that a member must support to run beside this release. It concerns only members:
+	// a store or a backup may have any version from Oldest on.
 	OldestMember = AuthorizedPages
 )
 

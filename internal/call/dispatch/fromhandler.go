@@ -65,7 +65,7 @@ type queryServer interface {
 }
 
 // OfferToHandler lets an entity's handler serve its own call, even one with rpc.Independent. The handler does that if it must
-// know the versions that the call reads. lifetime is that of the calling node or client, and identifies it.
+// know the versions that the call reads. lifetime is the context of the calling node or client, and identifies that caller.
 func OfferToHandler(ctx, lifetime context.Context, call *rpc.Call) (served bool, _ error) {
 	if parent, inEntity := ctx.Value(callid.ParentKey{}).(queryServer); inEntity {
 		return parent.ServeQuery(ctx, lifetime, call, rpcstate.OfCall(call).Independent)

@@ -44,7 +44,7 @@ func IsLegacyMessage(t reflect.Type) bool {
 		return false
 	}
 	for f := range t.Fields() {
-		if f.Anonymous && hasLegacyMethods(f.Type) && !isProtobufField(f) { // gogo can embed a field of a message.
+		if f.Anonymous && hasLegacyMethods(f.Type) && !isProtobufField(f) { // An embedded field with a tag is gogo's own.
 			return false
 		}
 	}

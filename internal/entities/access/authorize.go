@@ -110,7 +110,7 @@ func (g *Guard) AdmitAll(r *runtime.Run, m *runtime.Method, req any, callers []r
 	return admitted, err
 }
 
-// ask is Config.Decide, during which the run is a query's. Its admissions are not confirmed yet.
+// ask calls Config.Decide with the run's effects forbidden. Unlike decide, it does not confirm what Authorize has read.
 func (g *Guard) ask(r *runtime.Run, q *Question, reads Reads) (verdicts []entityrpc.Verdict, err error) {
 	triedEffects := r.Check(reads, func() { verdicts, err = g.cfg.Decide(r, q) })
 	switch {

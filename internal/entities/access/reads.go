@@ -12,13 +12,13 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// This file admits a user only if all entities that Authorize has read have permitted that at one moment. The kernel's
-// confirm.go adds the entity of the run itself.
+// This file admits a user only if the results of all queries that Authorize has made were true at one moment. The kernel's
+// confirm.go extends that rule to the run's own entity.
 
 const (
-	// maxRuns limits the runs of Authorize for one question. Each but the last has made other queries than the one before.
+	// maxRuns limits the runs of Authorize for one question. A third run is needed only if Authorize has made new queries.
 	maxRuns = 4
-	// maxInlineReads is the most queries that are confirmed one by one, which repeats all earlier ones each time.
+	// maxInlineReads limits the queries of an inline Authorize, because confirming each one repeats all earlier ones.
 	maxInlineReads = 16
 )
 
@@ -27,15 +27,16 @@ type Reads interface {
 	runtime.Reader
 	// Len counts the distinct queries.
 	Len() int
-	// Confirm reports whether the results that Authorize has got were all true at one moment. If not, Reads now has other
-	// results that were. It fails with Aborted if it finds none. isShared means that the question is about several users.
+	// Confirm reports whether the results that Authorize has got were all true at one moment. If not, Confirm replaces them
+	// with consistent results, or fails with Aborted if it finds none. isShared means that the question is about several users.
 	Confirm(r *runtime.Run, isShared bool) (consistent bool, _ error)
 	// Restart precedes another run of Authorize, whose equal queries get the remembered results.
 	Restart()
-	// Reuse is Restart for a run on a later state of Authorize's own entity.
-	Reuse()
-	// Predates reports whether the results are confirmed, and were all true from before Reuse until that confirmation.
-	Predates() bool
+	// RestartOnLaterState is Restart for a run on a later state of Authorize's own entity.
+	RestartOnLaterState()
+	// PredatesLaterState reports whether the results are confirmed, and were all true from before RestartOnLaterState
+	// until that confirmation.
+	PredatesLaterState() bool
 }
 
 // decide returns a verdict for each user. reads is empty, or has been restarted.
@@ -70,7 +71,7 @@ func (g *Guard) decideHalves(r *runtime.Run, q *Question) (all []entityrpc.Verdi
 		half.Users = users
 		verdicts, err := g.decide(r, &half, g.cfg.NewReads())
 		if errors.Is(err, rpc.Aborted) {
-			r.UseUntracked() // The failure may pass.
+			r.UseUntracked() // A retry may succeed without any commit.
 			verdicts = slices.Repeat([]entityrpc.Verdict{entityrpc.Undecided}, len(users))
 		} else if err != nil {
 			return nil, err
@@ -80,8 +81,8 @@ func (g *Guard) decideHalves(r *runtime.Run, q *Question) (all []entityrpc.Verdi
 	return all, nil
 }
 
-// decideOnCurrent is answer for a state that was current together with what Authorize has read. Subscriptions ask after each
-// commit, so it delays no commit of a busy entity, unless the other entities are busy too.
+// decideOnCurrent returns the reply of CheckAccess for a state that was current together with what Authorize has read.
+// Subscriptions ask after each commit, so it delays no commit of a busy entity, unless the other entities are busy too.
 func (g *Guard) decideOnCurrent(r *runtime.Run, req *entityrpc.AccessRequest, request any) (reply *entityrpc.Verdicts, err error) {
 	reads := g.cfg.NewReads()
 	reply, err = g.answer(r, req, request, reads)
@@ -95,9 +96,9 @@ func (g *Guard) decideOnCurrent(r *runtime.Run, req *entityrpc.AccessRequest, re
 	// The results are older than the next state. If they are still true afterwards, they were true together with that state.
 	predates := false
 	err = r.OnLatest(func(latest *runtime.Run) (err error) {
-		reads.Reuse()
+		reads.RestartOnLaterState()
 		reply, err = g.answer(latest, req, request, reads)
-		predates = reads.Predates()
+		predates = reads.PredatesLaterState()
 		return err
 	})
 	if err != nil || predates || reply.Entity == nil {
@@ -118,7 +119,7 @@ type inlineReads struct {
 func (in *inlineReads) Read(ctx context.Context, r *runtime.Run, call *rpc.Call) ([]byte, error) {
 	reply, err := in.Reads.Read(ctx, r, call)
 	if in.Len() <= maxInlineReads {
-		if consistent, _ := in.Confirm(r, false); consistent { // Another confirmation reports the error.
+		if consistent, _ := in.Confirm(r, false); consistent { // CallInline confirms again, and reports any error.
 			return reply, err
 		}
 	}
@@ -128,7 +129,8 @@ func (in *inlineReads) Read(ctx context.Context, r *runtime.Run, call *rpc.Call)
 }
 
 // CallInline calls a handler whose app runs Authorize first if it gets a question. If the reads of that Authorize are not
-// confirmed, CallInline cancels the request before the handler starts, asks Authorize separately, and calls again without a question.
+// confirmed, CallInline cancels the request before the handler starts. It then asks Authorize separately, and calls the
+// handler again without a question.
 func (g *Guard) CallInline(r *runtime.Run, req any, call func(context.Context, *Question) error) error {
 	q := questionFor(r, req)
 	if q == nil || !g.isInline() {

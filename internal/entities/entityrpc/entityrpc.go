@@ -70,7 +70,7 @@ func TakesPrefix(method string) bool {
 	return method == kind+"."+listName || method == kind+"."+findName
 }
 
-// IsFind reports whether a full name is that of Find.
+// IsFind reports whether method is the full name of a kind's Find.
 func IsFind(method string) bool { return method == wire.ServiceOf(method)+"."+findName }
 
 // maxKindName is the maximum length of a kind's name in bytes.

@@ -190,8 +190,8 @@ func (e *evaluation) Run(q runtime.Query) (reply any, err error) {
 	return reply, err
 }
 
-// creationsOf returns the live.Read.Creations of a run. Two such sums are equal only if the count has not grown from before
-// the first read until after the second.
+// creationsOf returns the live.Read.Creations of a run. That is the sum of the key's count before and after the run has
+// read its state. The count only grows, so two runs have equal sums only if no creation lies between their reads.
 func (e *evaluation) creationsOf(q runtime.Query) uint64 {
 	if e.Purpose != live.Nested || q.State().Data != nil {
 		return 0

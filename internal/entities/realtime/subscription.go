@@ -45,8 +45,8 @@ type subscription struct {
 	ticket           *verdicts.Ticket // nil unless the subscriber is a user
 	changes          uint64           // see noteChanges
 	deletions        uint64           // see noteChanges
-	deletionsAtStart uint64
-	open             bool // the subscriber has had a message, here or on another node
+	deletionsAtStart uint64           // see admitPresence
+	open             bool             // the subscriber has had a message, here or on another node
 	events           *feed.Subscriber
 	cursor           entityrpc.Cursor // after the latest event
 	rewinds          uint64           // see withRewinds
@@ -245,7 +245,7 @@ func (s *subscription) sendEvent(e *entityrpc.Event) error {
 	return s.send(e)
 }
 
-// mayReadDeleted reports whether the subscriber's next events may be of an entity about which Authorize cannot be asked any more.
+// mayReadDeleted reports whether the subscriber's next events may belong to a deleted entity, which no verdict covers.
 func (s *subscription) mayReadDeleted() bool { return s.isGuarded() && s.events.MayReadDeleted() }
 
 // withRewinds converts a cursor of the feed to one for the subscriber, and back. A store that has gone back in time uses
@@ -277,7 +277,7 @@ func (s *subscription) sendPresence() error {
 		return err
 	}
 	if s.isGuarded() && s.events.Deletions() != deletions { // The notice may have members of the deleted entity.
-		s.presence.Restart()
+		s.presence.ResendSet()
 		return nil
 	}
 	return s.send(notice)
@@ -314,7 +314,8 @@ func (s *subscription) authorize(maxAge time.Duration) error {
 	return refusal
 }
 
-// admitPresence follows an admission. After a deletion, only one to an existing entity makes the subscriber present again.
+// admitPresence shows an admitted subscriber in the presence set. After a deletion, the subscriber stays hidden until
+// Authorize admits it to an entity that exists.
 func (s *subscription) admitPresence() {
 	switch {
 	case s.presence == nil || s.ticket == nil:

@@ -38,8 +38,8 @@ type LineEnd struct {
 	Ignored   []string `json:"ignored,omitempty"` // the first few files beyond the limit
 }
 
-// followLine sets afterBackups and Report.IgnoredFiles. Store time never goes back, so it believes no name beyond the time
-// that the backup's store could have reached by now.
+// followLine sets afterBackups and Report.IgnoredFiles. Store time never goes back, so followLine ignores a file whose name
+// is over MaxNameLead beyond the time that the backup's store could have reached by now.
 //
 // A destination that cannot be listed does not fail the restore: whoever later picks the newest backup there notices two histories.
 func (re *restorer) followLine(ctx context.Context) error {
@@ -65,7 +65,8 @@ func (re *restorer) followLine(ctx context.Context) error {
 	return nil
 }
 
-// askPreviousRelease is FindLineEnd for a member of release 0.5, where a file beyond the limit hides all others.
+// askPreviousRelease is FindLineEnd for a member of release 0.5. That member reports only the last file, so a file beyond
+// the limit hides all others.
 func askPreviousRelease(ctx context.Context, c rpc.Caller, member string, query LineQuery) (*LineEnd, error) {
 	last, err := LastBackupTime.Call(ctx, c, &query.Line, rpc.Peer(member))
 	if err != nil {

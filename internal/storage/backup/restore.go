@@ -30,9 +30,9 @@ type Report struct {
 	Late time.Duration `json:"late_ns"`
 	// Paused means that the restore has paused all kinds.
 	Paused bool `json:"paused,omitempty"`
-	// Decisions is nil if the backup has none, as one of release 0.4.
+	// Decisions is nil if the backup has none, because release 0.4 or earlier has written it.
 	Decisions *Decisions `json:"decisions,omitempty"`
-	// IgnoredFiles names scheduled backups of the continued line whose store times are too late to be believed.
+	// IgnoredFiles names scheduled backups of the continued line whose store times are implausibly late; see MaxNameLead.
 	IgnoredFiles []string `json:"ignored_files,omitempty"`
 	// Capacity is the room in the store, in bytes. It is 0 if the store does not tell, so that the space was not checked.
 	Capacity int64 `json:"capacity_bytes,omitempty"`

@@ -86,7 +86,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 			defer parent.EndOperation()
 		}
 		defer dispatch.ReportToHandler(ctx, call)
-		if handled, err := dispatch.OfferToHandler(ctx, c.ctx, call); handled {
+		if served, err := dispatch.OfferToHandler(ctx, c.ctx, call); served {
 			return err
 		}
 		own := call.Metadata

@@ -11,14 +11,14 @@ import (
 	"github.com/meshnode/meshnode/transport/mux"
 )
 
-// minStragglerWait is how long checkReleases at least waits for the other members after the first answer.
+// minStragglerWait is the minimum time for which checkReleases waits for the other members after the first answer.
 const minStragglerWait = 25 * time.Millisecond
 
 // checkReleases fails if a neighbor answers that its release is too old to run beside this node. Only a joining node checks:
 // otherwise one old node could stop all others.
 //
-// A crashed member must not delay a start, so after the first answer it waits only as long again. A later answer is only
-// logged, because this node may hold state by then.
+// A crashed member must not delay a start, so the other members get only as much extra time as the first answer has taken. A
+// later answer is only logged, because this node may hold state by then.
 func (j *Joiner) checkReleases(ctx context.Context) error {
 	if simulatesOldRelease := j.cfg.Hooks.NewestVersion() < clusterversion.Newest; simulatesOldRelease {
 		return nil
@@ -40,17 +40,17 @@ func (j *Joiner) checkReleases(ctx context.Context) error {
 			answers <- answer{supported, err}
 		}()
 	}
-	var giveUp <-chan time.Time
+	var stragglerTimeout <-chan time.Time
 	for range neighbors {
 		select {
 		case a := <-answers:
 			if a.err != nil {
 				return a.err
 			}
-			if giveUp == nil && a.supported != 0 {
-				giveUp = time.After(max(time.Since(began), minStragglerWait))
+			if stragglerTimeout == nil && a.supported != 0 {
+				stragglerTimeout = time.After(max(time.Since(began), minStragglerWait))
 			}
-		case <-giveUp:
+		case <-stragglerTimeout:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()

@@ -127,7 +127,7 @@ type Backup struct {
 	file       *os.File
 	temporary  bool
 	identities []age.Identity
-	chosenFor  time.Time // the store time in its name, if it was opened as the newest
+	nameTime   time.Time // the store time in the file's name; zero unless the backup was chosen as the newest
 }
 
 // Open opens a file, an s3:// URL, or stdin for "-". Of a directory or prefix, it opens the newest backup that the filter
@@ -149,9 +149,9 @@ func (s *Source) Open(ctx context.Context, location string, stdin io.Reader) (*B
 	return b, nil
 }
 
-// checkName fails if the backup was chosen for a store time that only its name has.
+// checkName fails if the backup was chosen as the newest, but its contents are much older than its name says.
 func (b *Backup) checkName() error {
-	if b.chosenFor.IsZero() {
+	if b.nameTime.IsZero() {
 		return nil
 	}
 	var start backup.Summary
@@ -160,7 +160,7 @@ func (b *Backup) checkName() error {
 		start, _, err = backup.Peek(r)
 	}
 	isReadable := err == nil // Otherwise the caller's own read fails with the reason.
-	if lead := b.chosenFor.Sub(time.UnixMicro(start.Taken)); isReadable && lead > backup.MaxNameLead {
+	if lead := b.nameTime.Sub(time.UnixMicro(start.Taken)); isReadable && lead > backup.MaxNameLead {
 		return cli.Failf(rpc.FailedPrecondition, "%s is the newest backup only by its name, and its contents are %v older; "+
 			"move it away, or give the path of a file", b.Path, lead.Round(time.Hour))
 	}
@@ -217,7 +217,7 @@ func (s *Source) openNewest(ctx context.Context, location string) (*Backup, erro
 		return nil, err
 	}
 	entry, _ := ParseName(name)
-	b.chosenFor = time.UnixMicro(entry.StoreTime)
+	b.nameTime = time.UnixMicro(entry.StoreTime)
 	return b, nil
 }
 

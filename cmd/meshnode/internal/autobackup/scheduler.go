@@ -164,8 +164,8 @@ func (s *scheduler) findLineEnd(ctx context.Context, query *backup.LineQuery) (*
 	return end, err
 }
 
-// selectLine returns the entries of a line up to the query's limit. It warns of later ones, and returns the first few.
-// all must be in the order of archive.List.
+// selectLine returns the entries of a line up to the query's limit. It logs and returns the names of the first few entries
+// beyond that limit. all must be in the order of archive.List.
 func (s *scheduler) selectLine(all []archive.Entry, query backup.LineQuery) (entries []archive.Entry, ignored []string) {
 	const maxIgnored = 10
 	for _, e := range all {

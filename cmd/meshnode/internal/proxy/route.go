@@ -37,7 +37,7 @@ func (e *RouteError) Error() string {
 // *RouteError.
 func ParseRoute(text string) (r Route, err error) {
 	kind, arg, _ := strings.Cut(text, ":")
-	if kind == "header" || kind == "query" { // Only the operator knows whether its values are credentials.
+	if kind == "header" || kind == "query" { // Only the operator knows whether the values are credentials.
 		var isVisible bool
 		arg, isVisible = strings.CutSuffix(arg, ":visible")
 		r.secret = !isVisible

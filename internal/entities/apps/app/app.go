@@ -256,7 +256,7 @@ func (k *kind) invoke(ctx context.Context, r *runtime.Run, req *appproto.Request
 		switch {
 		case err == nil:
 			return resp, nil
-		case ctx.Err() == context.Canceled && !canceled: // by the guard, which calls again
+		case ctx.Err() == context.Canceled && !canceled: // Guard.CallInline has canceled the request, and calls again.
 			return nil, err
 		case busy:
 			return nil, r.Shed(rejection)

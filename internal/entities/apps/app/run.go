@@ -50,7 +50,7 @@ func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error)
 	if err != nil {
 		return nil, err
 	}
-	if realtime.TracksQueries(r.Run) && !query.Independent { // Those of an inline Authorize are independent.
+	if realtime.TracksQueries(r.Run) && !query.Independent { // The queries of an inline Authorize are independent.
 		target := live.Target{Method: query.Method, Key: query.Key, Request: string(query.Request)}
 		return realtime.Query(ctx, r.Run, live.Call{Target: target, Caller: *sender})
 	}

@@ -3,7 +3,7 @@ package feed
 // This file keeps the events of a deleted entity from the subscribers of a later entity with its key. Only a subscriber
 // that has started before the deletion can still read them.
 
-// Deleted reports that an entity has been deleted, or that another may have taken its place. Call it after the Publish
+// Deleted reports that an entity has been deleted, or that another entity may have taken its place. Call it after the Publish
 // and the Advance of the same commit. A position of another epoch has the same effect.
 func (h *Hub) Deleted(key string) {
 	h.mu.Lock()
@@ -13,13 +13,13 @@ func (h *Hub) Deleted(key string) {
 		h.reportDeletion(key) // The presence of a closed subscription may linger.
 		return
 	}
-	h.deletedLocked(f)
-	unread := func() bool { return f.subscribers == 0 }
-	h.trimTransientLocked(&f.transient, unread)
-	h.trimLocked(key, f, unread)
+	h.recordDeletionLocked(f)
+	hasNoSubscribers := func() bool { return f.subscribers == 0 }
+	h.trimTransientLocked(&f.transient, hasNoSubscribers)
+	h.trimLocked(key, f, hasNoSubscribers)
 }
 
-func (h *Hub) deletedLocked(f *feed) {
+func (h *Hub) recordDeletionLocked(f *feed) {
 	f.start = f.end()
 	f.transient.start = f.transient.last
 	f.deletions.Add(1)

@@ -98,7 +98,7 @@ type feed struct {
 	changed chan struct{}
 	// deletions may count one deletion several times. Reading it needs no lock.
 	deletions atomic.Uint64
-	// deletedEpoch is that of the latest deleted entity that has published events, or 0.
+	// deletedEpoch is the epoch of the latest deleted entity that has published events, or 0.
 	deletedEpoch uint64
 }
 
@@ -247,7 +247,7 @@ func (h *Hub) advanceLocked(f *feed, to entityrpc.Position) {
 		h.appendLocked(f, to, nil)
 		if from.Epoch != 0 && from.Epoch != to.Epoch {
 			f.deletedEpoch = from.Epoch
-			h.deletedLocked(f)
+			h.recordDeletionLocked(f)
 		}
 	}
 }

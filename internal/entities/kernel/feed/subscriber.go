@@ -19,7 +19,7 @@ type Subscriber struct {
 	next uint64
 	// cursor is that of the latest message.
 	cursor entityrpc.Cursor
-	// deletions and emittedStart are those of the feed at Start.
+	// deletions and emittedStart are feed.deletions and transient.start, as Start has found them.
 	deletions    uint64
 	emittedStart entityrpc.Position
 }

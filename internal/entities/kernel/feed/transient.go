@@ -15,7 +15,7 @@ import (
 // buffer, and is 0 before its first event.
 type transient struct {
 	last    entityrpc.Position
-	start   entityrpc.Position // last, as it was at the latest deletion
+	start   entityrpc.Position // the value of last at the latest deletion
 	entries []emitted
 	// size is that of entries, in bytes.
 	size int
@@ -100,7 +100,7 @@ func (s *Subscriber) nextTransient() (event entityrpc.Event, ok bool) {
 		at.Epoch = t.last.Epoch // The subscriber has started before the buffer's first event.
 	}
 
-	// base is the position that precedes the entries, and oldest the one that precedes those that the subscriber may read.
+	// base is the position before the first entry. oldest is the position before the first entry that the subscriber may read.
 	base := entityrpc.Position{Epoch: t.last.Epoch, Seq: t.last.Seq - uint64(len(t.entries))}
 	oldest := base
 	if s.emittedStart.Epoch == base.Epoch {

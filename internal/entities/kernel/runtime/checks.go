@@ -67,7 +67,7 @@ func (r *Run) ServeQuery(ctx, lifetime context.Context, call *rpc.Call, independ
 	return true, err
 }
 
-// readerOf returns nil if the run need not know what a call reads.
+// readerOf returns the Reader for the run's next query, or nil if the run need not know what that query reads.
 func (r *Run) readerOf(independent bool) Reader {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,7 +82,7 @@ func (r *Run) readerOf(independent bool) Reader {
 	return nil
 }
 
-// isQuery reports whether a call is one of an entity's query, or a find.
+// isQuery reports whether call is a query of an entity, or a find.
 func (r *Run) isQuery(ctx context.Context, call *rpc.Call) bool {
 	if call.Dest.Kind != rpc.ToKey || call.OneWay || call.Spec.IsStream() {
 		return false

@@ -87,7 +87,7 @@ type Reader interface {
 	Read(ctx context.Context, r *Run, call *rpc.Call) ([]byte, error)
 }
 
-// Observer follows a kind's reads and commits. Its methods must not block, except that of Reader.
+// Observer follows a kind's reads and commits. Its methods must not block, except Read.
 type Observer interface {
 	// Reader serves the runs that have Reads.
 	Reader

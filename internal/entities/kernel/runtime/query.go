@@ -115,7 +115,7 @@ func (q Query) Invoke(reads Reads) (reply any, err error) {
 	return q.reply, err
 }
 
-// observers learn what a run reads. They are apart from the Run, because most runs have none.
+// observers learn what a run reads. They are allocated separately, because most runs have none.
 //
 // Invariant: a run gets them before the application's code starts.
 type observers struct {
@@ -123,7 +123,7 @@ type observers struct {
 	checkReader Reader // see Check and CheckInline; Run.mu guards it
 }
 
-// observe ignores nil.
+// observe makes reads learn what the run reads. It does nothing if reads is nil.
 func (r *Run) observe(reads Reads) {
 	if reads != nil {
 		r.observers = &observers{reads: reads}

@@ -27,7 +27,7 @@ type Run struct {
 	input       backend.Snapshot
 	chunks      ChunkWriter  // nil unless the caller wants chunks
 	txn         *transaction // nil without participants
-	observers   *observers   // nil until it has one
+	observers   *observers   // nil unless the run is observed or checked
 	reply       any
 	replyBuffer [16]byte // saves an allocation
 	operations  operations

@@ -30,8 +30,8 @@ func (p *Member) Admit(isCurrent func() bool) {
 	}
 }
 
-// Restart makes the next notice the whole set, because the subscriber has not got the previous one.
-func (p *Member) Restart() {
+// ResendSet makes the next notice the whole set. Call it after dropping a notice.
+func (p *Member) ResendSet() {
 	p.roster.mu.Lock()
 	defer p.roster.mu.Unlock()
 	p.started = false

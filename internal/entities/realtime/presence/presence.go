@@ -48,8 +48,9 @@ type Rosters struct {
 
 // roster is the presence set of one entity.
 //
-// Invariant: entries has the value of each connection's newest subscription that has one, and is not hidden. changes[i] has the index
-// first+i. It always keeps more changes than there are entries, so a reset never costs more than what it replaces.
+// Invariant: entries has the value of each connection's newest subscription that has one, and is not hidden. changes[i]
+// has the index first+i. The roster always keeps more changes than there are entries, so a reset never costs more than what
+// it replaces.
 type roster struct {
 	all *Rosters
 	key string
@@ -122,7 +123,7 @@ func (all *Rosters) rosterLocked(key string) *roster {
 	return r
 }
 
-// Join adds a subscription without a value. resumed means that it may come from another owner. A guarded one is hidden
+// Join adds a subscription without a value. resumed means that it may come from another owner. A guarded member is hidden
 // until Admit. Call Close afterwards.
 func (all *Rosters) Join(key string, subscriber *rpc.Identity, resumed, guarded bool) *Member {
 	all.mu.Lock()

@@ -48,7 +48,8 @@ func (q Query) id() queryID {
 	return queryID{q.call, fmt.Sprintf("%q", q.metadata)} // fmt sorts the keys.
 }
 
-// Evaluate returns the query's outcome. Its error is one that a retry may resolve. allowsCached is live.Evaluation.AllowsCached.
+// Evaluate returns the query's outcome. An error is transient; the query's own failure is in the outcome.
+// allowsCached is live.Evaluation.AllowsCached.
 func (q Query) Evaluate(ctx context.Context, n live.Node, allowsCached bool) (*live.Outcome, error) {
 	e := q.call.Evaluation(live.Nested)
 	e.AllowsCached = allowsCached
@@ -63,7 +64,7 @@ func (q Query) Evaluate(ctx context.Context, n live.Node, allowsCached bool) (*l
 }
 
 // replaceResult calls the query with its metadata, which an evaluation cannot carry. The new result is no older than the
-// outcome's versions, so it belongs to them if they are still current later.
+// outcome's versions, so it matches those versions if a later round finds them unchanged.
 func (q Query) replaceResult(ctx context.Context, n live.Node, outcome *live.Outcome) error {
 	target := q.call.Target
 	spec, _ := dispatch.Untyped(target.Method, rpc.Idempotent()) // A declared name is valid.
@@ -96,7 +97,7 @@ func versionsOf(o *live.Outcome) map[live.Read]bool {
 	return versions
 }
 
-// isAtomic reports whether an outcome has read at most one thing, so that it was true at one moment.
+// isAtomic reports whether an outcome has read at most one version, so that it was true at one moment.
 func isAtomic(o *live.Outcome) bool { return len(versionsOf(o)) <= 1 }
 
 // sameVersions reports whether two outcomes of one query prove that nothing has changed between them.

@@ -37,14 +37,14 @@ const (
 // Set implements access.Reads. It is safe for concurrent use. The zero value is empty.
 //
 // Invariant: if confirmed is set, the outcomes of all entries were true at one moment. last is nil, or an entry whose query
-// has begun after those of all others had ended.
+// began after all other queries had ended.
 type Set struct {
 	mu        sync.Mutex
 	entries   map[queryID]*entry
-	pending   int // entries whose first evaluation runs
+	pending   int // counts the entries whose first evaluation is in flight
 	last      *entry
 	confirmed bool
-	// predates means that no outcome has been added or replaced since Reuse.
+	// predates means that no outcome has been added or replaced since RestartOnLaterState.
 	predates bool
 	// confirming is closed when the running confirmation ends. It is nil if none runs.
 	confirming chan struct{}
@@ -56,9 +56,9 @@ type entry struct {
 	isFirst bool          // the set was empty before
 	done    chan struct{} // closed after the first evaluation
 
-	outcome *live.Outcome // nil before done, and with err
+	outcome *live.Outcome // nil until done is closed, and if err is set
 	err     error
-	seen    *live.Outcome // what the current run of Authorize has got first; nil if that run has not asked
+	seen    *live.Outcome // the outcome that the current run of Authorize has received; nil if that run has not asked
 }
 
 // Read implements runtime.Reader. Equal queries share one evaluation, because Authorize makes the same one for each user.
@@ -69,7 +69,8 @@ func (s *Set) Read(ctx context.Context, r *runtime.Run, call *rpc.Call) ([]byte,
 	}
 	e, isNew := s.entryOf(q)
 	if isNew {
-		// A cached result is no proof of a moment, but the first query is repeated if there is another. A watch never goes back in time.
+		// A cached result may be stale. That is safe for the first query, which Confirm repeats if a second query follows.
+		// A watched run reads no cache, because a watch must never go back in time.
 		allowsCached := e.isFirst && r.Reads() == nil
 		outcome, err := q.Evaluate(ctx, r.Node(), allowsCached)
 		s.finish(e, outcome, err)
@@ -150,8 +151,8 @@ func (s *Set) Restart() {
 	}
 }
 
-// Reuse implements access.Reads.
-func (s *Set) Reuse() {
+// RestartOnLaterState implements access.Reads.
+func (s *Set) RestartOnLaterState() {
 	s.Restart()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -160,8 +161,8 @@ func (s *Set) Reuse() {
 	s.predates = true
 }
 
-// Predates implements access.Reads.
-func (s *Set) Predates() bool {
+// PredatesLaterState implements access.Reads.
+func (s *Set) PredatesLaterState() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.predates && s.confirmed
@@ -249,7 +250,7 @@ func (s *Set) end() {
 	s.confirming = nil
 }
 
-// confirmation is one call of Set.Confirm. Only it replaces the outcomes of its entries.
+// confirmation is one call of Set.Confirm. Nothing else replaces the outcomes of its entries.
 type confirmation struct {
 	set     *Set
 	ctx     context.Context

@@ -95,8 +95,8 @@ class Attempts:
             self.request.params["retry"] = "true"
 
         is_refused = error.status == 401 and error.outcome == "not-executed" and not streamed
-        if is_refused and self.caller.change:
-            message = f"the call's token is no longer valid, and {self.caller.change}"
+        if is_refused and self.caller.claims_change:
+            message = f"the call's token is no longer valid, and {self.caller.claims_change}"
             outcome: CallOutcome = "unknown" if self._unknown else "not-executed"
             raise CallError(message, outcome, 401, "Unauthenticated")
         if is_refused and self.caller.renewable and not self._renewed_token:

@@ -111,7 +111,7 @@ def _below(name: str, paths: list[str]) -> list[str]:
 
 
 def _canonical(value: Any) -> str:
-    """Return a text that ignores the order of members. That of an array may have a meaning.
+    """Return a text that ignores the order of members, but keeps the order of an array.
 
     The operator == would not do, because True equals 1.
     """

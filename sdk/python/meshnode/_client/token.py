@@ -45,8 +45,8 @@ class Bearer(NamedTuple):
 class Caller:
     """Makes one call, watch or subscription. It is shared only if it is not renewable.
 
-    Invariant: all tokens that it returns belong to the user of the first, and those of bearer
-    have the claims of the first.
+    Invariant: all tokens that it returns belong to the same user, and the tokens from bearer()
+    also have the claims of the first token.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class Caller:
         rules: ClaimRules,
         address: str | None = None,
     ) -> None:
-        self.change: str | None = None  # why bearer has last kept the call's own token
+        self.claims_change: str | None = None  # why bearer() has rejected the newest token
         self._rules = rules
         self._address = address
         self.renewable = callable(source)
@@ -77,11 +77,11 @@ class Caller:
 
     async def bearer(self, timeout: float | None = None) -> Bearer:
         """Return the token for the next attempt of a call."""
-        self.change = None
+        self.claims_change = None
         newest = await self.newest(timeout)
         if self._own and newest != self._own:
-            self.change = describe_change(self._identity(self._own), self._identity(newest))
-            if self.change:
+            self.claims_change = describe_change(self._identity(self._own), self._identity(newest))
+            if self.claims_change:
                 return self._own
             self._own = newest
         return newest

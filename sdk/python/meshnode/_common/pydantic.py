@@ -13,10 +13,10 @@ Use = Literal["state", "sent", "result", "reply", "event", "request", "journaled
 
 - "state" loses nothing. Neither does a row, or a step's result.
 - "sent" is an outgoing request. It may convert a part, such as a tuple to a list.
-- "result" is that of a workflow. It is like "sent", but includes computed fields.
+- "result" is a workflow's result. It is like "sent", but includes computed fields.
 - "reply" and "event" may also omit or mask fields. A reply includes computed ones.
-- "request" is an incoming one. "journaled" is one that a run of an earlier release has sent. Only
-  these two are unchecked, and may come back as another member of a union.
+- "request" is an incoming request. "journaled" is a request that a run of an earlier release has
+  sent. Only these two are unchecked, and may come back as another member of a union.
 """
 
 
@@ -33,24 +33,24 @@ def is_constraint(annotation: Any) -> bool:
 
 def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
     """Return a codec that follows the model's configuration, and add the schemas it refers to."""
-    model = _Model(hint, sorts_sets=use in ("state", "sent", "journaled"))
-    load = model.load_state if use == "state" else model.load
+    converter = _Converter(hint, sorts_sets=use in ("state", "sent", "journaled"))
+    load = converter.load_state if use == "state" else converter.load
     dumpers: dict[Use, Convert] = {
-        "request": model.dump,
-        "journaled": model.dump,
-        "sent": model.dump_sent,
-        "event": model.dump_event,
-        "reply": model.dump_reply,
-        "result": model.dump_result,
-        "state": model.dump_state,
+        "request": converter.dump,
+        "journaled": converter.dump,
+        "sent": converter.dump_sent,
+        "event": converter.dump_event,
+        "reply": converter.dump_reply,
+        "result": converter.dump_result,
+        "state": converter.dump_state,
     }
     dump = dumpers[use]
     if use not in ("request", "reply"):
         return Codec(load, dump, {})
-    return Codec(load, dump, model.json_schema(use == "reply", definitions))
+    return Codec(load, dump, converter.json_schema(use == "reply", definitions))
 
 
-class _Model:
+class _Converter:
     """Converts the values of one hint. Its methods raise Invalid."""
 
     def __init__(self, hint: Any, sorts_sets: bool) -> None:

@@ -105,7 +105,7 @@ def check_no_hidden_field(value: Any) -> None:
 
 def _hidden_defaults_of(value: Any) -> dict[str, Any]:
     """Return the defaults of a model's excluded and private fields."""
-    if not _is_model(value):
+    if not _is_model_instance(value):
         return {}
     excluded = {name: field for name, field in type(value).model_fields.items() if field.exclude}
     defaults = {
@@ -131,16 +131,16 @@ def fields_of(value: Any) -> dict[str, str]:
 
 def is_record(value: Any) -> bool:
     """Report whether a value is an instance of a pydantic model or of a dataclass."""
-    return _is_model(value) or dataclasses.is_dataclass(type(value))
+    return _is_model_instance(value) or dataclasses.is_dataclass(type(value))
 
 
-def _is_model(value: Any) -> bool:
+def _is_model_instance(value: Any) -> bool:
     return hasattr(type(value), "model_fields")
 
 
 def parts_of(value: Any) -> dict[Any, Any] | None:
     """Return the fields, elements or items of a value, or None if it is no container."""
-    if _is_model(value):
+    if _is_model_instance(value):
         names = type(value).model_fields
         others = (value.__pydantic_extra__ or {}) | (value.__pydantic_private__ or {})
         return {**{name: vars(value).get(name) for name in names}, **others}

@@ -8,7 +8,7 @@ Schema = dict[str, Any]
 
 
 def _find_serialized_fields(kind: type) -> frozenset[str]:
-    """Return the names of such fields. A serializer of the whole class applies to all of them."""
+    """Return the fields with a custom serializer. One on the whole class applies to all fields."""
     schema = getattr(kind, "__pydantic_core_schema__", None)
     if schema is None:
         return frozenset()
@@ -52,7 +52,10 @@ def _has_serializer(schema: Any, unvisited: dict[str, Schema]) -> bool:
 
 
 def _is_custom(schema: Schema) -> bool:
-    """pydantic has serializers of its own, such as for paths. They lose nothing, except secrets."""
+    """Report whether a schema has a serializer from the application.
+
+    pydantic's own serializers, such as for paths, lose nothing except secrets.
+    """
     serialization = schema.get("serialization", {})
     if (function := serialization.get("function")) is None:
         return bool(serialization.get("type") == "format")

@@ -86,7 +86,8 @@ class Guard:
         return None
 
     def _enforce(self, verdict: bool | None) -> None:
-        if self._run.cancelled:  # The node does that if it cannot confirm what Authorize has read.
+        # The node cancels the call if it cannot confirm what Authorize has read.
+        if self._run.cancelled:
             raise Denied
         if verdict is None:
             raise EntityError(500, "Authorize failed; see the app's log")

@@ -74,7 +74,7 @@ class Method:
         self._chunk = codec_of(chunk, "reply")
         self.reply_hint = reply_hint(reply)
         self.reply = codec_of(self.reply_hint, "reply")
-        self._own_reply = (
+        self._reply_encoder = (
             self.reply if reply_use == "reply" else codec_of(self.reply_hint, reply_use)
         )
         self._untyped_reply_use: Use = "event" if reply_use == "reply" else "sent"
@@ -110,7 +110,7 @@ class Method:
         return export(convert(self._chunk.dump, chunk, "chunk"), "chunk")
 
     def encode_reply(self, reply: Any) -> bytes | None:
-        data = reply if self.reply is ANY else convert(self._own_reply.dump, reply, "reply")
+        data = reply if self.reply is ANY else convert(self._reply_encoder.dump, reply, "reply")
         return export(data, "reply", self._untyped_reply_use) if self._has_reply else None
 
 

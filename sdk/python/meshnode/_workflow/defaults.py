@@ -119,12 +119,12 @@ def _with_form_of(fresh: Any, filled: Any, path: Path) -> Any:
     if isinstance(fresh, datetime) and fresh.tzinfo and filled.tzinfo:
         zoned = filled.astimezone(fresh.tzinfo)
         return zoned if zoned.utcoffset() == filled.utcoffset() else filled
-    models = parts_of(fresh) or {}
+    fresh_parts = parts_of(fresh) or {}
     parts = parts_of(filled) or {}
     changes = {
         key: formed
         for key, part in parts.items()
-        if (formed := _with_form_of(models.get(key), part, (*path, key))) is not part
+        if (formed := _with_form_of(fresh_parts.get(key), part, (*path, key))) is not part
     }
     if is_record(filled):
         return _replace_fields(filled, changes, getattr(fresh, "model_fields_set", None))

@@ -27,7 +27,7 @@ def check_declared_sets(hint: Any, root: str) -> str | None:
 
 
 def check_sets(value: Any, root: str) -> str | None:
-    """Return the same for a value. A validator may make a set that no hint declares."""
+    """Return the error for a value with a set. A validator may make one that no hint declares."""
     path = find_unordered_set(value, min_size=1)
     return None if path is None else f"{root}{path} {_NEW_SET}"
 

@@ -76,7 +76,7 @@ class Workflow(Generic[T]):
             raise TypeError(f"the signature of the workflow {self.kind}: {error}") from error
 
     @cached_property
-    def _input_mistake(self) -> str | None:
+    def _input_error(self) -> str | None:
         """Why no run may start. The app still serves the open runs of earlier releases."""
         return check_declared_sets(self._method.request_hint, "input")
 
@@ -85,8 +85,8 @@ class Workflow(Generic[T]):
         try:
             is_absent = input is None and not self._method.needs_request
             arguments = self._method.arguments(ABSENT if is_absent else input)
-            if mistake := self._input_mistake or (arguments and check_sets(arguments[0], "input")):
-                raise EntityError(400, mistake)
+            if reason := self._input_error or (arguments and check_sets(arguments[0], "input")):
+                raise EntityError(400, reason)
             if self._limit is None or self._limit.key is None:
                 return {"value": ""}
             key = self._limit.key(arguments[0] if arguments else input)
@@ -98,8 +98,8 @@ class Workflow(Generic[T]):
         return {"value": str(key)}
 
     def _manifest(self) -> dict[str, Any]:
-        if self._input_mistake:
-            log.error("the workflow %s refuses new runs: %s", self.kind, self._input_mistake)
+        if self._input_error:
+            log.error("the workflow %s refuses new runs: %s", self.kind, self._input_error)
         schemas = present(
             input_schema=self._method.manifest.get("request_schema"),
             validates=bool(self._method.manifest.get("request_schema")) or None,
@@ -128,7 +128,7 @@ def workflow(
     node. cron starts a run at each tick, but while the previous one is open only with overlap.
     limit keeps new runs "queued" until their key has room.
 
-    The other two options continue paused runs that an SDK before 0.6 has begun. With
+    The last two options continue paused runs that an SDK before 0.6 has begun. With
     replay_sets_in_any_order, a set that such a run has received may have another order in a replay,
     so a loop over it may skip or repeat items. With trust_serialized_defaults, a generated default
     is restored from its serializer's output, even if that has changed it.

@@ -1,6 +1,6 @@
 import { CallError } from "../common/errors.js";
 import { randomToken } from "../common/json.js";
-import { changedError } from "./failures.js";
+import { claimsChangedError } from "./failures.js";
 import type { Nodes } from "./nodes.js";
 import { Call, type Get } from "./request.js";
 import { isOverload, isTransient, Retries, type RetryBudget } from "./retry.js";
@@ -81,9 +81,9 @@ export class Attempts {
     if (this.unresolved && "call-id" in params) params.retry = "true";
 
     const isRefused = needsToken(this.caller, error);
-    if (isRefused && this.caller.change) {
-      const message = `the call's token is no longer valid, and ${this.caller.change}`;
-      throw this.#tokenError(changedError(message));
+    if (isRefused && this.caller.claimsChange) {
+      const message = `the call's token is no longer valid, and ${this.caller.claimsChange}`;
+      throw this.#tokenError(claimsChangedError(message));
     }
     const renew = isRefused && !this.#renewedToken;
     this.#renewedToken ||= renew;
@@ -104,7 +104,7 @@ export class Attempts {
     throw this.#tokenError(error);
   }
 
-  /** Keeps the reason for which a call has no token, even if an earlier attempt was lost. */
+  /** Returns the token's error, with the outcome "unknown" if an earlier attempt may have run. */
   #tokenError(error: CallError): CallError {
     return this.unresolved ? new CallError(error.message, "unknown", error) : error;
   }

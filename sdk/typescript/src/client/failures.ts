@@ -26,8 +26,8 @@ export function switchedError(outcome: CallOutcome): CallError {
   });
 }
 
-/** Returns the error of a call that has no token with the claims with which it was made. */
-export function changedError(message: string): CallError {
+/** Returns the error of a call whose original claims are in no usable token. */
+export function claimsChangedError(message: string): CallError {
   return new CallError(message, "not-executed", { status: 401, code: "Unauthenticated" });
 }
 

@@ -57,7 +57,7 @@ export function claimsOf(token: string): Claims | undefined {
   }
 }
 
-/** Without claims, nothing says for whom a token stands, so no other token may replace it. */
+/** `all` is the token's claims. A token without claims names no holder, so none may replace it. */
 export function identityOf(token: string, all: Claims | undefined, rules: ClaimRules): Identity {
   if (!all) return { user: "unknown", text: `unknown ${token}` };
   if (isTooDeep(all, 0)) return { user: token, text: token };
@@ -117,7 +117,7 @@ function below(name: string, paths: string[]): string[] {
   return paths.filter((path) => path.startsWith(prefix)).map((path) => path.slice(prefix.length));
 }
 
-/** Returns a text that ignores the order of members. That of an array may have a meaning. */
+/** Returns a text that ignores the order of members, but keeps the order of an array. */
 function canonical(value: unknown): string {
   if (Array.isArray(value)) return `[${value.map(canonical)}]`;
   if (!isObject(value)) return typeof value === "string" ? JSON.stringify(value) : `${value}`;

@@ -72,7 +72,7 @@ export class Lane {
 /** One call's place in its lane. Always call `done`, once. */
 export class Place {
   wake: (() => void) | undefined;
-  /** The token of its attempt, once that is known. */
+  /** The token of the call's attempt, once that is known. */
   bearer: Bearer | undefined;
 
   constructor(

@@ -1,4 +1,4 @@
-import { changedError, switchedError } from "./failures.js";
+import { claimsChangedError, switchedError } from "./failures.js";
 import { transports } from "./http.js";
 import { type ClaimRules, describeChange } from "./identity.js";
 import {
@@ -19,7 +19,7 @@ export interface SessionListener {
 }
 
 /**
- * A time in which the app has not called `refresh`, and the claims have not changed.
+ * An interval in which the app has not called `refresh`, and the claims have not changed.
  *
  * Invariant: all values of `bearer` have equal claims.
  */
@@ -43,7 +43,7 @@ export class Session {
 
   constructor(
     private readonly source: () => unknown,
-    /** Whether it keeps a token. Elsewhere, any call may be another user's. */
+    /** Only a browser reuses a token between calls. Elsewhere, any call may be another user's. */
     private readonly inBrowser: boolean,
     rules: ClaimRules,
     private readonly listener: SessionListener,
@@ -89,7 +89,7 @@ export class Session {
     if (!this.inBrowser) void this.refresh();
     const period = this.#period;
     const asked = this.#askIfDue();
-    const isOther = () => period.bearer?.identity.user !== this.#known?.identity.user;
+    const isOtherUser = () => period.bearer?.identity.user !== this.#known?.identity.user;
     const inContext = transports.backend?.bind(this.source) ?? this.source;
     let attempts = 0;
     const newest = async () => {
@@ -99,13 +99,13 @@ export class Session {
       const current = await this.current();
       const sent = this.inBrowser ? current : own!;
       // A period whose user was never known counts as another's.
-      if (isOther() || sent.identity.user !== current.identity.user) {
+      if (isOtherUser() || sent.identity.user !== current.identity.user) {
         throw switchedError("not-executed");
       }
       return sent;
     };
     const checkCurrent = () => {
-      if (period.bearer && isOther()) throw switchedError("not-executed");
+      if (period.bearer && isOtherUser()) throw switchedError("not-executed");
     };
     const caller = new RenewableCaller(this.#originalOf(asked), newest);
     return Object.assign(caller, { checkCurrent, session: this });
@@ -130,7 +130,7 @@ export class Session {
       // The app has announced a change since the call was made, and this answer may reflect it.
       if (isLate && !haveEqualClaims(known, bearer)) {
         const change = describeChange(known.identity, bearer.identity);
-        throw changedError(`the token changed while the call waited for it: ${change}`);
+        throw claimsChangedError(`the token changed while the call waited for it: ${change}`);
       }
       return bearer;
     };

@@ -42,8 +42,8 @@ export class Socket implements LinkOwner {
   }
 
   /**
-   * Returns the link for a token, which may still be connecting. An outdated token gets one of its
-   * own, to the address at `index`.
+   * Returns the link for a token, which may still be connecting. A token with outdated claims gets
+   * a separate link, to the address at `index`.
    */
   link(bearer: Bearer, index: number): Link {
     const link = this.#find(bearer);

@@ -125,7 +125,7 @@ export class Subscriber {
   #established: Operation | undefined; // holds the presence entry until the next attempt has opened
   #attempt: Operation | undefined;
   #watchdog: Watchdog | undefined; // of the latest attempt
-  #transport: "undecided" | "socket" | "http" = "undecided"; // likewise
+  #transport: "undecided" | "socket" | "http" = "undecided"; // of the latest attempt
   #throttle: ReturnType<typeof setTimeout> | undefined;
 
   constructor(

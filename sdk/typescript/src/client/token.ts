@@ -79,16 +79,16 @@ export type Callers = () => Caller;
 /**
  * Who makes one call, watch or subscription.
  *
- * Invariant: all tokens that it returns belong to the user who started the operation, and those of
- * `bearer` have the claims with which that user started it.
+ * Invariant: all tokens that it returns belong to the user who started the operation, and the
+ * tokens from `bearer` also have the operation's original claims.
  */
 export interface Caller {
   /** Returns the token for the next attempt of a call. */
   bearer(): Bearer | Promise<Bearer>;
   /** Returns the token for the next attempt of a watch or subscription, whatever its claims. */
   newest(): Bearer | Promise<Bearer>;
-  /** Is set if `bearer` has last kept the call's own token, and says why. */
-  readonly change?: string;
+  /** Is set if the latest call of `bearer` has rejected the newest token, and says why. */
+  readonly claimsChange?: string;
   /** On a server, returns the token of the first attempt before that begins. */
   first?(): Bearer | Promise<Bearer>;
   /** Whether a refused token can be followed by another. */
@@ -102,7 +102,7 @@ export interface Caller {
 /** The caller of a token function. */
 export class RenewableCaller implements Caller {
   readonly renewable = true;
-  change: string | undefined;
+  claimsChange: string | undefined;
   #own: Bearer | undefined;
 
   constructor(
@@ -115,7 +115,7 @@ export class RenewableCaller implements Caller {
     const newest = await this.newest();
     const own = this.#own ?? (await this.original());
     const isEqual = haveEqualClaims(own, newest);
-    this.change = isEqual ? undefined : describeChange(own.identity, newest.identity);
+    this.claimsChange = isEqual ? undefined : describeChange(own.identity, newest.identity);
     this.#own = isEqual ? newest : own;
     return this.#own;
   }

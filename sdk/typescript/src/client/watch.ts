@@ -137,14 +137,14 @@ export class Watcher {
   async #run() {
     const { nodes } = this;
     const { signal } = this.#stop;
-    let reopened: Caller | undefined;
+    let reusedCaller: Caller | undefined;
     for (let failures = 0; !nodes.closed; ) {
       const index = nodes.current;
       const watchdog = new Watchdog(signal, Infinity, nodes.watchdogs);
       const before = this.latest;
       const { user } = nodes;
       // On a server, a new caller asks for a token, whose claims could reopen all watches again.
-      const caller: Caller = reopened ?? this.callers();
+      const caller: Caller = reusedCaller ?? this.callers();
       this.#watchdog = watchdog;
       const cause = await this.#attempt(caller, index, watchdog).catch((cause) => cause);
       this.#operation?.close();
@@ -153,8 +153,8 @@ export class Watcher {
       this.#overHttp = false;
       watchdog.close();
       signal.throwIfAborted();
-      reopened = this.#reopening && nodes.user === user ? caller : undefined;
-      if (reopened || nodes.closed || nodes.user !== user) continue;
+      reusedCaller = this.#reopening && nodes.user === user ? caller : undefined;
+      if (reusedCaller || nodes.closed || nodes.user !== user) continue;
 
       if (this.latest !== before) failures = 0;
       const error = failure(cause, nodes.addresses[index]!);

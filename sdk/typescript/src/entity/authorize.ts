@@ -48,7 +48,8 @@ export class Guard {
     } catch (error) {
       if (isDeliberate(error) && denials.has(error.status)) return false;
       if (isError(error, "CallError") && outages.has(error.status)) throw error;
-      if (this.run.signal.aborted) return null; // The node cancels a call to ask separately.
+      // The node cancels the call if it cannot confirm what Authorize has read.
+      if (this.run.signal.aborted) return null;
       if (!this.#loggedFailure) {
         console.error(`Authorize failed for key ${JSON.stringify(this.run.key)}:`, error);
       }

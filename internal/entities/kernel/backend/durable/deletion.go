@@ -5,11 +5,11 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// This file tells the feed about deletions. The store may show one before this node has the outcome of its own commit, and
-// another node may have made it. So each read compares what it finds with the record that the node knows, before Authorize
-// can admit someone to the entity's successor.
+// This file tells the feed about deletions. A read may see a deletion before this node has the outcome of its own commit,
+// or see another node's deletion. So each read compares the loaded record with the record that the node knows, before
+// Authorize can admit someone to the entity's successor.
 
-// advanceFeedLocked follows a commit and its events.
+// advanceFeedLocked reports a commit to the feed. Call it after the commit's events are published.
 func (e *entity) advanceFeedLocked(deleted bool) {
 	feeds := e.backend.cfg.Feeds
 	feeds.Advance(e.key, SnapshotOf(e.committed).Position)
@@ -18,7 +18,7 @@ func (e *entity) advanceFeedLocked(deleted bool) {
 	}
 }
 
-// readLatest returns the results of load, which gets the record that this node knows.
+// readLatest calls load with the record that this node knows, and reports any deletion that the loaded record reveals.
 func (b *Backend) readLatest(c *backend.Call, load func(known store.Record) (store.Record, error)) (store.Record, error) {
 	e := b.peek(c.Key)
 	if e == nil {
@@ -37,11 +37,12 @@ func (b *Backend) readLatest(c *backend.Call, load func(known store.Record) (sto
 	return loaded, err
 }
 
-// noteLoadedLocked reports a deletion unless loaded belongs to the entity of known, which was committed when the load began.
+// noteLoadedLocked reports a deletion unless loaded and known belong to the same entity. known is the value that
+// e.committed had when the load began.
 func (e *entity) noteLoadedLocked(known, loaded store.Record) {
-	isNews := known.Version != 0 && known.Version != loaded.Version && known.Version == e.committed.Version
-	if isNews && e.replaced != known.Version && !e.continuesLocked(known, loaded) {
-		e.replaced = known.Version
+	isOutdated := known.Version != 0 && known.Version != loaded.Version && known.Version == e.committed.Version
+	if isOutdated && e.reportedDeleted != known.Version && !e.continuesLocked(known, loaded) {
+		e.reportedDeleted = known.Version
 		e.backend.cfg.Feeds.Deleted(e.key)
 	}
 }

@@ -63,8 +63,8 @@ type entity struct {
 	committed store.Record
 	// checked is when committed was last set, or a refresh was tried. It is zero if neither has happened.
 	checked time.Time
-	// replaced is the latest version of committed whose entity noteLoadedLocked has reported as deleted.
-	replaced store.Version
+	// reportedDeleted is the latest version that noteLoadedLocked has reported as deleted, so that it does so only once.
+	reportedDeleted store.Version
 
 	// cachedBytes is what Backend.states counts for the entity. It changes only while the entity has a pin, so
 	// Backend.mu is enough to read it while it has none.

@@ -67,8 +67,8 @@ type shard struct {
 	entities  map[string]*entity
 	takeovers int    // open calls that this node serves as a fallback owner
 	lineage   uint64 // 0 until Lineage needs it, and again after an import
-	// deleted is the latest stamp of a deleted entity. New entities start after it, so that no key repeats a version.
-	deleted stamp
+	// lastDeleted is the latest stamp of a deleted entity. New entities start after it, so that no key repeats a version.
+	lastDeleted stamp
 }
 
 // entity implements backend.Entity.
@@ -276,7 +276,7 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 		if effects.KeepsAge {
 			written = e.written.time()
 		}
-		e.recordWrite(sh.stampAfter(cmp.Or(e.written, sh.deleted), written), e.state.Collections)
+		e.recordWrite(sh.stampAfter(cmp.Or(e.written, sh.lastDeleted), written), e.state.Collections)
 	}
 	e.cache = effects.Cache
 	switch effects.Op {
@@ -295,7 +295,7 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 
 func (e *entity) deleteLocked() {
 	e.cancelTimersLocked()
-	e.shard.deleted = max(e.shard.deleted, e.written)
+	e.shard.lastDeleted = max(e.shard.lastDeleted, e.written)
 	e.state = backend.State{}
 	e.rows = nil
 	e.shard.cfg.Feeds.Advance(e.key, entityrpc.Position{})
