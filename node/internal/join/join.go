@@ -54,9 +54,6 @@ func (j *Joiner) joinOnce(ctx context.Context) error {
 	if err := j.router.WaitView(ctx, enough); err != nil {
 		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
 	}
-	if err := j.checkReleases(ctx); err != nil {
-		return fmt.Errorf("node %s cannot join: %w", j.cfg.Name, err)
-	}
 	// A node receives calls as soon as it announces that it serves, so it must have verified the
 	// other serving members by then.
 	if err := j.router.Verifier.Await(ctx, cluster); err != nil {
@@ -68,6 +65,9 @@ func (j *Joiner) joinOnce(ctx context.Context) error {
 	}
 	if err := j.events.BeforeServing(ctx); err != nil {
 		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
+	}
+	if err := j.checkReleases(ctx); err != nil {
+		return fmt.Errorf("node %s cannot join: %w", j.cfg.Name, err)
 	}
 	if err := j.announce(cluster); err != nil {
 		return err
