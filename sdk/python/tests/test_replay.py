@@ -11,6 +11,7 @@ from unittest import mock
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
+import pydantic
 from meshnode import CallError, Entity, workflow
 from meshnode._workflow.defaults import json_of, load_again
 from pydantic import (
@@ -167,6 +168,14 @@ class Login(BaseModel):
 
 
 class DefaultsTest(NodeTest):
+    def replay(self, hint, input):
+        """Return the input of a replay, which must equal that of the first execution."""
+        job, inputs = waiter(hint)
+        self.start(job, faults=True).workflow(job, "r").run(input)
+        self.assertIsNot(inputs[-1], inputs[0])
+        self.assertEqual(repr(inputs[-1]), repr(inputs[0]))
+        return inputs[-1]
+
     def test_a_default_that_its_serializer_changes_fails_the_run_before_its_first_step(self):
         job, inputs = waiter(Login)
         handle = self.start(job, faults=True).workflow(job, "r")
@@ -182,6 +191,14 @@ class DefaultsTest(NodeTest):
         handle = self.start(job).workflow(job, "r")
         handle.signal("login", {}, start=None)
         self.assertRaisesRegex(CallError, r"paused.*value\.token.*run\.uuid", handle.result)
+
+    def test_a_pydantic_dataclass_is_restored(self):
+        @pydantic.dataclasses.dataclass
+        class Job:
+            name: str
+            id: Hex = Field(default_factory=uuid4)
+
+        self.replay(Job, {"name": "a"})
 
     def test_a_replay_keeps_what_json_cannot_say(self):
         zone = ZoneInfo("Europe/Paris")

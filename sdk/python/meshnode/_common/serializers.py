@@ -6,6 +6,8 @@ from typing import Any
 
 Schema = dict[str, Any]
 
+_TYPES_WITH_FIELDS = ("model-fields", "dataclass-args", "typed-dict")
+
 
 def _find_serialized_fields(kind: type) -> frozenset[str]:
     """Return the names of such fields. A serializer of the whole class applies to all of them."""
@@ -14,7 +16,7 @@ def _find_serialized_fields(kind: type) -> frozenset[str]:
         return frozenset()
     definitions = {inner["ref"]: inner for inner in schema.get("definitions", ())}
     applies_to_all = False
-    while not schema.get("root_model") and "fields" not in schema:
+    while not schema.get("root_model") and schema["type"] not in _TYPES_WITH_FIELDS:
         applies_to_all |= _is_custom(schema)
         if "schema" not in schema and "schema_ref" not in schema:  # The class has its own schema.
             return frozenset(getattr(kind, "model_fields", ()) if applies_to_all else ())
