@@ -200,6 +200,18 @@ class DefaultsTest(NodeTest):
 
         self.replay(Job, {"name": "a"})
 
+    def test_a_part_may_refer_to_its_owner(self):
+        class Task(BaseModel):
+            subtasks: list["Task"] = []
+            _parent: Any = None
+
+            def model_post_init(self, _):
+                for task in self.subtasks:
+                    task._parent = self
+
+        task = self.replay(Task, {"subtasks": [{}]})
+        self.assertIs(task.subtasks[0]._parent, task)
+
     def test_a_replay_keeps_what_json_cannot_say(self):
         zone = ZoneInfo("Europe/Paris")
 

@@ -35,7 +35,7 @@ def _is_salted(kind: Any) -> bool:
     return kind is date or issubclass(kind, str | bytes | Enum)
 
 
-def find_unordered_set(value: Any, min_size: int) -> str | None:
+def find_unordered_set(value: Any, min_size: int, outer: tuple[int, ...] = ()) -> str | None:
     """Return the path of a set in value whose order depends on the process."""
     parts = parts_of(value) or {}
     if isinstance(value, set | frozenset):
@@ -43,9 +43,9 @@ def find_unordered_set(value: Any, min_size: int) -> str | None:
             return ""
         parts = dict(enumerate(value))
     for key, part in parts.items():
-        if type(part) in SCALAR_TYPES:
+        if type(part) in SCALAR_TYPES or id(part) in outer:  # A part may refer to its owner.
             continue
-        if (path := find_unordered_set(part, min_size)) is not None:
+        if (path := find_unordered_set(part, min_size, (*outer, id(value)))) is not None:
             return step(key) + path
     return None
 

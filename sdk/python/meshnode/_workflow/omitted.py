@@ -28,6 +28,8 @@ class Part:
     """Whether a default_factory has made it, so that it may differ in each load."""
     is_serialized: bool = False
     """Whether the application's serializer makes its JSON, which may then hide a difference."""
+    owners: tuple[int, ...] = ()
+    """The ids of the values that contain it. A private field may refer back to one."""
     children: list["Part"] = dataclasses.field(default_factory=list)
 
     @property
@@ -90,7 +92,10 @@ def _children_of(parent: Part) -> Iterator[Part]:
     json_keys: dict[Any, Any] = fields_of(value)
     if isinstance(value, dict) and type(parent.data) is dict and len(parent.data) == len(value):
         json_keys = dict(zip(value, parent.data, strict=True))
+    owners = (*parent.owners, id(value))
     for name, member in parts.items():
+        if id(member) in owners:
+            continue
         json_key = json_keys.get(name, name)
         key = _input_key(value, name, json_key, parent.given)
         given = member_of(parent.given, key)
@@ -104,6 +109,7 @@ def _children_of(parent: Part) -> Iterator[Part]:
             recorded=member_of(parent.recorded, json_key),
             is_generated=given is ABSENT and _is_generated(parent, name, member),
             is_serialized=parent.is_serialized or name in serialized,
+            owners=owners,
         )
 
 
