@@ -3,6 +3,7 @@
 import dataclasses
 import os
 import random
+from collections.abc import Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
 from enum import Enum
@@ -211,6 +212,16 @@ class DefaultsTest(NodeTest):
 
         task = self.replay(Task, {"subtasks": [{}]})
         self.assertIs(task.subtasks[0]._parent, task)
+
+    def test_a_constant_beside_a_generated_default_keeps_its_class(self):
+        class Details(BaseModel):
+            id: UUID = Field(default_factory=uuid4)
+            tags: Sequence[str] = ()
+
+        class Job(BaseModel):
+            details: Details = Field(default_factory=Details)
+
+        self.replay(Job, {})
 
     def test_a_replay_keeps_what_json_cannot_say(self):
         zone = ZoneInfo("Europe/Paris")

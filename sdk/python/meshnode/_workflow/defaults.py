@@ -7,7 +7,6 @@ Nothing here modifies an object that the type has returned.
 import copy
 from collections import deque
 from collections.abc import Iterator
-from contextlib import suppress
 from datetime import datetime
 from typing import Any
 
@@ -63,17 +62,28 @@ def load_again(
             raise Invalid(_UNVERIFIED, *part.path)
 
     closest = fresh
-    # Only a whole default has all required fields. But a constant one may not validate twice.
+    lost_class = None
+    # Only a whole default has all required fields. But a constant one may not validate twice, or
+    # come back as another class, such as a tuple as a list.
     for whole in (True, False):
         if not (changed := [inner for part in parts for inner in _to_fill(part, whole)]):
             break
-        with suppress(Exception):  # A validator may raise anything for its own output.
-            closest = codec.load(_fill(given, changed))
-        if closest is not fresh and includes(json_of(codec, closest), recorded):
-            break
+        try:
+            filled = codec.load(_fill(given, changed))
+        except Exception:  # A validator may raise anything for its own output.
+            continue
+        try:
+            closest = _with_form_of(fresh, filled, ())
+        except Invalid as error:
+            lost_class = error
+            continue
+        if includes(json_of(codec, closest), recorded):
+            return closest
+    if lost_class:
+        raise lost_class
     if closest is fresh and (serialized := _serialized_default(parts)):
         raise Invalid(_UNSUPPORTED, *serialized.path)
-    return _with_form_of(fresh, closest, ())
+    return closest
 
 
 def _serialized_default(parts: list[Part]) -> Part | None:
