@@ -6,6 +6,7 @@ import random
 from collections.abc import Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
+from decimal import Decimal
 from enum import Enum
 from typing import Annotated, Any
 from unittest import mock
@@ -222,6 +223,12 @@ class DefaultsTest(NodeTest):
             details: Details = Field(default_factory=Details)
 
         self.replay(Job, {})
+
+    def test_a_decimal_whose_serializer_drops_digits_fails_the_run(self):
+        class Job(BaseModel):
+            fee: Annotated[Decimal, PlainSerializer(float)] = generated(lambda: Decimal("0.10"))
+
+        self.assertRaisesRegex(CallError, r"input\.fee.*run\.uuid", self.replay, Job, {})
 
     def test_a_replay_keeps_what_json_cannot_say(self):
         zone = ZoneInfo("Europe/Paris")

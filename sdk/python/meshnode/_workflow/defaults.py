@@ -8,6 +8,7 @@ import copy
 from collections import deque
 from collections.abc import Iterator
 from datetime import datetime
+from decimal import Decimal
 from typing import Any
 
 from .._common.codec import Codec, Invalid
@@ -173,7 +174,9 @@ def _first_difference(a: Any, b: Any, outer: tuple[int, ...] = ()) -> Path | Non
     parts, others = _contents_of(a), _contents_of(b)
     if parts is None or others is None:
         # NaN, and a time in the repeated hour of daylight saving, are unequal to their copies.
-        is_same = str(a) == str(b) if isinstance(a, datetime) else a == b or (a != a and b != b)
+        # Equal decimals may have different digits.
+        compares_text = isinstance(a, datetime | Decimal)
+        is_same = str(a) == str(b) if compares_text else a == b or (a != a and b != b)
         return None if is_same else ()
     for key in parts | others:
         path = _first_difference(parts.get(key, ABSENT), others.get(key, ABSENT), (*outer, id(a)))
