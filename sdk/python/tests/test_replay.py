@@ -3,7 +3,7 @@
 import dataclasses
 import os
 import random
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
 from decimal import Decimal
@@ -229,6 +229,13 @@ class DefaultsTest(NodeTest):
             fee: Annotated[Decimal, PlainSerializer(float)] = generated(lambda: Decimal("0.10"))
 
         self.assertRaisesRegex(CallError, r"input\.fee.*run\.uuid", self.replay, Job, {})
+
+    def test_an_iterator_fails_the_run_instead_of_arriving_empty(self):
+        class Job(BaseModel):
+            to: Iterable[str]
+
+        with self.assertRaisesRegex(CallError, r"input\.to.*iterator.*list"):
+            self.replay(Job, {"to": ADDRESSES})
 
     def test_a_replay_keeps_what_json_cannot_say(self):
         zone = ZoneInfo("Europe/Paris")

@@ -22,6 +22,7 @@ _UNSUPPORTED = (
     "that is not secret, and that no validator or serializer changes. "
     "Otherwise take the value from run.uuid(), run.now() or a step"
 )
+_ITERATOR = "is an iterator, which the journal would use up; declare it as a list"
 _UNVERIFIED = (
     "an earlier release has recorded this default through a serializer, which may have changed it. "
     "If that serializer loses nothing, pass trust_serialized_defaults=True to @workflow"
@@ -42,8 +43,7 @@ def verify(codec: Codec, value: Any, given: Any, seen: Any) -> bool:
     Return whether that depends on a default that has passed through a serializer.
     """
     again = load_again(codec, codec.load(given), given, seen, trusts_serializers=True)
-    if (path := _first_difference(value, again)) is not None:
-        raise Invalid(_UNSUPPORTED, *path)
+    _check_equal(value, again, ())
     parts = omitted_parts(value, given, seen, seen)
     return any(inner.is_generated and inner.is_serialized for p in parts for inner in p.walk())
 
@@ -165,24 +165,25 @@ def _replace_fields(record: Any, changes: dict[str, Any], fields_set: set[str] |
     return result
 
 
-def _first_difference(a: Any, b: Any, outer: tuple[int, ...] = ()) -> Path | None:
-    """Compare two values as objects, and return the path at which they differ."""
+def _check_equal(a: Any, b: Any, path: Path, outer: tuple[int, ...] = ()) -> None:
+    """Compare two values as objects, and raise Invalid with the path at which they differ."""
     if a is b or id(a) in outer:
-        return None
+        return
     if not _have_same_type(a, b):
-        return ()
+        raise Invalid(_UNSUPPORTED, *path)
+    if isinstance(a, Iterator):
+        raise Invalid(_ITERATOR, *path)
     parts, others = _contents_of(a), _contents_of(b)
     if parts is None or others is None:
         # NaN, and a time in the repeated hour of daylight saving, are unequal to their copies.
         # Equal decimals may have different digits.
         compares_text = isinstance(a, datetime | Decimal)
-        is_same = str(a) == str(b) if compares_text else a == b or (a != a and b != b)
-        return None if is_same else ()
+        if not (str(a) == str(b) if compares_text else a == b or (a != a and b != b)):
+            raise Invalid(_UNSUPPORTED, *path)
+        return
     for key in parts | others:
-        path = _first_difference(parts.get(key, ABSENT), others.get(key, ABSENT), (*outer, id(a)))
-        if path is not None:
-            return (key, *path)
-    return None
+        part, other = parts.get(key, ABSENT), others.get(key, ABSENT)
+        _check_equal(part, other, (*path, key), (*outer, id(a)))
 
 
 def _contents_of(value: Any) -> dict[Any, Any] | None:
