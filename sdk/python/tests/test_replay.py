@@ -237,6 +237,13 @@ class DefaultsTest(NodeTest):
         with self.assertRaisesRegex(CallError, r"input\.to.*iterator.*list"):
             self.replay(Job, {"to": ADDRESSES})
 
+    def test_the_error_names_a_constant_that_keeps_a_default_from_the_journal(self):
+        class Job(BaseModel):
+            id: UUID = Field(default_factory=uuid4)
+            budget: Decimal = 0
+
+        self.assertRaisesRegex(CallError, r"input\.id.*no JSON.*budget", self.replay, Job, {})
+
     def test_a_replay_keeps_what_json_cannot_say(self):
         zone = ZoneInfo("Europe/Paris")
 

@@ -11,7 +11,7 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Any
 
-from .._common.codec import Codec, Invalid
+from .._common.codec import Codec, Invalid, convert
 from .._common.hints import export
 from .._common.json import ABSENT, SCALAR_TYPES, loads
 from .._common.roundtrip import is_record, parts_of
@@ -22,6 +22,7 @@ _UNSUPPORTED = (
     "that is not secret, and that no validator or serializer changes. "
     "Otherwise take the value from run.uuid(), run.now() or a step"
 )
+_UNRECORDED = "a replay could not restore this generated value, because its owner has no JSON"
 _ITERATOR = "is an iterator, which the journal would use up; declare it as a list"
 _UNVERIFIED = (
     "an earlier release has recorded this default through a serializer, which may have changed it. "
@@ -35,6 +36,14 @@ def json_of(codec: Codec, value: Any) -> Any:
         return loads(export(codec.dump(value), "value"))
     except Exception:
         return ABSENT
+
+
+def _why_no_json(codec: Codec, value: Any) -> str:
+    try:
+        export(convert(codec.dump, value, "value"), "value")
+    except Exception as error:
+        return str(error)
+    return "its serializer fails at times"
 
 
 def verify(codec: Codec, value: Any, given: Any, seen: Any) -> bool:
@@ -55,8 +64,11 @@ def load_again(
 
     Raise Invalid if the JSON of the result could hide a difference. The node finds all others.
     """
-    parts = omitted_parts(fresh, given, json_of(codec, fresh), recorded)
+    data = json_of(codec, fresh)
+    parts = omitted_parts(fresh, given, data, recorded)
     for part in (inner for outer in parts for inner in outer.walk() if inner.is_generated):
+        if data is ABSENT:
+            raise Invalid(f"{_UNRECORDED}: {_why_no_json(codec, fresh)}", *part.path)
         if part.is_hidden:
             raise Invalid(_UNSUPPORTED, *part.path)
         if part.is_serialized and part.recorded is not ABSENT and not trusts_serializers:
