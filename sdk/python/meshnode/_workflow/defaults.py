@@ -51,9 +51,11 @@ def verify(codec: Codec, value: Any, given: Any, seen: Any) -> bool:
 
     Return whether that depends on a default that has passed through a serializer.
     """
-    again = load_again(codec, codec.load(given), given, seen, trusts_serializers=True)
-    _check_equal(value, again, ())
-    parts = omitted_parts(value, given, seen, seen)
+    fresh = codec.load(given)
+    parts = _restorable_parts(codec, fresh, given, seen)
+    _check_equal(value, _restore(codec, fresh, given, seen, parts), ())
+    if any(inner.is_serialized for part in parts for inner in part.walk()):
+        parts = omitted_parts(value, given, seen, seen)  # A factory may have made nothing for fresh.
     return any(inner.is_generated and inner.is_serialized for p in parts for inner in p.walk())
 
 
@@ -64,6 +66,15 @@ def load_again(
 
     Raise Invalid if the JSON of the result could hide a difference. The node finds all others.
     """
+    parts = _restorable_parts(codec, fresh, given, recorded)
+    for part in (inner for outer in parts for inner in outer.walk() if inner.is_generated):
+        if part.is_serialized and part.recorded is not ABSENT and not trusts_serializers:
+            raise Invalid(_UNVERIFIED, *part.path)
+    return _restore(codec, fresh, given, recorded, parts)
+
+
+def _restorable_parts(codec: Codec, fresh: Any, given: Any, recorded: Any) -> list[Part]:
+    """Return the omitted parts of fresh. Raise Invalid if the journal lacks a generated one."""
     data = json_of(codec, fresh)
     parts = omitted_parts(fresh, given, data, recorded)
     for part in (inner for outer in parts for inner in outer.walk() if inner.is_generated):
@@ -71,9 +82,10 @@ def load_again(
             raise Invalid(f"{_UNRECORDED}: {_why_no_json(codec, fresh)}", *part.path)
         if part.is_hidden:
             raise Invalid(_UNSUPPORTED, *part.path)
-        if part.is_serialized and part.recorded is not ABSENT and not trusts_serializers:
-            raise Invalid(_UNVERIFIED, *part.path)
+    return parts
 
+
+def _restore(codec: Codec, fresh: Any, given: Any, recorded: Any, parts: list[Part]) -> Any:
     closest = fresh
     lost_class = None
     # Only a whole default has all required fields. But a constant one may not validate twice, or
@@ -195,7 +207,8 @@ def _check_equal(a: Any, b: Any, path: Path, outer: tuple[int, ...] = ()) -> Non
         return
     for key in parts | others:
         part, other = parts.get(key, ABSENT), others.get(key, ABSENT)
-        _check_equal(part, other, (*path, key), (*outer, id(a)))
+        if type(part) not in SCALAR_TYPES or type(part) is not type(other) or part != other:
+            _check_equal(part, other, (*path, key), (*outer, id(a)))
 
 
 def _contents_of(value: Any) -> dict[Any, Any] | None:

@@ -67,9 +67,14 @@ def omitted_parts(value: Any, given: Any, data: Any, recorded: Any) -> list[Part
 def _omitted_in(part: Part) -> Iterator[Part]:
     if part.given is ABSENT or (part.given is None and part.value is not None):
         yield _with_children(part)
-    elif type(part.given) in (dict, list):
+    elif type(part.given) in (dict, list) and not _is_as_given(part.value, part.given):
         for child in _children_of(part):
             yield from _omitted_in(child)
+
+
+def _is_as_given(value: Any, given: Any) -> bool:
+    """Report whether value is plain JSON that equals given, so that it needs no search."""
+    return type(value) is type(given) and value == given
 
 
 def _with_children(part: Part) -> Part:
@@ -92,12 +97,13 @@ def _children_of(parent: Part) -> Iterator[Part]:
     json_keys: dict[Any, Any] = fields_of(value)
     if isinstance(value, dict) and type(parent.data) is dict and len(parent.data) == len(value):
         json_keys = dict(zip(value, parent.data, strict=True))
+    fields = _pydantic_fields(value)
     owners = (*parent.owners, id(value))
     for name, member in parts.items():
         if id(member) in owners:
             continue
         json_key = json_keys.get(name, name)
-        key = _input_key(value, name, json_key, parent.given)
+        key = _input_key(fields[name], name, parent.given) if name in fields else json_key
         given = member_of(parent.given, key)
         if type(member) in SCALAR_TYPES and given not in (ABSENT, None):
             continue
@@ -113,10 +119,10 @@ def _children_of(parent: Part) -> Iterator[Part]:
         )
 
 
-def _input_key(owner: Any, name: Any, json_key: Any, given: Any) -> Any:
-    """Return the key under which a type loads a field."""
-    if (field := _pydantic_fields(owner).get(name)) is None:
-        return json_key
+def _input_key(field: Any, name: str, given: Any) -> str:
+    """Return the key under which pydantic loads a field."""
+    if field.validation_alias is None:
+        return name
     aliases = getattr(field.validation_alias, "choices", [field.validation_alias])
     keys = [key for key in (*aliases, name) if type(key) is str]
     return next((key for key in keys if member_of(given, key) is not ABSENT), keys[0])
