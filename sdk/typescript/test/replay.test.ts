@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { inspect } from "node:util";
 import { workflow } from "meshnode";
+import * as v from "valibot";
 import { z } from "zod";
 import { captureErrors, start } from "./mesh.js";
 
@@ -13,7 +14,7 @@ class Employee {
 }
 
 /** Starts a run that waits for a day, and returns the inputs that its executions get. */
-async function startWith(t: TestContext, input: z.ZodType, value: unknown) {
+async function startWith(t: TestContext, input: z.ZodType | v.GenericSchema, value: unknown) {
   captureErrors(t);
   const inputs: any[] = [];
   const job = workflow(
@@ -73,6 +74,47 @@ test("a transformed default fails the run before its function starts", async (t)
   await assert.rejects(handle.result(), /input\.id.*run\.uuid\(\), run\.now\(\)/);
   assert.equal((await handle.status()).status, "failed");
   assert.deepEqual(inputs, []);
+});
+
+let ticks = 0;
+const newId = () => crypto.randomUUID();
+const newDate = () => new Date(ticks++);
+const parsedDate = z.string().transform((text) => new Date(text));
+const toSet = (items: string[]) => new Set(items);
+
+for (const [name, input, value] of [
+  ["a default for null", v.object({ id: v.nullable(v.string(), newId) }), { id: null }],
+  ["a default that is not for undefined", v.object({ id: v.exactOptional(v.string(), newId) }), {}],
+  [
+    "a date that a sender gives as text",
+    z.object({ at: parsedDate.default(newDate), due: z.date().default(newDate) }),
+    {},
+  ],
+  ["a constant set", z.object({ tags: z.array(z.string()).default(["a"]).transform(toSet) }), {}],
+  ["an invalid date", z.object({ at: parsedDate }), { at: "never" }],
+] as [string, z.ZodType | v.GenericSchema, unknown][]) {
+  test(`a replay gets the same input: ${name}`, async (t) => {
+    const { handle, inputs } = await startWith(t, input, value);
+    await handle.result();
+    assert(inputs.length > 1);
+    assert.equal(inspect(inputs.at(-1)), inspect(inputs[0]));
+  });
+}
+
+test("a replay pauses if a set from a default has other items", async (t) => {
+  let tags = ["a"];
+  const current = z.array(z.string()).default(() => tags);
+  const { handle } = await startWith(t, z.object({ tags: current.transform(toSet) }), {});
+  tags = ["b"];
+  await assert.rejects(handle.result(), /paused.*tags/);
+});
+
+test("a replay takes no text for a date that the schema does not parse", async (t) => {
+  let now = new Date(0);
+  const given = { at: z.string().default(() => now as never) };
+  const { handle } = await startWith(t, z.object(given), {});
+  now = new Date(1);
+  await assert.rejects(handle.result(), /paused.*at/);
 });
 
 const instant = new Date(0);

@@ -73,12 +73,27 @@ export async function convertAgain(
   for (const parts of [changed, changed.flatMap(membersOf).filter(hasChanged)]) {
     const restorable = parts.filter((part) => isRecordable(part.fresh));
     const fields = await onlyFields(convert, input, restorable);
-    const completed = fill(input, fields, (part) => restore(part, asFreshType));
+    const texts = await takenAsText(convert, input, fields);
+    const completed = fill(input, fields, (part) =>
+      restore(part, texts.has(part) ? String : asFreshType),
+    );
     closest = await convert(completed).catch(() => closest);
     if (!includes(jsonOf(closest), recorded)) continue;
-    return (await hasUnknownType(convert, input, fields, closest)) ? fresh : closest;
+    const others = fields.filter((part) => !texts.has(part));
+    const isUnparsed = (part: AddedPart) =>
+      firstDifference(part.path.reduce(own, closest), restore(part, asFreshType));
+    if ([...texts].some(isUnparsed)) return fresh;
+    return (await hasUnknownType(convert, completed, others, closest)) ? fresh : closest;
   }
   return closest;
+}
+
+/** Returns the fields whose date or bigint the schema takes only as text, as a sender gives it. */
+async function takenAsText(convert: Convert, input: unknown, fields: AddedPart[]) {
+  const revived = (part: AddedPart) => restore(part, asFreshType);
+  const typed = fields.filter((part) => !isDeepStrictEqual(revived(part), restore(part, String)));
+  const accepted = new Set(await acceptedParts(convert, input, typed, revived));
+  return new Set(typed.filter((part) => !accepted.has(part)));
 }
 
 /**
@@ -87,7 +102,7 @@ export async function convertAgain(
  */
 async function hasUnknownType(
   convert: Convert,
-  input: unknown,
+  completed: unknown,
   fields: AddedPart[],
   output: unknown,
 ): Promise<boolean> {
@@ -95,8 +110,8 @@ async function hasUnknownType(
     (part) => !isDeepStrictEqual(restore(part, asFreshType), restore(part, asOtherType)),
   );
   for (const field of doubtful) {
-    const valueFor = (part: AddedPart) => restore(part, part === field ? asOtherType : asFreshType);
-    const other = await convert(fill(input, fields, valueFor)).catch(() => output);
+    const changed = fill(completed, [field], (part) => restore(part, asOtherType));
+    const other = await convert(changed).catch(() => output);
     const [a, b] = [output, other].map((value) => field.path.reduce(own, value));
     if (includes(jsonOf(b), field.recorded) && firstDifference(a, b)) return true;
   }
@@ -113,7 +128,10 @@ async function findUnrecordedDefault(
   output: unknown,
   added: AddedPart[],
 ): Promise<Path | undefined> {
-  const opaque = added.flatMap(membersOf).filter((part) => !isRecordable(part.fresh));
+  // The node compares the items of a collection.
+  const isOpaque = ({ fresh }: AddedPart) =>
+    !isRecordable(isCollection(fresh) ? [...fresh] : fresh);
+  const opaque = added.flatMap(membersOf).filter(isOpaque);
   const fields = await onlyFields(convert, input, opaque);
   if (fields.length === 0) return undefined;
   const completed = fill(input, fields, (part) => part.recorded);
@@ -148,22 +166,37 @@ function hasChanged({ fresh, recorded }: AddedPart): boolean {
   return !includes(jsonOf(fresh), recorded);
 }
 
-/** Drops the derived parts, for which a strict schema rejects even an undefined member. */
+/** Drops the derived parts, for which a strict schema rejects any member, even an undefined one. */
 async function onlyFields(convert: Convert, input: unknown, parts: AddedPart[]) {
+  const fields = new Set(await acceptedParts(convert, input, parts, () => undefined));
+  // Some defaults replace only null, or only a missing member.
+  const others = parts.filter((part) => !fields.has(part));
+  const copy = (part: AddedPart) => restore(part, asFreshType);
+  for (const part of await acceptedParts(convert, input, others, copy)) fields.add(part);
+  return parts.filter((part) => fields.has(part));
+}
+
+/** Returns the parts for which the schema accepts a value. */
+async function acceptedParts(
+  convert: Convert,
+  input: unknown,
+  parts: AddedPart[],
+  valueFor: (part: AddedPart) => unknown,
+): Promise<AddedPart[]> {
   const accepts = (some: AddedPart[]) =>
-    convert(fill(input, some, () => undefined)).then(
+    convert(fill(input, some, valueFor)).then(
       () => true,
       () => false,
     );
   if (parts.length === 0 || (await accepts(parts))) return parts;
-  const isField = new Map<string, boolean>(); // by the path without indexes, so a list needs one try
-  const fields = [];
+  const answers = new Map<string, boolean>(); // by the path without indexes, so a list needs one try
+  const accepted = [];
   for (const part of parts) {
     const name = JSON.stringify(part.path.filter((key) => typeof key === "string"));
-    if (!isField.has(name)) isField.set(name, await accepts([part]));
-    if (isField.get(name)) fields.push(part);
+    if (!answers.has(name)) answers.set(name, await accepts([part]));
+    if (answers.get(name)) accepted.push(part);
   }
-  return fields;
+  return accepted;
 }
 
 /** Returns a copy of the input that has a value for each part. */
@@ -237,6 +270,7 @@ function includes(json: any, recorded: any): boolean {
 function firstDifference(a: any, b: any, visited = new Set<object>()): Path | undefined {
   const areFunctions = typeof a === "function" && typeof b === "function";
   if (Object.is(a, b) || areFunctions || visited.has(a)) return undefined;
+  if (isDate(a) && isDate(b)) return Object.is(+a, +b) ? undefined : []; // They may be invalid.
   if (!isContainer(a) || !isContainer(b) || isCollection(a)) {
     return isDeepStrictEqual(a, b) && comparable(a) === comparable(b) ? undefined : [];
   }
