@@ -214,6 +214,12 @@ class DefaultsTest(NodeTest):
         task = self.replay(Task, {"subtasks": [{}]})
         self.assertIs(task.subtasks[0]._parent, task)
 
+        class Numbered(Task):
+            id: UUID = Field(default_factory=uuid4)
+
+        with self.assertRaisesRegex(CallError, r"input\.subtasks\[0\]\._parent"):
+            self.replay(Numbered, {"subtasks": [{}]})
+
     def test_a_constant_beside_a_generated_default_keeps_its_class(self):
         class Details(BaseModel):
             id: UUID = Field(default_factory=uuid4)

@@ -55,7 +55,9 @@ def verify(codec: Codec, value: Any, given: Any, seen: Any) -> bool:
     parts = _restorable_parts(codec, fresh, given, seen)
     _check_equal(value, _restore(codec, fresh, given, seen, parts), ())
     if any(inner.is_serialized for part in parts for inner in part.walk()):
-        parts = omitted_parts(value, given, seen, seen)  # A factory may have made nothing for fresh.
+        parts = omitted_parts(
+            value, given, seen, seen
+        )  # A factory may have made nothing for fresh.
     return any(inner.is_generated and inner.is_serialized for p in parts for inner in p.walk())
 
 
@@ -142,24 +144,26 @@ def _fill(given: Any, parts: list[Part]) -> Any:
     return root["value"]
 
 
-def _with_form_of(fresh: Any, filled: Any, path: Path) -> Any:
+def _with_form_of(fresh: Any, filled: Any, path: Path, outer: tuple[int, ...] = ()) -> Any:
     """Return filled with what no JSON can say: time zones, and which fields count as unset.
 
     It copies each object that needs a change. It raises Invalid if a part has lost its class.
     """
     if fresh is filled or fresh is None or filled is None:
         return filled
-    if not _have_same_type(fresh, filled):
+    # A copy of a part that refers to its owner would refer to the original.
+    if not _have_same_type(fresh, filled) or id(filled) in outer:
         raise Invalid(_UNSUPPORTED, *path)
     if isinstance(fresh, datetime) and fresh.tzinfo and filled.tzinfo:
         zoned = filled.astimezone(fresh.tzinfo)
         return zoned if zoned.utcoffset() == filled.utcoffset() else filled
     models = parts_of(fresh) or {}
     parts = parts_of(filled) or {}
+    outer = (*outer, id(filled))
     changes = {
         key: formed
         for key, part in parts.items()
-        if (formed := _with_form_of(models.get(key), part, (*path, key))) is not part
+        if (formed := _with_form_of(models.get(key), part, (*path, key), outer)) is not part
     }
     if is_record(filled):
         return _replace_fields(filled, changes, getattr(fresh, "model_fields_set", None))
