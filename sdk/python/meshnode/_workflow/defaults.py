@@ -55,9 +55,7 @@ def verify(codec: Codec, value: Any, given: Any, seen: Any) -> bool:
     parts = _restorable_parts(codec, fresh, given, seen)
     _check_equal(value, _restore(codec, fresh, given, seen, parts), ())
     if any(inner.is_serialized for part in parts for inner in part.walk()):
-        parts = omitted_parts(
-            value, given, seen, seen
-        )  # A factory may have made nothing for fresh.
+        parts = omitted_parts(value, given, seen, seen)  # Its factory may have made more.
     return any(inner.is_generated and inner.is_serialized for p in parts for inner in p.walk())
 
 
