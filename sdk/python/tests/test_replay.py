@@ -3,14 +3,17 @@
 import dataclasses
 import os
 import random
+from collections.abc import Iterable, Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
+from decimal import Decimal
 from enum import Enum
 from typing import Annotated, Any
 from unittest import mock
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
+import pydantic
 from meshnode import CallError, Entity, workflow
 from meshnode._workflow.defaults import json_of, load_again
 from pydantic import (
@@ -167,6 +170,14 @@ class Login(BaseModel):
 
 
 class DefaultsTest(NodeTest):
+    def replay(self, hint, input):
+        """Return the input of a replay, which must equal that of the first execution."""
+        job, inputs = waiter(hint)
+        self.start(job, faults=True).workflow(job, "r").run(input)
+        self.assertIsNot(inputs[-1], inputs[0])
+        self.assertEqual(repr(inputs[-1]), repr(inputs[0]))
+        return inputs[-1]
+
     def test_a_default_that_its_serializer_changes_fails_the_run_before_its_first_step(self):
         job, inputs = waiter(Login)
         handle = self.start(job, faults=True).workflow(job, "r")
@@ -182,6 +193,62 @@ class DefaultsTest(NodeTest):
         handle = self.start(job).workflow(job, "r")
         handle.signal("login", {}, start=None)
         self.assertRaisesRegex(CallError, r"paused.*value\.token.*run\.uuid", handle.result)
+
+    def test_a_pydantic_dataclass_is_restored(self):
+        @pydantic.dataclasses.dataclass
+        class Job:
+            name: str
+            id: Hex = Field(default_factory=uuid4)
+
+        self.replay(Job, {"name": "a"})
+
+    def test_a_part_may_refer_to_its_owner(self):
+        class Task(BaseModel):
+            subtasks: list["Task"] = []
+            _parent: Any = None
+
+            def model_post_init(self, _):
+                for task in self.subtasks:
+                    task._parent = self
+
+        task = self.replay(Task, {"subtasks": [{}]})
+        self.assertIs(task.subtasks[0]._parent, task)
+
+        class Numbered(Task):
+            id: UUID = Field(default_factory=uuid4)
+
+        with self.assertRaisesRegex(CallError, r"input\.subtasks\[0\]\._parent"):
+            self.replay(Numbered, {"subtasks": [{}]})
+
+    def test_a_constant_beside_a_generated_default_keeps_its_class(self):
+        class Details(BaseModel):
+            id: UUID = Field(default_factory=uuid4)
+            tags: Sequence[str] = ()
+
+        class Job(BaseModel):
+            details: Details = Field(default_factory=Details)
+
+        self.replay(Job, {})
+
+    def test_a_decimal_whose_serializer_drops_digits_fails_the_run(self):
+        class Job(BaseModel):
+            fee: Annotated[Decimal, PlainSerializer(float)] = generated(lambda: Decimal("0.10"))
+
+        self.assertRaisesRegex(CallError, r"input\.fee.*run\.uuid", self.replay, Job, {})
+
+    def test_an_iterator_fails_the_run_instead_of_arriving_empty(self):
+        class Job(BaseModel):
+            to: Iterable[str]
+
+        with self.assertRaisesRegex(CallError, r"input\.to.*iterator.*list"):
+            self.replay(Job, {"to": ADDRESSES})
+
+    def test_the_error_names_a_constant_that_keeps_a_default_from_the_journal(self):
+        class Job(BaseModel):
+            id: UUID = Field(default_factory=uuid4)
+            budget: Decimal = 0
+
+        self.assertRaisesRegex(CallError, r"input\.id.*no JSON.*budget", self.replay, Job, {})
 
     def test_a_replay_keeps_what_json_cannot_say(self):
         zone = ZoneInfo("Europe/Paris")

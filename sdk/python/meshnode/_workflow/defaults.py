@@ -7,11 +7,11 @@ Nothing here modifies an object that the type has returned.
 import copy
 from collections import deque
 from collections.abc import Iterator
-from contextlib import suppress
 from datetime import datetime
+from decimal import Decimal
 from typing import Any
 
-from .._common.codec import Codec, Invalid
+from .._common.codec import Codec, Invalid, convert
 from .._common.hints import export
 from .._common.json import ABSENT, SCALAR_TYPES, loads
 from .._common.roundtrip import is_record, parts_of
@@ -22,6 +22,8 @@ _UNSUPPORTED = (
     "that is not secret, and that no validator or serializer changes. "
     "Otherwise take the value from run.uuid(), run.now() or a step"
 )
+_UNRECORDED = "a replay could not restore this generated value, because its owner has no JSON"
+_ITERATOR = "is an iterator, which the journal would use up; declare it as a list"
 _UNVERIFIED = (
     "an earlier release has recorded this default through a serializer, which may have changed it. "
     "If that serializer loses nothing, pass trust_serialized_defaults=True to @workflow"
@@ -36,15 +38,24 @@ def json_of(codec: Codec, value: Any) -> Any:
         return ABSENT
 
 
+def _why_no_json(codec: Codec, value: Any) -> str:
+    try:
+        export(convert(codec.dump, value, "value"), "value")
+    except Exception as error:
+        return str(error)
+    return "its serializer fails at times"
+
+
 def verify(codec: Codec, value: Any, given: Any, seen: Any) -> bool:
     """Raise Invalid, with a path, unless a replay gets value again from given and seen.
 
     Return whether that depends on a default that has passed through a serializer.
     """
-    again = load_again(codec, codec.load(given), given, seen, trusts_serializers=True)
-    if (path := _first_difference(value, again)) is not None:
-        raise Invalid(_UNSUPPORTED, *path)
-    parts = omitted_parts(value, given, seen, seen)
+    fresh = codec.load(given)
+    parts = _restorable_parts(codec, fresh, given, seen)
+    _check_equal(value, _restore(codec, fresh, given, seen, parts), ())
+    if any(inner.is_serialized for part in parts for inner in part.walk()):
+        parts = omitted_parts(value, given, seen, seen)  # Its factory may have made more.
     return any(inner.is_generated and inner.is_serialized for p in parts for inner in p.walk())
 
 
@@ -55,25 +66,49 @@ def load_again(
 
     Raise Invalid if the JSON of the result could hide a difference. The node finds all others.
     """
-    parts = omitted_parts(fresh, given, json_of(codec, fresh), recorded)
+    parts = _restorable_parts(codec, fresh, given, recorded)
     for part in (inner for outer in parts for inner in outer.walk() if inner.is_generated):
-        if part.is_hidden:
-            raise Invalid(_UNSUPPORTED, *part.path)
         if part.is_serialized and part.recorded is not ABSENT and not trusts_serializers:
             raise Invalid(_UNVERIFIED, *part.path)
+    return _restore(codec, fresh, given, recorded, parts)
 
+
+def _restorable_parts(codec: Codec, fresh: Any, given: Any, recorded: Any) -> list[Part]:
+    """Return the omitted parts of fresh. Raise Invalid if the journal lacks a generated one."""
+    data = json_of(codec, fresh)
+    parts = omitted_parts(fresh, given, data, recorded)
+    for part in (inner for outer in parts for inner in outer.walk() if inner.is_generated):
+        if data is ABSENT:
+            raise Invalid(f"{_UNRECORDED}: {_why_no_json(codec, fresh)}", *part.path)
+        if part.is_hidden:
+            raise Invalid(_UNSUPPORTED, *part.path)
+    return parts
+
+
+def _restore(codec: Codec, fresh: Any, given: Any, recorded: Any, parts: list[Part]) -> Any:
     closest = fresh
-    # Only a whole default has all required fields. But a constant one may not validate twice.
+    lost_class = None
+    # Only a whole default has all required fields. But a constant one may not validate twice, or
+    # come back as another class, such as a tuple as a list.
     for whole in (True, False):
         if not (changed := [inner for part in parts for inner in _to_fill(part, whole)]):
             break
-        with suppress(Exception):  # A validator may raise anything for its own output.
-            closest = codec.load(_fill(given, changed))
-        if closest is not fresh and includes(json_of(codec, closest), recorded):
-            break
+        try:
+            filled = codec.load(_fill(given, changed))
+        except Exception:  # A validator may raise anything for its own output.
+            continue
+        try:
+            closest = _with_form_of(fresh, filled, ())
+        except Invalid as error:
+            lost_class = error
+            continue
+        if includes(json_of(codec, closest), recorded):
+            return closest
+    if lost_class:
+        raise lost_class
     if closest is fresh and (serialized := _serialized_default(parts)):
         raise Invalid(_UNSUPPORTED, *serialized.path)
-    return _with_form_of(fresh, closest, ())
+    return closest
 
 
 def _serialized_default(parts: list[Part]) -> Part | None:
@@ -107,24 +142,26 @@ def _fill(given: Any, parts: list[Part]) -> Any:
     return root["value"]
 
 
-def _with_form_of(fresh: Any, filled: Any, path: Path) -> Any:
+def _with_form_of(fresh: Any, filled: Any, path: Path, outer: tuple[int, ...] = ()) -> Any:
     """Return filled with what no JSON can say: time zones, and which fields count as unset.
 
     It copies each object that needs a change. It raises Invalid if a part has lost its class.
     """
     if fresh is filled or fresh is None or filled is None:
         return filled
-    if not _have_same_type(fresh, filled):
+    # A copy of a part that refers to its owner would refer to the original.
+    if not _have_same_type(fresh, filled) or id(filled) in outer:
         raise Invalid(_UNSUPPORTED, *path)
     if isinstance(fresh, datetime) and fresh.tzinfo and filled.tzinfo:
         zoned = filled.astimezone(fresh.tzinfo)
         return zoned if zoned.utcoffset() == filled.utcoffset() else filled
     fresh_parts = parts_of(fresh) or {}
     parts = parts_of(filled) or {}
+    outer = (*outer, id(filled))
     changes = {
         key: formed
         for key, part in parts.items()
-        if (formed := _with_form_of(fresh_parts.get(key), part, (*path, key))) is not part
+        if (formed := _with_form_of(fresh_parts.get(key), part, (*path, key), outer)) is not part
     }
     if is_record(filled):
         return _replace_fields(filled, changes, getattr(fresh, "model_fields_set", None))
@@ -154,22 +191,26 @@ def _replace_fields(record: Any, changes: dict[str, Any], fields_set: set[str] |
     return result
 
 
-def _first_difference(a: Any, b: Any, outer: tuple[int, ...] = ()) -> Path | None:
-    """Compare two values as objects, and return the path at which they differ."""
+def _check_equal(a: Any, b: Any, path: Path, outer: tuple[int, ...] = ()) -> None:
+    """Compare two values as objects, and raise Invalid with the path at which they differ."""
     if a is b or id(a) in outer:
-        return None
+        return
     if not _have_same_type(a, b):
-        return ()
+        raise Invalid(_UNSUPPORTED, *path)
+    if isinstance(a, Iterator):
+        raise Invalid(_ITERATOR, *path)
     parts, others = _contents_of(a), _contents_of(b)
     if parts is None or others is None:
         # NaN, and a time in the repeated hour of daylight saving, are unequal to their copies.
-        is_same = str(a) == str(b) if isinstance(a, datetime) else a == b or (a != a and b != b)
-        return None if is_same else ()
+        # Equal decimals may have different digits.
+        compares_text = isinstance(a, datetime | Decimal)
+        if not (str(a) == str(b) if compares_text else a == b or (a != a and b != b)):
+            raise Invalid(_UNSUPPORTED, *path)
+        return
     for key in parts | others:
-        path = _first_difference(parts.get(key, ABSENT), others.get(key, ABSENT), (*outer, id(a)))
-        if path is not None:
-            return (key, *path)
-    return None
+        part, other = parts.get(key, ABSENT), others.get(key, ABSENT)
+        if type(part) not in SCALAR_TYPES or type(part) is not type(other) or part != other:
+            _check_equal(part, other, (*path, key), (*outer, id(a)))
 
 
 def _contents_of(value: Any) -> dict[Any, Any] | None:
