@@ -3,9 +3,9 @@ package runner
 import (
 	"bytes"
 	"fmt"
-	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/sim/scenario"
 )
@@ -28,18 +28,18 @@ func processEvents(t *testing.T, text, node string) string {
 		t.Errorf("%s at %.3f (%d times): %s", b.Invariant, b.AtS, b.Count, b.Detail)
 	}
 	var events []string
-	var joined float64
+	var joined time.Duration
 	for line := range strings.Lines(trace.String()) {
 		f := strings.Fields(line)
-		at, _ := strconv.ParseFloat(f[0], 64)
+		at, _ := time.ParseDuration(f[0] + "s")
 		switch {
 		case f[1] == "joined":
 			joined = at
-		case joined == 0 || at-joined >= s.Duration.D().Seconds() || len(f) < 3 || f[2] != node:
+		case joined == 0 || at-joined >= s.Duration.D() || len(f) < 3 || f[2] != node:
 		case f[1] == "host":
-			events = append(events, fmt.Sprintf("%.0f %s", at-joined, f[3]))
+			events = append(events, fmt.Sprintf("%.0f %s", (at-joined).Seconds(), f[3]))
 		case f[1] == "left":
-			events = append(events, fmt.Sprintf("%.0f left", at-joined))
+			events = append(events, fmt.Sprintf("%.0f left", (at-joined).Seconds()))
 		}
 	}
 	return strings.Join(events, ", ")

@@ -222,7 +222,8 @@ func (h *history) checkValues(event *Event, r *Reaction) error {
 		return mismatch("the function drew %d random values after %s, and now draws %d", old.Draws, event.cause(), r.Draws)
 	}
 	if path, changed := firstChange(orElse(old.Value, event.Value), orElse(r.Seen, event.Value)); changed && h.complete {
-		return mismatch("a type or a schema now changes or drops the value%s of %s", path, event.cause())
+		err := mismatch("a type or a schema now changes or drops the value%s of %s", path, event.cause())
+		return fmt.Errorf("%w. A generated default must be neither transformed nor renamed", err)
 	}
 	return h.checkClock(event, r.ClockReads-old.ClockReads)
 }

@@ -66,7 +66,8 @@ def describe_change(own: Identity, newer: Identity) -> str | None:
     if paths := sorted(_differences(own.claims, newer.claims, "")):
         return (
             f"the new token has other claims ({', '.join(paths[:_MAX_NAMED])}); make the call "
-            "again, and list in ignored_claims the claims that do not affect what a call does"
+            "again, and list in ignored_claims the claims that do not affect what a call does, "
+            "but never one that names a tenant"
         )
     return None
 

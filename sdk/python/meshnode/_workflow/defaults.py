@@ -19,7 +19,7 @@ from .omitted import Part, Path, includes, member_of, omitted_parts
 
 _UNSUPPORTED = (
     "a replay could not restore this generated value. A default_factory must fill a public field "
-    "that is not secret, and that no validator or serializer changes. "
+    "that is not secret, that its model parses, and that no validator or serializer changes. "
     "Otherwise take the value from run.uuid(), run.now() or a step"
 )
 _UNRECORDED = "a replay could not restore this generated value, because its owner has no JSON"

@@ -12,7 +12,8 @@ from .outcome import Json
 _NEW_SET = "is a set, whose order changes with a restart; declare it as a list"
 _REPLAYED_SET = (
     "is a set, and the order in which this run has iterated over it is lost. "
-    "To continue although the order may differ, pass replay_sets_in_any_order=True to @workflow"
+    "To continue although the order may differ, pass replay_sets_in_any_order=True to @workflow. "
+    "For new runs, declare a list"
 )
 
 

@@ -74,7 +74,8 @@ export function describeChange(own: Identity, newer: Identity): string {
   const paths = differences(own.claims, newer.claims, "").sort().slice(0, maxNamed);
   return (
     `the new token has other claims (${paths.join(", ")}); make the call again, ` +
-    "and list in ignoredClaims the claims that do not affect what a call does"
+    "and list in ignoredClaims the claims that do not affect what a call does, " +
+    "but never one that names a tenant"
   );
 }
 
