@@ -63,7 +63,7 @@ linters:
         #
         #   6  cmd
         #   5  sim, entity/entitytest
-        #   4  entity, workflow, queue, store/builtin, gateway, prom, telemetry, internal/entities, internal/storage/{monitor,backup}
+        #   4  entity, workflow, queue, entity/store/builtin, gateway, prom, telemetry, internal/entities, internal/storage/{monitor,backup}
         #   3  node, node/client
         #   2  membership, admin, node/internal, the rest of internal
         #   1  certs, router, rpc, store, transport, internal/{base,call,codec}
@@ -76,7 +76,10 @@ linters:
             - "!${base-path}/sim/**"
             - "!${base-path}/entity/entitytest/**"
             - "!${base-path}/cmd/**"
+            - "!${base-path}/internal/cmd/**"
             - "!${base-path}/examples/**"
+            - "!${base-path}/entity/examples/**"
+            - "!${base-path}/internal/demo/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/internal/checks/**"
             - "!${base-path}/tests/**"
@@ -85,70 +88,76 @@ linters:
             - {pkg: github.com/meshnode/meshnode/sim, desc: it is in a higher layer}
         layers-1-to-3:
           files:
-            - "${base-path}/certs/**"
+            - "${base-path}/transport/certs/**"
             - "${base-path}/router/**"
             - "${base-path}/rpc/**"
-            - "${base-path}/store/**"
+            - "${base-path}/entity/store/**"
             - "${base-path}/transport/**"
             - "${base-path}/membership/**"
-            - "${base-path}/admin/**"
+            - "${base-path}/node/admin/**"
             - "${base-path}/node/**"
             - "${base-path}/internal/**"
+            - "!${base-path}/internal/cmd/**"
+            - "!${base-path}/internal/demo/**"
             - "!${base-path}/internal/checks/**"
             - "!${base-path}/tests/**"
             - "!${base-path}/internal/entities/**"
+            - "!${base-path}/internal/entityclient/**"
             - "!${base-path}/internal/storage/monitor/**"
             - "!${base-path}/internal/storage/backup/**"
-            - "!${base-path}/store/builtin/**"
+            - "!${base-path}/entity/store/builtin/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/entity, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/workflow, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/queue, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/workflow, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/queue, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/gateway, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/prom, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/telemetry, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/node/prom, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/node/telemetry, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/internal/entities, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/internal/storage/monitor, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/internal/storage/backup, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/store/builtin, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/store/builtin, desc: it is in a higher layer}
         layers-1-to-2:
           files:
-            - "${base-path}/certs/**"
+            - "${base-path}/transport/certs/**"
             - "${base-path}/router/**"
             - "${base-path}/rpc/**"
-            - "${base-path}/store/**"
+            - "${base-path}/entity/store/**"
             - "${base-path}/transport/**"
             - "${base-path}/membership/**"
-            - "${base-path}/admin/**"
+            - "${base-path}/node/admin/**"
             - "${base-path}/node/internal/**"
             - "${base-path}/internal/**"
+            - "!${base-path}/internal/cmd/**"
+            - "!${base-path}/internal/demo/**"
             - "!${base-path}/internal/checks/**"
             - "!${base-path}/tests/**"
             - "!${base-path}/internal/entities/**"
+            - "!${base-path}/internal/entityclient/**"
             - "!${base-path}/internal/storage/monitor/**"
             - "!${base-path}/internal/storage/backup/**"
-            - "!${base-path}/store/builtin/**"
+            - "!${base-path}/entity/store/builtin/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/node$, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/node/client, desc: it is in a higher layer}
         layer-1:
           files:
-            - "${base-path}/certs/**"
+            - "${base-path}/transport/certs/**"
             - "${base-path}/router/**"
             - "${base-path}/rpc/**"
-            - "${base-path}/store/**"
+            - "${base-path}/entity/store/**"
             - "${base-path}/transport/**"
             - "${base-path}/internal/base/**"
             - "${base-path}/internal/codec/**"
             - "${base-path}/internal/call/**"
-            - "!${base-path}/store/builtin/**"
+            - "!${base-path}/entity/store/builtin/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/membership, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/admin, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/internal/node, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/node/admin, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/control, desc: it is in a higher layer}
         # Within node: routing (with journal, announce and join), handoff, server, caller, from the bottom up.
         node-routing:
           files:
@@ -177,7 +186,7 @@ linters:
         # Within internal/entities, from the bottom up. These rules add up too. Its package comment describes the folders.
         entities-up-to-entityrpc:
           files:
-            - "${base-path}/internal/entities/entityrpc/**"
+            - "${base-path}/internal/entityclient/entityrpc/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/internal/entities, desc: it is in a higher layer}
@@ -211,7 +220,7 @@ linters:
             - "!$test"
           list-mode: lax
           allow:
-            - github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc # It only declares, and operators count and list runs.
+            - github.com/meshnode/meshnode/internal/entityclient/workflowrpc # It only declares, and operators count and list runs.
           deny:
             - {pkg: github.com/meshnode/meshnode/internal/entities$, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/internal/entities/workflows, desc: it is in a higher layer}
@@ -229,24 +238,24 @@ linters:
           list-mode: lax
           allow:
             - github.com/meshnode/meshnode/internal/entities/kernel
-            - github.com/meshnode/meshnode/internal/entities/entityrpc
+            - github.com/meshnode/meshnode/internal/entityclient/entityrpc
           deny:
             - {pkg: github.com/meshnode/meshnode/internal/entities, desc: a feature takes part through runtime.Hooks}
-            - {pkg: github.com/meshnode/meshnode/entity, desc: it wires all features}
+            - {pkg: github.com/meshnode/meshnode/entity$, desc: it wires all features}
         # The mesh, with package sim, knows nothing of the layer above.
         mesh:
           files:
-            - "${base-path}/{membership,node,router,rpc,transport,internal/node,internal/traffic}/**"
+            - "${base-path}/{membership,node,router,rpc,transport,internal/control,internal/traffic}/**"
             - "${base-path}/sim/*.go"
             - "!$test"
           list-mode: lax
           allow:
-            - github.com/meshnode/meshnode/internal/storage/disk
+            - github.com/meshnode/meshnode/internal/disk
           deny:
             - {pkg: github.com/meshnode/meshnode/entity, desc: the mesh offers it extension.Layer and extension.Registers}
-            - {pkg: github.com/meshnode/meshnode/workflow, desc: the mesh offers it extension.Layer and extension.Registers}
-            - {pkg: github.com/meshnode/meshnode/queue, desc: the mesh offers it extension.Layer and extension.Registers}
-            - {pkg: github.com/meshnode/meshnode/store, desc: the mesh offers it extension.Layer and extension.Registers}
+            - {pkg: github.com/meshnode/meshnode/entity/workflow, desc: the mesh offers it extension.Layer and extension.Registers}
+            - {pkg: github.com/meshnode/meshnode/entity/queue, desc: the mesh offers it extension.Layer and extension.Registers}
+            - {pkg: github.com/meshnode/meshnode/entity/store, desc: the mesh offers it extension.Layer and extension.Registers}
             - {pkg: github.com/meshnode/meshnode/internal/entities, desc: the mesh offers it extension.Layer and extension.Registers}
             - {pkg: github.com/meshnode/meshnode/internal/storage, desc: the mesh offers it extension.Layer and extension.Registers}
         transport:
@@ -262,16 +271,16 @@ linters:
             - $all
             - "!${base-path}/node/**"
             - "!${base-path}/entity/node.go"
-            - "!${base-path}/internal/entities/access/blocks/blocks.go"
+            - "!${base-path}/internal/entityclient/blocks/blocks.go"
             - "!${base-path}/internal/storage/agreement/storage.go"
             - "!${base-path}/gateway/gateway.go"
-            - "!${base-path}/prom/*.go"
+            - "!${base-path}/node/prom/*.go"
             - "!${base-path}/sim/control.go"
-            - "!${base-path}/store/builtin/builtin.go"
-            - "!${base-path}/cmd/meshnode/internal/runcmd/wiring.go"
+            - "!${base-path}/entity/store/builtin/builtin.go"
+            - "!${base-path}/internal/cmd/runcmd/wiring.go"
             - "!$test"
           deny:
-            - {pkg: github.com/meshnode/meshnode/internal/node/extension, desc: take what you need from the node as an argument}
+            - {pkg: github.com/meshnode/meshnode/internal/control/extension, desc: take what you need from the node as an argument}
         call-state:
           files:
             - $all
@@ -291,44 +300,52 @@ linters:
         postgres:
           files:
             - $all
-            - "!${base-path}/store/postgres/**"
+            - "!${base-path}/entity/store/postgres/**"
             - "!${base-path}/cmd/**"
+            - "!${base-path}/internal/cmd/**"
             - "!${base-path}/examples/**"
+            - "!${base-path}/entity/examples/**"
+            - "!${base-path}/internal/demo/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/internal/checks/**"
             - "!${base-path}/tests/**"
             - "!$test"
           deny:
-            - {pkg: github.com/jackc, desc: only store/postgres may use the driver}
-            - {pkg: github.com/meshnode/meshnode/store/postgres, desc: libraries take a store.Store}
+            - {pkg: github.com/jackc, desc: only entity/store/postgres may use the driver}
+            - {pkg: github.com/meshnode/meshnode/entity/store/postgres, desc: libraries take a store.Store}
         mongodb:
           files:
             - $all
-            - "!${base-path}/store/mongodb/**"
+            - "!${base-path}/entity/store/mongodb/**"
             - "!${base-path}/cmd/**"
+            - "!${base-path}/internal/cmd/**"
             - "!${base-path}/examples/**"
+            - "!${base-path}/entity/examples/**"
+            - "!${base-path}/internal/demo/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/internal/checks/**"
             - "!${base-path}/tests/**"
             - "!$test"
           deny:
-            - {pkg: go.mongodb.org, desc: only store/mongodb may use the driver}
-            - {pkg: github.com/meshnode/meshnode/store/mongodb, desc: libraries take a store.Store}
+            - {pkg: go.mongodb.org, desc: only entity/store/mongodb may use the driver}
+            - {pkg: github.com/meshnode/meshnode/entity/store/mongodb, desc: libraries take a store.Store}
         raft:
           files:
             - $all
-            - "!${base-path}/store/builtin/internal/**"
+            - "!${base-path}/entity/store/builtin/internal/**"
             - "!${base-path}/bench/**"
             - "!$test"
           deny:
-            - {pkg: go.etcd.io, desc: only the internal packages of store/builtin may use Raft and bbolt}
+            - {pkg: go.etcd.io, desc: only the internal packages of entity/store/builtin may use Raft and bbolt}
         test-support:
           files:
             - $all
             - "!${base-path}/internal/checks/**"
             - "!${base-path}/tests/**"
-            - "!${base-path}/cmd/meshnode/internal/clitest/**"
+            - "!${base-path}/internal/cmd/clitest/**"
             - "!${base-path}/examples/**"
+            - "!${base-path}/entity/examples/**"
+            - "!${base-path}/internal/demo/**"
             - "!${base-path}/bench/**"
             - "!$test"
           deny:
@@ -339,7 +356,7 @@ linters:
           files:
             - "${base-path}/router/**"
             - "${base-path}/rpc/**"
-            - "${base-path}/telemetry/**"
+            - "${base-path}/node/telemetry/**"
             - "${base-path}/transport/wire/**"
             - "${base-path}/internal/codec/**"
             - "${base-path}/internal/traffic/**"
@@ -372,7 +389,7 @@ linters:
       - path: _test\.go$
         linters: [forbidigo, funlen, gochecknoinits]
       # Only packages for users must document every exported name.
-      - path: (^|/)internal/|^examples/|^sim/\w+/|^membership/(gossip|member)/|^transport/(callctx|connlimit|mux|pipe|portmux|sequencer|wire)/
+      - path: (^|/)internal/|^(entity/)?examples/|^sim/\w+/|^membership/(gossip|member)/|^transport/(callctx|connlimit|mux|pipe|portmux|sequencer|wire)/
         text: "^exported:"
       # Package sockets implements transport.Network.
       - path: ^(transport/sockets|internal/checks|tests|bench)/
@@ -381,12 +398,12 @@ linters:
       - path: ^tests/
         text: use a source seeded
       # Unix sockets do not cross the network.
-      - path: ^cmd/
+      - path: ^(internal/)?cmd/
         source: net\.\w+\("unix(gram)?"
         text: go through transport\.Network
       - path-except: ^(transport/wire|internal/codec/pack)/
         text: codecs do not read the clock
-      - path: ^(cmd|examples|bench|tools|internal/checks|tests|sim/exact/simulator)/
+      - path: ^(cmd|internal/cmd|internal/demo|examples|entity/examples|bench|tools|internal/checks|tests|sim/exact/simulator)/
         text: libraries return errors
       # Packages rpcstate and extension use these embedded fields through their promoted methods.
       - path: ^(rpc|node)/

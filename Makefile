@@ -17,6 +17,6 @@ fmt:
 generate:
 	cd internal/observability/console && npm ci && npm run build
 	go test ./gateway/internal/openapi -update
-	go test ./internal/checks/archtest ./cmd/meshnode ./cmd/meshnode/internal/runcmd -update
+	go test ./internal/checks/archtest ./cmd/meshnode ./internal/cmd/runcmd -update
 
 check: lint test

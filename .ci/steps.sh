@@ -145,7 +145,7 @@ race_matching() {
   race_test "${packages[@]}"
 }
 
-entity_layer='^(entity|workflow|queue|store|examples|internal/(entities|storage|checks))'
+entity_layer='^(entity|examples|internal/(entities|entityclient|storage|checks))'
 run_race-entities() { race_matching "$entity_layer"; }
 run_race-mesh() { race_matching --invert-match "$entity_layer"; }
 run_race() { race_test ./node ./gateway ./transport/mux ./node/client; }
@@ -153,7 +153,7 @@ run_race() { race_test ./node ./gateway ./transport/mux ./node/client; }
 # These tests cross all features of entities, and the built-in store, with faults.
 run_race-faults() {
   race_test -run '^TestShopSurvivesEverything$|^TestLinearizability/^1$|^TestRandomPrograms$|^TestViewersConverge/^0' \
-    ./sim/runner ./entity ./internal/checks/flowgen ./internal/entities/realtime/live/clustertest
+    ./sim/runner ./entity ./internal/checks/flowgen ./internal/entities/realtime/clustertest
 }
 
 run_console() {
@@ -174,18 +174,18 @@ run_vulnerabilities() {
 run_coverage() {
   local packages
   # The tests of the databases need servers, so their own steps check them.
-  mapfile -t packages < <(go list ./... | grep -vE '/(internal|cmd|examples|tests|store/postgres|store/mongodb)(/|$)')
+  mapfile -t packages < <(go list ./... | grep -vE '/(internal|cmd|examples|tests|entity/store/postgres|entity/store/mongodb)(/|$)')
   wait $!
   check_coverage go_test "${packages[@]}"
 }
 
 run_postgres() {
-  check_coverage process_test ./store/postgres
+  check_coverage process_test ./entity/store/postgres
   ((!full)) || process_test -run '^TestMigrate' ./cmd/meshnode
 }
 
 run_mongodb-store() {
-  check_coverage process_test ./store/mongodb
+  check_coverage process_test ./entity/store/mongodb
   process_test -run '^TestMongo' ./cmd/meshnode
 }
 
@@ -193,8 +193,8 @@ run_mongodb-store() {
 run_sdk() {
   local python=/usr/bin/python3 wheel=$work/wheel
   require_conda python python=3.10 'pydantic>=2.8,<3' orjson aiohttp
-  (cd sdk/python && "$python" -m mypy --cache-dir "$cache/mypy")
-  "$python" -m pip install --quiet --no-index --no-build-isolation --root-user-action ignore --target "$wheel" ./sdk/python
+  (cd entity/sdk/python && "$python" -m mypy --cache-dir "$cache/mypy")
+  "$python" -m pip install --quiet --no-index --no-build-isolation --root-user-action ignore --target "$wheel" ./entity/sdk/python
   test -f "$wheel/meshnode/py.typed"
   OLDEST_PYTHON=$cache/python/bin/python PYTHON_SDK=$wheel process_test -parallel 4 ./tests/sdk
 }
@@ -243,10 +243,10 @@ run_cross() {
 
 run_modules() {
   local module
-  MODULES='tests/traces tests/types tools/release examples/rate-limiter/compare' .ci/lint
+  MODULES='tests/traces tests/types tools/release entity/examples/rate-limiter/compare' .ci/lint
   go mod verify
   for module in tools tools/lint; do go -C "$module" mod tidy -diff; done
-  for module in bench tools/release examples/rate-limiter/compare; do (cd "$module" && go_test ./...); done
+  for module in bench tools/release entity/examples/rate-limiter/compare; do (cd "$module" && go_test ./...); done
 }
 
 # fuzz_one PACKAGE TARGET: Go before 1.27 sometimes reports the end of the fuzz time as "context deadline exceeded",

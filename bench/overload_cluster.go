@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/entity/queue"
 )
 
 const (

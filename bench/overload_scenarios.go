@@ -8,7 +8,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/entity/queue"
 )
 
 // forever is later than the end of any load.

@@ -7,8 +7,8 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/certs"
 )
 
 // setup applies to the client and the server of every library alike. A child process gets it as JSON in setupEnv.

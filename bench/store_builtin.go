@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/entity/store/builtin"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store/builtin"
 )
 
 func builtinCommand() *cobra.Command {

@@ -48,7 +48,7 @@ func (c *storeCluster) buildTree(ctx context.Context, tree, daemon string) build
 		b.daemon = filepath.Join(b.apps, "daemon")
 		c.output(exec.CommandContext(ctx, "go", "build", "-C", tree, "-o", b.daemon, "./cmd/meshnode"))
 	}
-	c.check(os.CopyFS(filepath.Join(b.apps, "meshnode"), os.DirFS(filepath.Join(tree, "sdk/python/meshnode"))))
+	c.check(os.CopyFS(filepath.Join(b.apps, "meshnode"), os.DirFS(filepath.Join(tree, "entity/sdk/python/meshnode"))))
 	c.check(npm.BuildSDK(ctx, tree, filepath.Join(b.apps, "node_modules/meshnode")))
 	return b
 }

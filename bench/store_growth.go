@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 

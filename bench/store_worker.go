@@ -21,13 +21,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/entity/store/builtin"
+	"github.com/meshnode/meshnode/entity/store/mongodb"
+	"github.com/meshnode/meshnode/entity/store/postgres"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
-	"github.com/meshnode/meshnode/store/builtin"
-	"github.com/meshnode/meshnode/store/mongodb"
-	"github.com/meshnode/meshnode/store/postgres"
 )
 
 // stateBytes is the size of an account's encoded state, give or take the width of its counters.

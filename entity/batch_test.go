@@ -13,13 +13,13 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/queue"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // sequence delivers the messages 1 to n to one key. The entity's Balance is the latest one, and its Log has

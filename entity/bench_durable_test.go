@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/store"
 )
 
 // BenchmarkDurable calls 1,000 durable entities on two nodes. Their store is in memory, so that no disk hides the

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // loadCounter counts loads of accounts. Nodes also poll the restore marker, at arbitrary times.

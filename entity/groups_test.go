@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
-	"github.com/meshnode/meshnode/internal/entities/realtime/live"
+	"github.com/meshnode/meshnode/internal/entityclient/live"
 )
 
 func TestAuthorizeNeedsAllEntitiesAtOneMoment(t *testing.T) {

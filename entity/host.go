@@ -6,11 +6,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities"
-	"github.com/meshnode/meshnode/internal/entities/access/blocks"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/blocks"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Host runs the entities of one node. Every node that serves a kind needs a Host with the same methods.

@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/queue"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 func TestCallIDIsUniquePerKeyCallAndTick(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/meshnode/meshnode/entity/internal/statecodec"
 	"github.com/meshnode/meshnode/internal/entities"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim"
-	"github.com/meshnode/meshnode/store"
 )
 
 // healthyStore is a database in the same data center.

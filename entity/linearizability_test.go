@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/linearize/collections"
 	"github.com/meshnode/meshnode/internal/checks/linearize/transactions"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
@@ -22,7 +23,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
 	"github.com/meshnode/meshnode/sim/linearize"
-	"github.com/meshnode/meshnode/store"
 )
 
 // TestLinearizability calls durable entities, also with collections and participants, while processes, the network

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // replicated is a primary whose standby gets each commit until it lags. In virtual time, both assign the same versions.

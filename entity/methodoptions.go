@@ -1,7 +1,7 @@
 package entity
 
 import (
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

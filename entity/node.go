@@ -1,11 +1,11 @@
 package entity
 
 import (
+	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/internal/entities"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
-	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/entityclient/chunks"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"

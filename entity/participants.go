@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/codec/pack"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/call/policy"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/control/extension"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/simnet"

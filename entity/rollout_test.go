@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testca"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 

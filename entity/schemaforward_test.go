@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schemaforward"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 

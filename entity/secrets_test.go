@@ -14,8 +14,8 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/realtime/live"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/live"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/store"
 )
 
 // upgradable is a store that a later release can upgrade.

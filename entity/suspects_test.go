@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/internal/entityclient/queuerpc"
 )
 
 // Every message in flight at a crash is a suspect. They all run again at once.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/queue"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/entity/workflow"
 	"github.com/meshnode/meshnode/gateway/internal/usertoken"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/store"
-	"github.com/meshnode/meshnode/workflow"
 )
 
 // file is the state of the app on which the tests of end users run.

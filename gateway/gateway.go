@@ -7,10 +7,10 @@ import (
 	"net/http"
 
 	"github.com/meshnode/meshnode/gateway/internal/usertoken"
-	"github.com/meshnode/meshnode/internal/entities/access/blocks"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/control/extension"
+	"github.com/meshnode/meshnode/internal/entityclient/blocks"
+	"github.com/meshnode/meshnode/internal/entityclient/chunks"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/usertoken"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/prom"
+	"github.com/meshnode/meshnode/node/prom"
 )
 
 // stats has the counters that both listeners add to.

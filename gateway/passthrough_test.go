@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/rest"
@@ -15,7 +16,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 func TestHandlerStatusReachesTheCaller(t *testing.T) {

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/queue"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/gateway/internal/rest"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
-	"github.com/meshnode/meshnode/store"
 )
 
 // addStore gives a running node a store, and waits until the other nodes know.

@@ -15,7 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/control/extension"
 )
 
 // socketHarness serves the kind room to users, and everything to the token "secret". Its cleanup checks that

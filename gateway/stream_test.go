@@ -13,7 +13,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // hostAccounts makes all nodes serve the transaction account.Touch.

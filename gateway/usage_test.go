@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/entity/queue"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 

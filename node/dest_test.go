@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/node/simhook"
+	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"

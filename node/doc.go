@@ -15,8 +15,8 @@
 //   - [github.com/meshnode/meshnode/node/client] calls a mesh without joining it.
 //   - [github.com/meshnode/meshnode/node/shard] runs a long-running function for each key.
 //   - [github.com/meshnode/meshnode/sim] tests your nodes on a simulated network.
-//   - [github.com/meshnode/meshnode/admin] declares the built-in methods.
-//   - [github.com/meshnode/meshnode/prom] exports metrics.
+//   - [github.com/meshnode/meshnode/node/admin] declares the built-in methods.
+//   - [github.com/meshnode/meshnode/node/prom] exports metrics.
 //   - [github.com/meshnode/meshnode/entity] keeps one object per key.
 //
 // # Ownership

@@ -8,13 +8,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/certs"
 )
 
 // Reset and Report are the methods that the example guards.

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/stats"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/node/simhook"
+	"github.com/meshnode/meshnode/internal/control/simhook"
 )
 
 // The newest cluster versions of two releases.

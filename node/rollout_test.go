@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 

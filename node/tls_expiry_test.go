@@ -14,12 +14,12 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/simnet"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/certs"
 	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )

@@ -14,17 +14,17 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/announce"
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/certs"
 	"github.com/meshnode/meshnode/transport/portmux"
 )
 

@@ -10,15 +10,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/certs"
 )
 
 // clusterCerts holds the credentials of all nodes. The nodes notice changes as they would with

@@ -12,8 +12,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/node/simhook"
-	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
+	"github.com/meshnode/meshnode/internal/control/simhook"
+	"github.com/meshnode/meshnode/internal/disk/faulty"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/extension"
-	"github.com/meshnode/meshnode/internal/node/simhook"
+	"github.com/meshnode/meshnode/internal/control/extension"
+	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"

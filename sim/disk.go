@@ -4,8 +4,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/storage/disk"
-	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
+	"github.com/meshnode/meshnode/internal/disk"
+	"github.com/meshnode/meshnode/internal/disk/faulty"
 	"github.com/meshnode/meshnode/sim/simnet"
 )
 

@@ -6,13 +6,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/entity/entitytest"
+	"github.com/meshnode/meshnode/entity/store/builtin"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
-	"github.com/meshnode/meshnode/store/builtin"
 )
 
 func TestDisksKeepTheBuiltinStore(t *testing.T) {

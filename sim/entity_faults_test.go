@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim"
-	"github.com/meshnode/meshnode/store"
 )
 
 // callLog records the runs of handlers, as an outside system would.

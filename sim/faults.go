@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
+	"github.com/meshnode/meshnode/internal/disk/faulty"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )

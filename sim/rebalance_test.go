@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"

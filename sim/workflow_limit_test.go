@@ -10,16 +10,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/entity/store/builtin"
+	"github.com/meshnode/meshnode/entity/workflow"
 	"github.com/meshnode/meshnode/internal/entities/workflows/limiter"
-	"github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
-	"github.com/meshnode/meshnode/store/builtin"
-	"github.com/meshnode/meshnode/workflow"
 )
 
 var seeds = flag.Uint64("seeds", 3, "of TestLimitHoldsUnderFaults")

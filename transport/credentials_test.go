@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/certs"
 )
 
 // identity holds the paths of a process's PEM files.

@@ -1,4 +1,4 @@
-// examples/counter, with a state that can be large.
+// entity/examples/counter, with a state that can be large.
 import { entity } from "meshnode";
 import { serve } from "meshnode/node";
 

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/cmd/cli"
+	"github.com/meshnode/meshnode/internal/cmd/clitest"
 )
 
 func TestCanStop(t *testing.T) {

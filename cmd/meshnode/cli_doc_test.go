@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/internal/cmd/cli"
 )
 
 var update = flag.Bool("update", false, "regenerate docs/reference/commands.md")

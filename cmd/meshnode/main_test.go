@@ -8,10 +8,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/internal/base/freeport"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/cmd/cli"
+	"github.com/meshnode/meshnode/internal/cmd/clitest"
 	"github.com/meshnode/meshnode/membership"
 )
 

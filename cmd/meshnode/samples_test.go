@@ -15,11 +15,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/config"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/checks/samples"
+	"github.com/meshnode/meshnode/internal/cmd/cli"
+	"github.com/meshnode/meshnode/internal/cmd/clitest"
+	"github.com/meshnode/meshnode/internal/cmd/config"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 

@@ -21,20 +21,20 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 	"golang.org/x/sys/unix"
 
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/entity/store/builtin"
+	"github.com/meshnode/meshnode/entity/store/mongodb"
+	"github.com/meshnode/meshnode/entity/store/postgres"
+	"github.com/meshnode/meshnode/entity/workflow"
 	"github.com/meshnode/meshnode/internal/checks/mongotest"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/cmd/cli"
+	"github.com/meshnode/meshnode/internal/cmd/clitest"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
-	"github.com/meshnode/meshnode/store/builtin"
-	"github.com/meshnode/meshnode/store/mongodb"
-	"github.com/meshnode/meshnode/store/postgres"
-	"github.com/meshnode/meshnode/workflow"
 )
 
 func must[T any](v T, err error) T {

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/cmd/cli"
+	"github.com/meshnode/meshnode/internal/cmd/clitest"
 )
 
 // For an invalid command line, the program prints one line that says what is wrong and where to

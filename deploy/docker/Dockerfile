@@ -6,8 +6,8 @@ FROM python:3.13-slim
 COPY --from=meshnode /usr/bin/meshnode /usr/bin/meshnode
 COPY --from=meshnode /LICENSE /THIRD_PARTY_NOTICES.txt /usr/share/doc/meshnode/
 RUN install -d -o 65532 -g 65532 -m 0700 /var/lib/meshnode
-COPY sdk/python/meshnode /app/meshnode
-COPY examples/counter/counter.py /app/
+COPY entity/sdk/python/meshnode /app/meshnode
+COPY entity/examples/counter/counter.py /app/
 USER 65532:65532
 # The node is the main process, so it stops the app only after it has drained.
 ENTRYPOINT ["/usr/bin/meshnode"]

@@ -12,12 +12,12 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/entity/entitytest"
+	"github.com/meshnode/meshnode/entity/workflow"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
-	"github.com/meshnode/meshnode/workflow"
 )
 
 // job is one call, message or step. Its handler only sleeps, so it uses none of the node's resources.

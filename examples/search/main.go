@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/meshnode/meshnode/examples/internal/demo"
+	"github.com/meshnode/meshnode/internal/demo"
 )
 
 func main() { demo.MainService(3, corpus(readFortunes).serve, run) }

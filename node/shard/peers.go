@@ -11,7 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )

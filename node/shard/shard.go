@@ -29,7 +29,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/internal/routing"

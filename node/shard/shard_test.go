@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/shard"
 	"github.com/meshnode/meshnode/router"

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"

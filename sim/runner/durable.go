@@ -6,15 +6,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/entity/store/builtin"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/scenario"
-	"github.com/meshnode/meshnode/store"
-	"github.com/meshnode/meshnode/store/builtin"
 )
 
 const (

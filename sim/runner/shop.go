@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store/builtin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/sim/shop"
-	"github.com/meshnode/meshnode/store/builtin"
 )
 
 const (

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/queue"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/stored"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/transfer"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

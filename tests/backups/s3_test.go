@@ -24,9 +24,9 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 

@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/entity/queue"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/console"
 	"github.com/meshnode/meshnode/internal/observability/overview"
-	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 

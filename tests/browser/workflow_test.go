@@ -12,11 +12,11 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/entity/workflow"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/tests/fixture"
-	"github.com/meshnode/meshnode/workflow"
 )
 
 // startFailedRun serves a run of fn, and waits until it has failed.

@@ -20,7 +20,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/entity/queue"
 	"github.com/meshnode/meshnode/sim/shop"
 	"github.com/meshnode/meshnode/tests/fixture"
 	"github.com/meshnode/meshnode/tests/workload/shopload"

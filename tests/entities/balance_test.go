@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/tests/workload"

@@ -30,7 +30,7 @@ func agentHistory(prompts []string) (history []agentTurn) {
 }
 
 func agentCommand(program string, args ...string) []string {
-	return append([]string{"/usr/bin/python3", "-B", "../../examples/agent-sessions/" + program}, args...)
+	return append([]string{"/usr/bin/python3", "-B", "../../entity/examples/agent-sessions/" + program}, args...)
 }
 
 func TestExampleAgentSessions(t *testing.T) {
@@ -140,5 +140,5 @@ func TestExampleAgentPassesItsOwnTests(t *testing.T) {
 }
 
 func TestExampleAgentSessionsAreTyped(t *testing.T) {
-	fixture.MustExecute(t, "env", "MYPYPATH="+fixture.Path("sdk/python"), "/usr/bin/python3", "-m", "mypy", "--strict", "--cache-dir", t.TempDir(), fixture.Path("examples/agent-sessions"))
+	fixture.MustExecute(t, "env", "MYPYPATH="+fixture.Path("entity/sdk/python"), "/usr/bin/python3", "-m", "mypy", "--strict", "--cache-dir", t.TempDir(), fixture.Path("entity/examples/agent-sessions"))
 }

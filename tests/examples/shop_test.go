@@ -10,10 +10,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 

@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/tests/fault"
 	"github.com/meshnode/meshnode/tests/fixture"
 	"github.com/meshnode/meshnode/tests/workload"

@@ -18,7 +18,7 @@ func project(t *testing.T) (dir string) {
 	dir = fixture.NpmProject(t, "tests/frameworks")
 	fixture.MustExecute(t, "cp", "-aT", fixture.TypeScriptSDK(t), dir+"/node_modules/meshnode")
 	t.Setenv("MESHNODE_BINARY", fixture.Meshnode(t))
-	t.Setenv("PYTHONPATH", fixture.Path("sdk/python"))
+	t.Setenv("PYTHONPATH", fixture.Path("entity/sdk/python"))
 	return dir
 }
 

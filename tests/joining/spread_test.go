@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/tests/fault"
 	"github.com/meshnode/meshnode/tests/fixture"
 )

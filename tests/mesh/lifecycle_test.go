@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/tests/fixture"

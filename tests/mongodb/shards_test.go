@@ -10,9 +10,9 @@ import (
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/tests/fault"
 	"github.com/meshnode/meshnode/tests/fixture"
 	"github.com/meshnode/meshnode/tests/workload"

@@ -73,7 +73,7 @@ meshnode config generate 127.0.0.1:7101 127.0.0.2:7101 127.0.0.3:7101`, key, s.a
 func newSite(t *testing.T) *site {
 	s := &site{T: t, project: t.TempDir()}
 	t.Setenv("PATH", filepath.Dir(fixture.Meshnode(t))+":"+os.Getenv("PATH"))
-	t.Setenv("PYTHONPATH", s.abs("../../sdk/python"))
+	t.Setenv("PYTHONPATH", s.abs("../../entity/sdk/python"))
 	return s
 }
 

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/sim/shop"
 	"github.com/meshnode/meshnode/tests/fault"
 	"github.com/meshnode/meshnode/tests/fixture"

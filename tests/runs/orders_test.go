@@ -19,7 +19,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/tests/fixture"
 )

@@ -19,7 +19,7 @@ import (
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 
-// scriptedNode plays the node's side of the transcripts in sdk/conformance.
+// scriptedNode plays the node's side of the transcripts in entity/sdk/conformance.
 type scriptedNode struct {
 	listener net.Listener
 	app      *fixture.Process // nil after it has exited
@@ -40,7 +40,7 @@ func TestSDKApp(t *testing.T) {
 
 // runTranscripts gives each case of a file a new connection. The cases share a process until it exits.
 func runTranscripts(t *testing.T, s fixture.SDK, file, network, addr string) {
-	text, err := os.ReadFile("../../sdk/conformance/cases/" + file + ".txt")
+	text, err := os.ReadFile("../../entity/sdk/conformance/cases/" + file + ".txt")
 	fixture.Must(t, err)
 	listener, err := net.Listen(network, addr)
 	fixture.Must(t, err)

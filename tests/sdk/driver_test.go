@@ -39,7 +39,7 @@ func decodeExact[T any](t *testing.T, text []byte) (v T) {
 
 func loadCases[T any](t *testing.T, name string) []T {
 	t.Helper()
-	text, err := os.ReadFile("../../sdk/conformance/cases/" + name + ".json")
+	text, err := os.ReadFile("../../entity/sdk/conformance/cases/" + name + ".json")
 	fixture.Must(t, err)
 	return decodeExact[[]T](t, text)
 }

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 
-// sdk/conformance/README.md describes the cases.
+// entity/sdk/conformance/README.md describes the cases.
 
 // scriptedExchange is a request that a client must make next, and its response.
 type scriptedExchange struct {

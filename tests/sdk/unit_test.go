@@ -19,5 +19,5 @@ func TestTypeScriptUnitTests(t *testing.T) {
 func TestPythonUnitTests(t *testing.T) {
 	t.Parallel()
 	python := cmp.Or(os.Getenv("OLDEST_PYTHON"), "python3")
-	fixture.MustExecute(t, "env", "-C", fixture.Path("sdk/python"), "MESHNODE_BINARY="+fixture.Meshnode(t), python, "-m", "unittest", "discover", "-s", "tests")
+	fixture.MustExecute(t, "env", "-C", fixture.Path("entity/sdk/python"), "MESHNODE_BINARY="+fixture.Meshnode(t), python, "-m", "unittest", "discover", "-s", "tests")
 }

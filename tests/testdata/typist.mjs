@@ -1,4 +1,4 @@
-// Edits a document of examples/yjs for TestExampleYjs. A failed edit exits the process.
+// Edits a document of entity/examples/yjs for TestExampleYjs. A failed edit exits the process.
 // Usage: node typist.mjs ROLE KEY NODE_URL..., where ROLE is paste, read, or the letter to type.
 import assert from "node:assert/strict";
 import { createHash, randomBytes, randomInt } from "node:crypto";

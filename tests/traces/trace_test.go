@@ -20,12 +20,12 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/telemetry"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
-	"github.com/meshnode/meshnode/telemetry"
 	"github.com/meshnode/meshnode/transport"
 )
 

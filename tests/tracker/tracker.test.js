@@ -1,4 +1,4 @@
-// Runs examples/tracker in Chromium; see tracker_test.go. The tests share one cluster, and
+// Runs entity/examples/tracker in Chromium; see tracker_test.go. The tests share one cluster, and
 // run in order.
 //
 //   TRACKER_MESHNODE  the binary

@@ -16,7 +16,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
-	"github.com/meshnode/meshnode/internal/storage/disk"
+	"github.com/meshnode/meshnode/internal/disk"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 

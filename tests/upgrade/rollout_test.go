@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/entities/maintenance/schemacount"
+	"github.com/meshnode/meshnode/internal/entityclient/schemacount"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 

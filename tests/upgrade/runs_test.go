@@ -87,7 +87,7 @@ type release struct {
 }
 
 func thisTree(t *testing.T) release {
-	return release{role: "new", binary: fixture.Meshnode(t), dir: fixture.Apps(t), pythonSDK: fixture.Path("sdk/python")}
+	return release{role: "new", binary: fixture.Meshnode(t), dir: fixture.Apps(t), pythonSDK: fixture.Path("entity/sdk/python")}
 }
 
 func baseline(t *testing.T) release {

@@ -9,10 +9,10 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/linearize"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 

@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-const typescriptSDK = "sdk/typescript/"
+const typescriptSDK = "entity/sdk/typescript/"
 
 // writeNPM writes one package per binary, and the SDK's package, which optionally depends on them all.
 func writeNPM(out string, binaries []binary, registry bool) error {

@@ -19,7 +19,7 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-const pythonSDK = "sdk/python/"
+const pythonSDK = "entity/sdk/python/"
 
 // pyproject is the table "project" of pyproject.toml. Every artifact gets its version, which
 // TestVersionsMatchChangelog compares with the other declarations.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/transport/certs"
 )
 
 const defaultRecheck = time.Second

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/transport/certs"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 

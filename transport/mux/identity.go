@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/transport/certs"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/wire"

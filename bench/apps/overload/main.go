@@ -26,10 +26,10 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store/builtin"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store/builtin"
 )
 
 type state struct{ Count int }

@@ -16,7 +16,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/quota"
 	"github.com/meshnode/meshnode/gateway/internal/usertoken"
@@ -25,6 +24,7 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/certs"
 )
 
 // Policy is the part of the access policy that concerns users as a whole; see policy.Enforcer.

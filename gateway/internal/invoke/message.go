@@ -7,7 +7,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/call/messages"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
+	"github.com/meshnode/meshnode/internal/entityclient/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

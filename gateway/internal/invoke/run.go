@@ -6,7 +6,7 @@ import (
 
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )

@@ -7,7 +7,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

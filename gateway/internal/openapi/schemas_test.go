@@ -11,15 +11,15 @@ import (
 
 	"github.com/google/jsonschema-go/jsonschema"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/entity/queue"
 	"github.com/meshnode/meshnode/gateway/internal/operator"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/rest"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/maintenance/schemacount"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/schemacount"
 	"github.com/meshnode/meshnode/internal/observability/overview"
-	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/node/admin"
 )
 
 var update = flag.Bool("update", false, "rewrite schemas.json")

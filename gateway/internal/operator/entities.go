@@ -7,7 +7,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/rest"
 	"github.com/meshnode/meshnode/gateway/internal/route"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

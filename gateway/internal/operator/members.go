@@ -4,10 +4,10 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/route"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 

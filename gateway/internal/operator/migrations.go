@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"github.com/meshnode/meshnode/gateway/internal/route"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -5,10 +5,10 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/route"
 	"github.com/meshnode/meshnode/internal/base/duration"
+	"github.com/meshnode/meshnode/node/admin"
 )
 
 func (a *api) pauseRoutes() []route.Route {

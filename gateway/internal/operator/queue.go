@@ -7,12 +7,12 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/queue"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/route"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
-	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/internal/entityclient/queuerpc"
 )
 
 func (a *api) queueRoutes() []route.Route {

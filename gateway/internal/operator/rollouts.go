@@ -4,12 +4,12 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/route"
-	"github.com/meshnode/meshnode/internal/entities/maintenance/schemacount"
+	"github.com/meshnode/meshnode/internal/entityclient/schemacount"
 	"github.com/meshnode/meshnode/internal/observability/overview"
+	"github.com/meshnode/meshnode/node/admin"
 )
 
 func (a *api) rolloutRoutes() []route.Route {

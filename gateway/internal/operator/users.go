@@ -3,8 +3,8 @@ package operator
 import (
 	"net/http"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/gateway/internal/route"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 

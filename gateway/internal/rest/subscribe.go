@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/route"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

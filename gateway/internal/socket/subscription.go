@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/gateway/internal/invoke"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 )
 
 type subscribeLine struct {

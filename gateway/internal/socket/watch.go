@@ -7,7 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/invoke"
-	"github.com/meshnode/meshnode/internal/entities/realtime/live"
+	"github.com/meshnode/meshnode/internal/entityclient/live"
 )
 
 type watchLine struct {

@@ -8,10 +8,10 @@ import (
 )
 
 // Apps that embed a node must not have to link Prometheus, protobuf, OpenTelemetry or pgx. The
-// adapters are in prom, telemetry and store/postgres.
+// adapters are in prom, telemetry and entity/store/postgres.
 func TestCoreHasNoHeavyDependencies(t *testing.T) {
 	heavy := regexp.MustCompile(`^(github\.com/(prometheus|jackc)|go\.opentelemetry\.io|google\.golang\.org/protobuf|github\.com/(golang|gogo)/protobuf)/`)
-	for _, root := range []string{"node", "node/client", "entity", "workflow", "store"} {
+	for _, root := range []string{"node", "node/client", "entity", "entity/workflow", "entity/store"} {
 		t.Run(root, func(t *testing.T) {
 			for _, p := range goList(t, "-deps", "./"+root) {
 				for _, imported := range p.Imports {
@@ -33,22 +33,22 @@ func TestOnlyItsStoreLinksTheMongoDriver(t *testing.T) {
 			public = append(public, name)
 		}
 	}
-	if !slices.Equal(public, []string{"store/mongodb"}) {
-		t.Errorf("%q link the driver; want only store/mongodb", public)
+	if !slices.Equal(public, []string{"entity/store/mongodb"}) {
+		t.Errorf("%q link the driver; want only entity/store/mongodb", public)
 	}
 }
 
 func TestOnlyTheCommandLinksS3AndAge(t *testing.T) {
 	libraries := regexp.MustCompile(`^(github\.com/minio/|filippo\.io/age)`)
 	for _, p := range productPackages(t) {
-		if slices.ContainsFunc(p.Imports, libraries.MatchString) && !strings.HasPrefix(p.ImportPath, module+"cmd/meshnode/internal/") {
+		if slices.ContainsFunc(p.Imports, libraries.MatchString) && !strings.HasPrefix(p.ImportPath, module+"internal/cmd/") {
 			t.Errorf("%s imports a library of the scheduled backups", p.ImportPath)
 		}
 	}
 }
 
 func TestMeshKnowsNothingOfEntitiesOrStores(t *testing.T) {
-	entities := regexp.MustCompile(`^` + module + `(entity|workflow|queue|store|internal/entities|internal/storage/agreement)(/|$)`)
+	entities := regexp.MustCompile(`^` + module + `(entity|internal/entities|internal/entityclient|internal/storage/agreement)(/|$)`)
 	for _, p := range goList(t, "-deps", "./node", "./node/client", "./sim") {
 		for _, imported := range p.Imports {
 			if entities.MatchString(imported) && !entities.MatchString(p.ImportPath) {

@@ -24,12 +24,12 @@ import (
 const releasedVersion = 3
 
 // storesRecords matches the packages in which whatever is decoded counts as stored.
-var storesRecords = regexp.MustCompile(`/(store/(builtin|mongodb)|internal/storage|entities/(kernel|messages|workflows|maintenance/(job|transfer))|node/internal|autobackup|datadir)\b`)
+var storesRecords = regexp.MustCompile(`/(store/(builtin|mongodb)|internal/storage|entityclient/(queuerpc|workflowrpc)|entities/(kernel|messages|workflows|maintenance/(job|transfer))|node/internal|autobackup|datadir)\b`)
 
 // otherFormats are the types that a handwritten codec or a helper decodes.
 var otherFormats = map[string][]string{
-	"store/builtin/internal/state":  {"Request", "Reply"},
-	"cmd/meshnode/internal/datadir": {"identityFile", "peersFile", "keyringFile"},
+	"entity/store/builtin/internal/state": {"Request", "Reply"},
+	"internal/cmd/datadir":                {"identityFile", "peersFile", "keyringFile"},
 }
 
 // testdata/formats-N.txt lists the methods, fields and constants that cluster version N has added.
@@ -60,7 +60,7 @@ type formats struct {
 
 func formatFacts(t *testing.T) string {
 	exports := map[string]string{}
-	for _, p := range goList(t, "-export", "-deps", "./cmd/meshnode", "./node/shard", "./workflow") {
+	for _, p := range goList(t, "-export", "-deps", "./cmd/meshnode", "./node/shard", "./entity/workflow") {
 		exports[p.ImportPath] = p.Export
 	}
 	fset := token.NewFileSet()

@@ -16,11 +16,11 @@ import (
 // See "Compile time" in CONTRIBUTING.md.
 func TestCommonTypesReachFewGenericMethods(t *testing.T) {
 	exportFile := map[string]string{}
-	for _, p := range goList(t, "-export", "./node", "./node/client", "./rpc", "./entity", "./store") {
+	for _, p := range goList(t, "-export", "./node", "./node/client", "./rpc", "./entity", "./entity/store") {
 		exportFile[p.ImportPath] = p.Export
 	}
 	packages := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(exportFile[path]) })
-	for name, limit := range map[string]int{"rpc.Call": 0, "node.Node": 10, "node/client.Client": 0, "store.Memory": 0, "entity.Context": 150} {
+	for name, limit := range map[string]int{"rpc.Call": 0, "node.Node": 10, "node/client.Client": 0, "entity/store.Memory": 0, "entity.Context": 150} {
 		path, typeName, _ := strings.Cut(name, ".")
 		pkg, err := packages.Import(module + path)
 		if err != nil {

@@ -68,7 +68,7 @@ func productPackages(t *testing.T) []listedPackage {
 	if allPackages == nil {
 		allPackages = goList(t, "./...")
 	}
-	support := regexp.MustCompile(`^` + module + `(examples|internal/checks|tests)(/|$)`)
+	support := regexp.MustCompile(`^` + module + `(examples|entity/examples|internal/checks|internal/demo|tests)(/|$)`)
 	return slices.DeleteFunc(slices.Clone(allPackages), func(p listedPackage) bool { return support.MatchString(p.ImportPath) })
 }
 

@@ -13,23 +13,23 @@ func TestVersionsMatchChangelog(t *testing.T) {
 	if latest == nil {
 		t.Fatal("CHANGELOG.md names no version")
 	}
-	const templates = "cmd/meshnode/internal/initcmd/templates/"
+	const templates = "internal/cmd/initcmd/templates/"
 	const tarball = `meshnode-([\d.]+)\.tgz`
 	for file, pattern := range map[string]string{
-		"sdk/typescript/package.json":              `"version": "(.*)"`,
-		"sdk/typescript/package-lock.json":         `"name": "meshnode",\s+"version": "(.*)"`,
-		"sdk/python/pyproject.toml":                `\nversion = "(.*)"`,
-		"deploy/helm/meshnode/Chart.yaml":          `\n(?:version|appVersion): "?([^"\n]*)`,
-		"cmd/meshnode/internal/initcmd/init.go":    tarball,
-		"docs/how-to/install.md":                   tarball,
-		templates + "typescript/package.json.tmpl": tarball,
-		templates + "react/package.json.tmpl":      tarball,
-		"docs/tutorials/entity-typescript.md":      tarball,
-		"docs/tutorials/workflow.md":               tarball,
-		"sdk/python/meshnode/_harness/binary.py":   `\nVERSION = "(.*?)"`,
-		"README.md":                                `This is version (\S+)\.`,
-		templates + "mesh/go.mod.tmpl":             `meshnode v(.*)`,
-		templates + "go/go.mod.tmpl":               `meshnode v(.*)`,
+		"entity/sdk/typescript/package.json":            `"version": "(.*)"`,
+		"entity/sdk/typescript/package-lock.json":       `"name": "meshnode",\s+"version": "(.*)"`,
+		"entity/sdk/python/pyproject.toml":              `\nversion = "(.*)"`,
+		"deploy/helm/meshnode/Chart.yaml":               `\n(?:version|appVersion): "?([^"\n]*)`,
+		"internal/cmd/initcmd/init.go":                  tarball,
+		"docs/how-to/install.md":                        tarball,
+		templates + "typescript/package.json.tmpl":      tarball,
+		templates + "react/package.json.tmpl":           tarball,
+		"docs/tutorials/entity-typescript.md":           tarball,
+		"docs/tutorials/workflow.md":                    tarball,
+		"entity/sdk/python/meshnode/_harness/binary.py": `\nVERSION = "(.*?)"`,
+		"README.md":                    `This is version (\S+)\.`,
+		templates + "mesh/go.mod.tmpl": `meshnode v(.*)`,
+		templates + "go/go.mod.tmpl":   `meshnode v(.*)`,
 	} {
 		matches := regexp.MustCompile(pattern).FindAllStringSubmatch(repositoryFile(t, file), -1)
 		if len(matches) == 0 {
@@ -54,7 +54,7 @@ func repositoryFile(t *testing.T, name string) string {
 
 // The page on entities quotes the counters verbatim, because ".ci/run sdk" tests those files.
 func TestEntitiesPageShowsTheCounters(t *testing.T) {
-	for _, file := range []string{"examples/counter/counter.py", "examples/counter/counter.mjs"} {
+	for _, file := range []string{"entity/examples/counter/counter.py", "entity/examples/counter/counter.mjs"} {
 		if !strings.Contains(repositoryFile(t, "docs/start/entities.md"), repositoryFile(t, file)) {
 			t.Errorf("entities.md differs from %s", file)
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 // All tests in these directories run in real time.
-var realTimeTests = []string{"tests/*", "store/postgres"}
+var realTimeTests = []string{"tests/*", "entity/store/postgres"}
 
 func TestRealTimeTestsAssertNoTimeLimits(t *testing.T) {
 	for _, dir := range realTimeTests {

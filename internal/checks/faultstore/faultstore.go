@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Faults describes how a Store misbehaves. The zero value is a healthy store.

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
-	"github.com/meshnode/meshnode/store"
 )
 
 const batchSize = 40

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // Skew returns a view of inner whose clock is ahead by offset, which may be negative. A store has

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/workflow"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/workflow"
 )
 
 const backoff = 50 * time.Millisecond

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/workflow"
+	"github.com/meshnode/meshnode/entity/workflow"
 )
 
 // A flood is more signals than a run accepts from calls, sent as messages. The last has another name.

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/workflow"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/workflow"
 )
 
 // A saga is a program inside the pattern of docs/how-to/workflow-branches.md. Each Step books something in the World's

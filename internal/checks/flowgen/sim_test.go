@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/entity/workflow"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
@@ -17,8 +19,6 @@ import (
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
-	"github.com/meshnode/meshnode/store"
-	"github.com/meshnode/meshnode/workflow"
 )
 
 // PROGRAM_SEED sets the first seed.

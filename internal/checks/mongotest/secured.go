@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/transport/certs"
 )
 
 // Secured starts a cluster with one shard, and one router that requires authentication and offers

@@ -49,9 +49,22 @@ func Install(ctx context.Context, project, dir string) error {
 	return Run(ctx, dir, "ci")
 }
 
+// SDK returns the folder of an SDK, such as "python", in the checkout tree. Before 0.6 the SDKs were in the root.
+func SDK(tree, language string) string {
+	if dir := filepath.Join(tree, "sdk", language); exists(dir) {
+		return dir
+	}
+	return filepath.Join(tree, "entity/sdk", language)
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
 // BuildSDK builds the TypeScript SDK of the checkout tree in dir.
 func BuildSDK(ctx context.Context, tree, dir string) error {
-	if err := Install(ctx, filepath.Join(tree, "sdk/typescript"), dir); err != nil {
+	if err := Install(ctx, SDK(tree, "typescript"), dir); err != nil {
 		return err
 	}
 	return Run(ctx, dir, "run", "build")

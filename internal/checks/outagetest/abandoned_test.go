@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 func TestCommitsOfTimedOutCallsAreNotSentAfterAnOutage(t *testing.T) {

@@ -25,7 +25,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/workflow"
+	"github.com/meshnode/meshnode/entity/workflow"
 )
 `
 

@@ -25,7 +25,7 @@ var (
 
 func (c *checker) checkPython(samples []sample) {
 	c.copyModules(".py")
-	sdk := scopeOf("meshnode", c.read("sdk/python/meshnode/__init__.py"), pyExported)
+	sdk := scopeOf("meshnode", c.read("entity/sdk/python/meshnode/__init__.py"), pyExported)
 	sources := map[string]sample{}
 	for page, samples := range byPage(samples) {
 		path, text := c.context(page, ".py")
@@ -49,7 +49,7 @@ func (c *checker) checkPython(samples []sample) {
 			sources[c.write(module+".py", header+code)] = s
 		}
 	}
-	c.t.Setenv("MYPYPATH", filepath.Join(c.Root, "sdk/python"))
+	c.t.Setenv("MYPYPATH", filepath.Join(c.Root, "entity/sdk/python"))
 	c.t.Setenv("MYPY_CACHE_DIR", filepath.Join(c.Project, "mypy-cache"))
 	args := append(strings.Fields("-m mypy "+mypyFlags), slices.Sorted(maps.Keys(sources))...)
 	c.compile(sources, "/usr/bin/python3", args...)

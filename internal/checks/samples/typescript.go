@@ -37,7 +37,7 @@ func (c *checker) checkTypeScript(samples []sample) {
 	c.write("package.json", `{"type": "module"}`)
 	c.write("tsconfig.json", tsconfig)
 	c.copyModules(".ts")
-	sdk := scopeOf("meshnode", c.read("sdk/typescript/src/index.ts"), tsExported)
+	sdk := scopeOf("meshnode", c.read("entity/sdk/typescript/src/index.ts"), tsExported)
 	sources := map[string]sample{}
 	for page, samples := range byPage(samples) {
 		path, text := c.context(page, ".ts")

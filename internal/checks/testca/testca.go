@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/transport/certs"
 	"github.com/meshnode/meshnode/transport/mtls"
 )
 

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/call/visibility"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

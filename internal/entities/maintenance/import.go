@@ -3,11 +3,11 @@ package maintenance
 import (
 	"cmp"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/importer"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 func (m *Kind) importPart(r runtime.SystemRun, request any) (any, error) {

@@ -25,11 +25,11 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/control/singleton"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/importer"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/job"
-	"github.com/meshnode/meshnode/internal/node/singleton"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"

@@ -4,15 +4,15 @@ import (
 	"context"
 	"errors"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/purge"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/stored"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 func (m *Kind) purge(ctx context.Context, req *entityrpc.PurgeRequest) (*entityrpc.Purged, error) {

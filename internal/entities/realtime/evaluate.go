@@ -14,10 +14,10 @@ import (
 	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/call/visibility"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
-	"github.com/meshnode/meshnode/internal/entities/realtime/live"
 	"github.com/meshnode/meshnode/internal/entities/realtime/readset"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/live"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/realtime/live"
 	"github.com/meshnode/meshnode/internal/entities/search"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/live"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -3,7 +3,7 @@ package realtime
 import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
-	"github.com/meshnode/meshnode/internal/entities/realtime/chunks"
+	"github.com/meshnode/meshnode/internal/entityclient/chunks"
 	"github.com/meshnode/meshnode/rpc"
 )
 

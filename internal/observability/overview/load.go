@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 )
 
 // maxBacklogMisses is the number of polls in a row after which another member is asked for the backlog. It leaves

@@ -3,9 +3,9 @@ package overview
 import (
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
+	"github.com/meshnode/meshnode/node/admin"
 )
 
 type (

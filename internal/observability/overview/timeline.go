@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 )
 
 const (

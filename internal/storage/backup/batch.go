@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
-	"github.com/meshnode/meshnode/store"
 )
 
 const (

@@ -22,10 +22,10 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
-	"github.com/meshnode/meshnode/store"
 )
 
 const (

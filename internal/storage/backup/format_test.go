@@ -15,7 +15,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // fixed is a store that exports the given items.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // The first byte of an item.

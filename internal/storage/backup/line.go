@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // MaxNameLead is how far the store time in a file's name may be ahead of what other evidence allows. Anyone who can write

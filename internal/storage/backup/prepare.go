@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
-	"github.com/meshnode/meshnode/store"
 )
 
 var errClockConflict = errors.New("the restore keeps conflicting with changes of the clock")

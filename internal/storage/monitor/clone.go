@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 var readClockVersion = rpc.NewMethod[struct{}, store.Version]("mesh.StoreClock", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))

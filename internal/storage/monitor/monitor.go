@@ -12,14 +12,14 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/node/singleton"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/internal/control/singleton"
+	"github.com/meshnode/meshnode/internal/disk"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/agreement"
-	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/node/admin"
 )
 
 const (

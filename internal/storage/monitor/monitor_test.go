@@ -9,10 +9,10 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/store"
 )
 
 type loneStorage struct{}

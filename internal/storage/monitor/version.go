@@ -7,14 +7,14 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/node/upgrade"
-	"github.com/meshnode/meshnode/internal/storage/disk"
+	"github.com/meshnode/meshnode/internal/control/upgrade"
+	"github.com/meshnode/meshnode/internal/disk"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // SharedVersion returns the newest cluster version that is supported by all members that answer.

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
-	"github.com/meshnode/meshnode/store"
 )
 
 // All names the entry for the kinds that have none of their own.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/store"
 )
 
 var errLocked = fmt.Errorf("%w: another session has locked a record for %v", store.ErrUnavailable, timeout)

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // lockedStore has a lock on the key "locked" until the given time.

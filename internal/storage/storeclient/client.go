@@ -15,12 +15,12 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/storage/pausetable"
-	"github.com/meshnode/meshnode/store"
 )
 
 const (

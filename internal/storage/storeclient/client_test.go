@@ -11,8 +11,8 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/store"
 )
 
 const roundTrip = 2 * time.Millisecond

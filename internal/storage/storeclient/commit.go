@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // Job is a transaction that waits for the next group commit. Its methods must not block.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // Export calls the store's Export.

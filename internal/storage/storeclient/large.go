@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 const (

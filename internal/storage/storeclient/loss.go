@@ -3,7 +3,7 @@ package storeclient
 import (
 	"fmt"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // Lost returns the first evidence that the store has lost commits that this node had seen, or "".

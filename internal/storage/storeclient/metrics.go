@@ -3,8 +3,8 @@ package storeclient
 import (
 	"errors"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
-	"github.com/meshnode/meshnode/store"
 )
 
 // operation is an index into operations.

@@ -3,9 +3,9 @@ package storeclient
 import (
 	"context"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/storage/pausetable"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Pauses returns the pauses as last read, or nil before that. Claim reads them once a second. Do not modify the table.

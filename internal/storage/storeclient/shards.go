@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"errors"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // checkShard is store.Sharded's, for any store.

@@ -6,7 +6,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // Record is an entity that meshnode stores for its own use. A restore never copies a record from the backup into the store.

@@ -1,7 +1,7 @@
 package announce
 
 import (
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/membership/member"
 )
 

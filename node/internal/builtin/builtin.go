@@ -8,15 +8,15 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/meshnode/meshnode/internal/node/upgrade"
+	"github.com/meshnode/meshnode/internal/control/upgrade"
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/node/keyring"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/keyring"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/membership/member"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/node/internal/announce"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/peerstore"

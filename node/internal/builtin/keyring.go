@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/internal/node/keyring"
+	"github.com/meshnode/meshnode/internal/control/keyring"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
 )

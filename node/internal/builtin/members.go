@@ -6,11 +6,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/outbound"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/node/internal/reach"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"

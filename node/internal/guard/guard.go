@@ -14,7 +14,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/node/simhook"
+	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 )
 
 // Wait is a group of partitions that are not served yet, for one reason.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/transport/mux"

@@ -19,12 +19,12 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/node/singleton"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/singleton"
+	"github.com/meshnode/meshnode/internal/disk"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
-	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/node/internal/registers"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"

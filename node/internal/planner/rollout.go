@@ -8,8 +8,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"

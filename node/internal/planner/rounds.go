@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/membership/member"

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/storage/disk"
+	"github.com/meshnode/meshnode/internal/disk"
 )
 
 // LegacyKind is the kind of the registers that version 0.3 kept among its rollouts.

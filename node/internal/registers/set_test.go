@@ -9,8 +9,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/meshnode/meshnode/internal/storage/disk"
-	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
+	"github.com/meshnode/meshnode/internal/disk"
+	"github.com/meshnode/meshnode/internal/disk/faulty"
 	"github.com/meshnode/meshnode/rpc"
 )
 

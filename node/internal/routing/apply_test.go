@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/transport/mux"
 )

@@ -8,7 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/base/sockerr"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/reach"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/transport"

@@ -4,7 +4,7 @@ package stats
 import (
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 )
 

@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
@@ -22,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/sim/internal/options"
 	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/certs"
 )
 
 // The names of the invariants.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/workflow"
+	"github.com/meshnode/meshnode/entity/workflow"
 )
 
 const day = 24 * time.Hour

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/node/simhook"
+	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/tests/internal/workerflags"
 )

@@ -13,12 +13,12 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/entity/store/builtin"
+	"github.com/meshnode/meshnode/entity/store/mongodb"
+	"github.com/meshnode/meshnode/entity/store/postgres"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/store"
-	"github.com/meshnode/meshnode/store/builtin"
-	"github.com/meshnode/meshnode/store/mongodb"
-	"github.com/meshnode/meshnode/store/postgres"
 )
 
 // Flags are the parsed flags.

@@ -83,7 +83,7 @@
   tags: process
   reports: the POST in flight
   edits:
-    - file: cmd/meshnode/internal/proxy/retry.go
+    - file: internal/cmd/proxy/retry.go
       old: case http.MethodGet,
       new: case http.MethodPost, http.MethodGet,
 
@@ -144,11 +144,11 @@
 
 - name: bystanders-blamed
   why: Any call in flight during a crash may have caused it.
-  package: cmd/meshnode/internal/sidecar
+  package: internal/cmd/sidecar
   test: TestCrashingCallLeavesOthersRunning
   reports: crashes in counter.Slow
   edits:
-    - file: cmd/meshnode/internal/sidecar/suspects.go
+    - file: internal/cmd/sidecar/suspects.go
       old: latest && known.crashes >= maxCrashes
       new: latest || known.crashes > 0
 
@@ -213,7 +213,7 @@
   runs: 3
   reports: '[1-9][0-9]* (lost|doubled|violations)'
   edits:
-    - file: store/builtin/internal/state/commit.go
+    - file: entity/store/builtin/internal/state/commit.go
       old: s.entities[i].Version != c.Version
       new: c.Op == store.Check && s.entities[i].Version != c.Version
 
@@ -259,11 +259,11 @@
 
 - name: election-fails-calls
   why: A store without a leader looks like one without a majority.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestNoCallFailsWhenTheLeaderDies
   reports: call [0-9]+ to entity
   edits:
-    - file: store/builtin/locator.go
+    - file: entity/store/builtin/locator.go
       old: 'case missing >= l.grace:'
       new: |-
         case !l.latest.followerReachesLeader:
@@ -272,21 +272,21 @@
 
 - name: lost-majority-awaited
   why: A missing majority looks like a long election.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestWithoutMajorityOnlyDurableCallsFail
   reports: 'loaded: .* after'
   edits:
-    - file: store/builtin/locator.go
+    - file: entity/store/builtin/locator.go
       old: 'return l.route, noQuorum{l.latest.outage}'
       new: 'return l.route, nil'
 
 - name: follower-acknowledges-before-sync
   why: The leader may send entries before its sync, so the responses seem to belong to the same phase.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestPowerLossOnAllNodes
   reports: was acknowledged
   edits:
-    - file: store/builtin/internal/replica/network.go
+    - file: entity/store/builtin/internal/replica/network.go
       old: kind == raftpb.MsgApp ||
       new: kind == raftpb.MsgApp || kind == raftpb.MsgAppResp ||
 
@@ -312,7 +312,7 @@
 
 - name: store-time-follows-wall-clocks
   why: Setting the store's clock is simpler than keeping an offset to it.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestClockJumpChangesNothingStored
   reports: '(kept|week|delay|rate) has'
   edits:
@@ -322,7 +322,7 @@
 
 - name: downtime-has-no-limit
   why: A majority of clocks that agree seems to be right.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestWrongClocksAtBootEndNothingEarly
   reports: '(kept|week) has'
   edits:
@@ -342,11 +342,11 @@
 
 - name: full-disk-rejects-deletes
   why: A delete is a write too.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestFullDisksOnlyRejectNewData
   reports: a write, a deletion
   edits:
-    - file: store/builtin/internal/state/request.go
+    - file: entity/store/builtin/internal/state/request.go
       old: adds := c.Op == store.Put
       new: adds := c.Op != store.Check
 
@@ -392,7 +392,7 @@
 
 - name: retries-stop-after-ten-minutes
   why: Two timeouts are confused.
-  package: queue
+  package: entity/queue
   test: TestRetriesKeepOrder
   reports: gave up before 24 hours
   edits:
@@ -433,7 +433,7 @@
 
 - name: one-attempt-too-many
   why: The limit is taken for the number of retries.
-  package: queue
+  package: entity/queue
   test: TestRetriesKeepOrder
   reports: '13 attempts'
   edits:
@@ -483,7 +483,7 @@
 
 - name: blocked-worker-keeps-calls
   why: The process has received the calls, so it will get to them.
-  package: cmd/meshnode/internal/sidecar
+  package: internal/cmd/sidecar
   test: TestBlockedWorkerLeavesOtherKeysRunning
   reports: timed out in counter.Add
   edits:
@@ -493,11 +493,11 @@
 
 - name: old-worker-stops-first
   why: Calls can wait for the new process.
-  package: cmd/meshnode/internal/sidecar
+  package: internal/cmd/sidecar
   test: TestRestartKeepsOldCodeUntilNewConnects
   reports: is not running
   edits:
-    - file: cmd/meshnode/internal/sidecar/stop.go
+    - file: internal/cmd/sidecar/stop.go
       old: conns.Outdate()
       new: conns.Retire()
 
@@ -669,7 +669,7 @@
 
 - name: workflow-step-before-commit
   why: A step starts while the previous result is being committed, which hides the store's latency.
-  package: workflow
+  package: entity/workflow
   test: TestCrashAroundEachCommit
   reports: the attempts were
   edits:
@@ -679,7 +679,7 @@
 
 - name: workflow-unfenced-execution
   why: The store checks the entity's version, so any execution of a running run seems safe to commit.
-  package: workflow
+  package: entity/workflow
   test: TestFrozenOwnerRecordsNothing
   reports: after1
   edits:
@@ -689,7 +689,7 @@
 
 - name: workflow-commit-repeated
   why: A commit that has failed seems safe to repeat.
-  package: workflow
+  package: entity/workflow
   test: TestUnknownCommitsRepeatNothing
   reports: does not match
   edits:
@@ -702,7 +702,7 @@
 
 - name: workflow-move-abandons-steps
   why: A run follows its key at once, because steps may run twice anyway.
-  package: workflow
+  package: entity/workflow
   test: TestLeaveLetsAStepFinish
   reports: the step ran again
   edits:
@@ -715,7 +715,7 @@
 
 - name: workflow-ignores-recorded-waits
   why: A function that has consumed all results seems to match its journal.
-  package: workflow
+  package: entity/workflow
   test: TestChangedCodePausesUntilItIsPatched
   reports: want paused
   edits:
@@ -825,7 +825,7 @@
   test: TestEventsReachOnlyTheirAudience
   reports: the subscriber has
   edits:
-    - file: internal/entities/entityrpc/audience.go
+    - file: internal/entityclient/entityrpc/audience.go
       old: to.Role == rpc.RoleUser && to.Name
       new: to.Name
 
@@ -981,17 +981,17 @@
 
 - name: mongodb-accepts-one-acknowledgement
   why: Only unacknowledged writes look unsafe.
-  package: store/mongodb
+  package: entity/store/mongodb
   test: TestOpenRejectsWithoutRevealingThePassword
   reports: 'w=1: got error'
   edits:
-    - file: store/mongodb/mongodb.go
+    - file: entity/store/mongodb/mongodb.go
       old: w.W != nil && w.W != "majority"
       new: w.W == 0
 
 - name: signal-overtakes-sent-start
   why: Only a caller that waits for the result seems to need the run.
-  package: workflow
+  package: entity/workflow
   test: TestCallsDoNotOvertakeASentStart
   reports: it was not started
   edits:
@@ -1051,7 +1051,7 @@
 
 - name: app-window-has-no-limit
   why: The slots already limit the calls in an app.
-  package: cmd/meshnode/internal/sidecar
+  package: internal/cmd/sidecar
   test: TestBurstDoesNotDelayTheCallsOfAnotherKind
   reports: the slowest call
   edits:
@@ -1061,17 +1061,17 @@
 
 - name: busy-app-fails-its-health-check
   why: An app that cannot answer a health check within a second is not healthy.
-  package: cmd/meshnode/internal/sidecar
+  package: internal/cmd/sidecar
   test: TestAppStaysHealthyWhileItsChecksWaitBehindCalls
   reports: the node was unready
   edits:
-    - file: cmd/meshnode/internal/sidecar/watch.go
+    - file: internal/cmd/sidecar/watch.go
       old: m.app.responses.Load() != responses
       new: m.app.responses.Load() < responses
 
 - name: watch-shares-a-result-that-read-the-caller
   why: Viewers with the same request get the same result.
-  package: internal/entities/realtime/live/clustertest
+  package: internal/entities/realtime/clustertest
   test: TestViewersConvergeAfterFaults
   reports: got the result of
   edits:
@@ -1081,11 +1081,11 @@
 
 - name: watch-has-no-periodic-check
   why: Hints arrive on a reliable stream.
-  package: internal/entities/realtime/live/clustertest
+  package: internal/entities/realtime/clustertest
   test: TestViewersConvergeAfterFaults
   reports: is stale for
   edits:
-    - file: internal/entities/realtime/live/hub.go
+    - file: internal/entityclient/live/hub.go
       old: go t.check(t.hub.affordable(reads))
       new: go t.check(nil)
 
@@ -1121,41 +1121,41 @@
 
 - name: rebuild-trusts-old-scrubs
   why: No other voter has reported any damage.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestUnnoticedDamageElsewherePreventsARebuild
   reports: a copy was discarded
   edits:
-    - file: store/builtin/repair.go
+    - file: entity/store/builtin/repair.go
       old: s.scrub(ctx, others)
       new: s.scrub(ctx, nil)
 
 - name: replicas-scrub-only-on-request
   why: A read finds any damage that matters.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestBitsRotForAMonth
   reports: damage_test.go
   edits:
-    - file: store/builtin/internal/replica/damage.go
+    - file: entity/store/builtin/internal/replica/damage.go
       old: began.Add(r.cfg.ScrubInterval)
       new: began.Add(100 * r.cfg.ScrubInterval)
 
 - name: salvage-mixes-versions
   why: An old row is better than none.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestSalvageTakesOnlyTheSameVersionFromAStaleCopy
   reports: is missing
   edits:
-    - file: store/builtin/internal/state/salvage.go
+    - file: entity/store/builtin/internal/state/salvage.go
       old: .Version == e.Version
       new: .Version <= e.Version
 
 - name: entry-without-its-gate
   why: A new node commits a new kind of entry before the upgrade is finalized.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestReplicasAreComparedOnlyAfterFinalize
   reports: compared before finalize
   edits:
-    - file: store/builtin/compare.go
+    - file: entity/store/builtin/compare.go
       old: info.ClusterVersion < clusterversion.ReplicaComparison
       new: info.ClusterVersion < clusterversion.Oldest
 
@@ -1172,20 +1172,20 @@
 
 - name: store-admits-old-nodes
   why: The leader ignores which cluster version a sender supports.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestStoreRefusesAnOldNodeThatWasCutOff
   reports: an old node gets
   edits:
-    - file: store/builtin/internal/replica/calls.go
+    - file: entity/store/builtin/internal/replica/calls.go
       old: cmp.Or(from.Format, r.cfg.Format)
       new: cmp.Or(r.cfg.Format, from.Format)
 
 - name: missing-digest-passes
   why: A comparison without the diverged replica clears the alert.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestComparisonNamesADivergedReplicaUntilItIsReplaced
   reports: the copies differ
   edits:
-    - file: store/builtin/compare.go
+    - file: entity/store/builtin/compare.go
       old: len(p.missing) == 0 || len(p.differences) > 0
       new: len(p.voters) > 0

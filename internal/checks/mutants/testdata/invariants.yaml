@@ -174,43 +174,43 @@
   runs: 10
   reports: '[1-9][0-9]* lost'
   edits:
-    - file: store/builtin/internal/replica/replica.go
+    - file: entity/store/builtin/internal/replica/replica.go
       old: type Replica struct {
       new: type Replica struct { unsynced [][]byte
-    - file: store/builtin/internal/replica/replica.go
+    - file: entity/store/builtin/internal/replica/replica.go
       old: if err := r.log.Append(record); err != nil { return err }
       new: r.unsynced = append(r.unsynced, record)
-    - file: store/builtin/internal/replica/replica.go
+    - file: entity/store/builtin/internal/replica/replica.go
       old: r.calls.dropCanceled()
       new: |-
         r.calls.dropCanceled()
         for ; len(r.unsynced) > 0; r.unsynced = r.unsynced[1:] {
           if err := r.log.Append(r.unsynced[0]); err != nil { return err }
         }
-    - file: store/builtin/internal/replica/checkpoint.go
+    - file: entity/store/builtin/internal/replica/checkpoint.go
       old: r.log = log
       new: r.log, r.unsynced = log, nil
-    - file: store/builtin/internal/replica/rotation.go
+    - file: entity/store/builtin/internal/replica/rotation.go
       old: r.log = n.log
       new: r.log, r.unsynced = n.log, nil
 
 - name: read-without-quorum
   why: A leader seems to have the latest state.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestFrozenLeaderServesNoStaleRead
   reports: has answered a read
   edits:
-    - file: store/builtin/internal/replica/calls.go
+    - file: entity/store/builtin/internal/replica/calls.go
       old: r.node.ReadIndex(id)
       new: 'r.answerReads([]raft.ReadState{{Index: r.applied.Applied, RequestCtx: id}})'
 
 - name: trust-damaged-log
   why: Raft seems to repair a log that has lost its end.
-  package: store/builtin
+  package: entity/store/builtin
   test: TestDamagedVoterDoesNotVoteAndIsRebuilt
   reports: has succeeded
   edits:
-    - file: store/builtin/internal/replica/directory.go
+    - file: entity/store/builtin/internal/replica/directory.go
       old: return c, logErr
       new: return c, nil
 

@@ -5,8 +5,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/entities/access"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -4,7 +4,7 @@
 // # The path of a call to an app's entity
 //
 //  1. The sidecar gets the manifest from an SDK's hello, or polls it over HTTP, and registers one wildcard handler per
-//     kind (cmd/meshnode/internal/sidecar).
+//     kind (internal/cmd/sidecar).
 //  2. The call takes its turn like any other. Its handler sends the state, a JSON text, to the process of its key
 //     (appconn/pool.go). If the app is restarting or crashes, it retries, because nothing has changed; sidecar/suspects.go
 //     finds a call that causes the crashes.

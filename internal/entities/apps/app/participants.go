@@ -8,8 +8,8 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/jsonscan"
 	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )

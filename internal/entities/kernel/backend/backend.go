@@ -10,20 +10,20 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
-	"github.com/meshnode/meshnode/internal/entities/kernel/txntrace"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/txntrace"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Backend keeps the entities of one kind for one node. It is safe for concurrent use.

@@ -6,11 +6,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
-	"github.com/meshnode/meshnode/store"
 )
 
 // runBudget is how long a batch keeps starting handlers. It is also how long one handler may run before the batch

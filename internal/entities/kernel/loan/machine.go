@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // machine decides in which order a batch borrows its entities. It is pure: batch.borrow sends its requests, and

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 const (

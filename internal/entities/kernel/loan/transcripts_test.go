@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // replay passes each line of a transcript to apply, and compares its result with what follows "=>".

@@ -5,13 +5,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
-	"github.com/meshnode/meshnode/internal/entities/kernel/txntrace"
+	"github.com/meshnode/meshnode/internal/entityclient/txntrace"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Txn is one try of a transaction. Close it after use. It is safe for concurrent use. Its methods fail with

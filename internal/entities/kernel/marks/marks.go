@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 const (

@@ -5,10 +5,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Action is what an operator has done to a message.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // oldFailures maps what version 0.3 has stored to its meaning.

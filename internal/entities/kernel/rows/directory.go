@@ -12,8 +12,8 @@ package rows
 import (
 	"encoding/binary"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Collection describes a map or a list.

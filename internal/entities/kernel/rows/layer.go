@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/btree"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // Source reads the rows of one entity at one version. The query is within one collection, and is not empty.

@@ -3,7 +3,7 @@ package rows
 import (
 	"math"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // End follows the last index of every list.

@@ -1,6 +1,6 @@
 package rows
 
-import "github.com/meshnode/meshnode/store"
+import "github.com/meshnode/meshnode/entity/store"
 
 func checkKey(key string) error { return checkText("row key", key, maxKeyBytes) }
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/membudget"
-	"github.com/meshnode/meshnode/store"
 )
 
 // model is a map "m" and a list "l" in their simplest form.

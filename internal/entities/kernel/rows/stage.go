@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // Stage identifies collections that several commits fill, and that then replace all others of their entity. It is

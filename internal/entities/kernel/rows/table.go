@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 // Table holds all rows of an in-memory entity, by the prefix of their collection. nil is empty. It may be read

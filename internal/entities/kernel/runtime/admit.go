@@ -4,15 +4,15 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
-	"github.com/meshnode/meshnode/internal/entities/kernel/txntrace"
+	"github.com/meshnode/meshnode/internal/entityclient/txntrace"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 

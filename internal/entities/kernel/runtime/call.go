@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
-	"github.com/meshnode/meshnode/internal/entities/kernel/txntrace"
+	"github.com/meshnode/meshnode/internal/entityclient/txntrace"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -4,12 +4,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
 	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Limits of one call. Sizes are in bytes.

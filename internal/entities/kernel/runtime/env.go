@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/membudget"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/placement"

@@ -4,11 +4,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/memory"
 	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 )
 
 // Each change of an entity sets its expiry timer. The kind's expire may have changed by the time that fires, so the timer

@@ -9,11 +9,12 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
@@ -22,7 +23,6 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // soleOwner stands in for a node that owns every key. It has no network, so a test fails if the kernel makes a call.

@@ -1,9 +1,9 @@
 package runtime
 
 import (
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // This file refuses the reads that would miss the writes of the transaction that makes them. It does not matter

@@ -13,18 +13,18 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/visibility"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/memory"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/visibility"
@@ -11,7 +12,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // This file is for a layer that also acts outside its kind's calls, as the workflow engine does.

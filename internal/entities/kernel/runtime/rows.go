@@ -3,10 +3,10 @@ package runtime
 import (
 	"fmt"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // collections is a run's access to the rows of its entity.

@@ -9,9 +9,9 @@ import (
 	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pace"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
 	"github.com/meshnode/meshnode/internal/entities/search/index"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 )
 
 const (

@@ -4,10 +4,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 const needsMigration = ", but some states have an older schema; run 'meshnode entity migrate person'"

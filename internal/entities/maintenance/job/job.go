@@ -13,8 +13,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/node/singleton"
+	"github.com/meshnode/meshnode/internal/control/singleton"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 )
 

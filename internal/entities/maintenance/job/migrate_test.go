@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // forBothKinds runs a test with a durable kind and with an in-memory one.

@@ -5,10 +5,10 @@ import (
 	"context"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // record is the latest migration of a kind. That of a durable kind is an entity in the store, so that another node can

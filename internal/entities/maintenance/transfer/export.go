@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/durable"
@@ -23,7 +24,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/maintenance/stored"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Counts describes a file, or the part of it that has been processed.

@@ -13,7 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )

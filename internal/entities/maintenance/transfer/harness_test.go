@@ -14,12 +14,12 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/stored"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/store"
 )
 
 type account struct {

@@ -15,12 +15,12 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/internal/entities/maintenance/importer"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Sizes are in bytes.

@@ -4,8 +4,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
-	"github.com/meshnode/meshnode/store"
 )
 
 const (

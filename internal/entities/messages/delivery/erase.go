@@ -6,9 +6,9 @@ import (
 	"errors"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/store"
 )
 
 // placeholderDelay keeps the replacement of an erased message from being delivered, if Erase is interrupted.

@@ -3,7 +3,7 @@ package delivery
 import (
 	"time"
 
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/membudget"
-	"github.com/meshnode/meshnode/store"
 )
 
 // flowTest drives a flow with one kind, and its clock.

@@ -1,8 +1,8 @@
 package delivery
 
 import (
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
-	"github.com/meshnode/meshnode/store"
 )
 
 // successOutcome returns the outcome for the sender of m, or nil if it has asked for none.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/outbound"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"

@@ -6,11 +6,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // renewInterval lets a lease survive one renewal that is lost.

@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/store"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/entities/messages/queuerpc"
+	"github.com/meshnode/meshnode/internal/entityclient/queuerpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )

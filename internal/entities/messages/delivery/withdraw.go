@@ -5,10 +5,10 @@ import (
 	"context"
 	"slices"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // maxListed is how many of a target's oldest messages Withdraw searches for one that nobody serves.

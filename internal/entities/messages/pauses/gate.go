@@ -6,10 +6,10 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/storage/pausetable"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 const (

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // evictionGrace is how long after a pause an in-memory kind keeps its idle entities, for their held messages.

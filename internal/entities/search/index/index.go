@@ -14,9 +14,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/marks"
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 )
 
 const (

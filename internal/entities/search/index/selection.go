@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 )
 
 // Selection applies a request of Find to entries that come from elsewhere than the store's index.

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/visibility"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

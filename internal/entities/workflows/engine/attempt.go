@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -7,14 +7,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/messages/pauses"
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 )
 
 const (

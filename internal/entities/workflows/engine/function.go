@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 )
 
 // Instance is one invocation of a workflow's function, in Go or in an app. It runs only during Advance, so the order of

@@ -18,7 +18,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/internal/entities/workflows/limiter"
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

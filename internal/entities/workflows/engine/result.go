@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -9,7 +9,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/codec/record"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
@@ -18,7 +17,8 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/search/index"
 	"github.com/meshnode/meshnode/internal/entities/workflows/limiter"
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/access/usage"
 	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 

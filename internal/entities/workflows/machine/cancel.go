@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 )
 
 // maxRefusals is how many operations in a row may be refused before the function counts as spinning.

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
-	"github.com/meshnode/meshnode/store"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 )
 
 var update = flag.Bool("update", false, "rewrite the outputs of the transcripts")

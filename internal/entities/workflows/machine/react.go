@@ -10,7 +10,7 @@ import (
 	"strconv"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 )
 
 // startCause stands for the first event, which has no Op, in wf.Entry.Cause.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 )
 
 // A step is retried like a message.

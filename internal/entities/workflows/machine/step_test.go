@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 )
 
 func TestRetryAfterEndsAtItsDeadline(t *testing.T) {

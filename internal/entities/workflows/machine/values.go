@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	wf "github.com/meshnode/meshnode/internal/entities/workflows/workflowrpc"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 )
 
 func orElse(v, fallback wf.Value) wf.Value {

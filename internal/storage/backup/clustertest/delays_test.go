@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/entity/workflow"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/node/simhook"
+	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
-	"github.com/meshnode/meshnode/workflow"
 )
 
 const (

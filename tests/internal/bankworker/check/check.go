@@ -10,8 +10,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/tests/internal/bankworker/bank"
 )
 

@@ -1,3 +1,3 @@
 package main
 
-import "github.com/meshnode/meshnode/telemetry"
+import "github.com/meshnode/meshnode/node/telemetry"

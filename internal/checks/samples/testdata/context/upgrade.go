@@ -1,6 +1,6 @@
 package main
 
-import "github.com/meshnode/meshnode/admin"
+import "github.com/meshnode/meshnode/node/admin"
 
 var (
 	ctx context.Context

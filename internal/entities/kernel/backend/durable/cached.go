@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
-	"github.com/meshnode/meshnode/store"
 )
 
 const (

@@ -1,8 +1,8 @@
 package durable
 
 import (
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
-	"github.com/meshnode/meshnode/store"
 )
 
 // This file tells the feed about deletions. A read may see a deletion before this node has the outcome of its own commit,

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Draft is the merged effect of runs on several entities. It does no I/O. The zero value is empty.

@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/hold"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
-	"github.com/meshnode/meshnode/store"
 )
 
 // entity implements backend.Entity. It is also the storeclient.Job that commits its pipeline.

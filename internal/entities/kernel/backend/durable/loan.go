@@ -5,11 +5,11 @@ import (
 	"math"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/hold"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Lent is an entity that a transaction has borrowed.

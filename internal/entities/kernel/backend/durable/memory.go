@@ -3,8 +3,8 @@ package durable
 import (
 	"bytes"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
-	"github.com/meshnode/meshnode/store"
 )
 
 // These estimate the memory of an object without its keys and values, in bytes.

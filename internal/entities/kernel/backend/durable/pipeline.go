@@ -3,8 +3,8 @@ package durable
 import (
 	"slices"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
-	"github.com/meshnode/meshnode/store"
 )
 
 // maxMergedBytes is the size up to which transactions are merged, not counting the state.

@@ -1,10 +1,10 @@
 package durable
 
 import (
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/hold"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
-	"github.com/meshnode/meshnode/store"
 )
 
 // rowsAt returns the committed rows of the call's entity at a version. Its error may be hold.ErrOvertaken.

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend/hold"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/store"
 )
 
 // Workspace holds copies of entities, on which transactions run one after another. Each collects its effects in

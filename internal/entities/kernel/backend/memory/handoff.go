@@ -8,13 +8,13 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/inbound"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 )
 
 // errBusy makes the handoff retry. The handoff does not wait for takeover calls on its own, because

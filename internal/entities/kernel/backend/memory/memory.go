@@ -12,18 +12,18 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
 	"github.com/meshnode/meshnode/internal/entities/kernel/feed"
 	"github.com/meshnode/meshnode/internal/entities/kernel/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/kernel/message"
 	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 

@@ -3,8 +3,8 @@ package memory
 import (
 	"context"
 
+	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
-	"github.com/meshnode/meshnode/store"
 )
 
 // version is 0 if the entity does not exist.

@@ -1,0 +1,46 @@
+// Rate-limiter shows how in-memory and durable token buckets behave when a node is killed.
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/meshnode/meshnode/entity/examples/rate-limiter/limiter"
+	"github.com/meshnode/meshnode/internal/demo"
+)
+
+const (
+	users    = 20
+	requests = 4
+)
+
+var limit = limiter.Limit{Burst: 5, Interval: 10 * time.Minute}
+
+func main() { demo.Main(3, limiter.Serve, run) }
+
+func run(ctx context.Context, c *demo.Cluster) error {
+	fmt.Printf("%d users have %d tokens each, and send %d requests per round\n", users, limit.Burst, requests)
+	if err := round(ctx, c); err != nil {
+		return err
+	}
+	c.Kill(0)
+	return round(ctx, c)
+}
+
+func round(ctx context.Context, c *demo.Cluster) error {
+	var allowed [2]int
+	for i, take := range []limiter.Method{limiter.Durable, limiter.InMemory} {
+		for request := range users * requests {
+			ok, err := take.Call(ctx, c, fmt.Sprint("user-", request%users), &limit)
+			if err != nil {
+				return err
+			}
+			if *ok {
+				allowed[i]++
+			}
+		}
+	}
+	fmt.Printf("durable buckets allowed %d, in-memory buckets allowed %d\n", allowed[0], allowed[1])
+	return nil
+}

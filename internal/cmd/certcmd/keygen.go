@@ -1,0 +1,116 @@
+package certcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/internal/cmd/cli"
+	"github.com/meshnode/meshnode/internal/cmd/render"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const keygenLong = `Generates a random gossip encryption key, encoded as base64. All nodes of a cluster
+need the same key. A node without it can neither read the gossip nor join.
+
+--out writes the key to a file that only its owner can read. Otherwise the key is
+printed; if you redirect it to a file, your shell determines the file's permissions.
+
+Keys of 16, 24 and 32 bytes select AES-128, AES-192 and AES-256.`
+
+type keygenFlags struct {
+	size  int
+	out   string
+	force bool
+}
+
+func newKeygen(a *cli.App) *cobra.Command {
+	f := &keygenFlags{}
+	cmd := &cobra.Command{
+		Use:   "keygen",
+		Short: "Generate a gossip encryption key",
+		Long:  keygenLong,
+		Example: `  meshnode keygen --out gossip.key
+  meshnode run --join 127.0.0.1:7101 --gossip-key @gossip.key`,
+		Args: cli.NoArgs,
+		RunE: cli.Action(func(_ context.Context, cmd *cobra.Command, _ []string) error {
+			switch {
+			case f.out == "" && cmd.Flags().Changed("out"):
+				return cli.Usagef("--out needs the name of a file; without --out the key is printed")
+			case f.force && f.out == "":
+				return cli.Usagef("--force requires --out")
+			}
+			return runKeygen(a, f)
+		}),
+	}
+	cmd.Flags().StringVar(&f.out, "out", "", "write the key to this `file` with mode 0600")
+	cmd.Flags().BoolVar(&f.force, "force", false, "overwrite an existing file")
+	cli.Flag(cmd, &f.size, "bytes", "", "32", "key `length` in bytes: 16, 24 or 32", func(text string) (int, error) {
+		n, err := cli.ParseCount(16, 32)(text)
+		if err != nil || n%8 != 0 {
+			return 0, errors.New("want 16, 24 or 32")
+		}
+		return n, nil
+	})
+	a.OutputFlag(cmd)
+	return cmd
+}
+
+// keyJSON is the JSON output of keygen. It has either Key or File.
+type keyJSON struct {
+	Key   string `json:"key,omitempty"`
+	File  string `json:"file,omitempty"`
+	Bytes int    `json:"bytes"`
+}
+
+func runKeygen(a *cli.App, f *keygenFlags) error {
+	key := membership.FormatKey(membership.GenerateKey()[:f.size])
+	if f.out == "" {
+		return a.Print(keyJSON{Key: key, Bytes: f.size}, key)
+	}
+	if err := writeSecret(f.out, []byte(key+"\n"), f.force); err != nil {
+		return err
+	}
+	return a.Print(keyJSON{File: f.out, Bytes: f.size}, fmt.Sprintf("%s  a key of %d bytes; every node needs it: --gossip-key @%s", f.out, f.size, render.ShellQuote(f.out)))
+}
+
+// writeSecret writes a file with mode 0600. An existing file is an error unless replace is set, in
+// which case it is replaced atomically, including its permissions.
+func writeSecret(path string, data []byte, replace bool) error {
+	if !replace {
+		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if errors.Is(err, fs.ErrExist) {
+			return cli.Failf(rpc.AlreadyExists, "%s already exists; --force overwrites it", path)
+		}
+		if err != nil {
+			return err
+		}
+		return writeAndClose(f, data)
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), ".meshnode-*") // mode 0600
+	if err != nil {
+		return err
+	}
+	if err := writeAndClose(f, data); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), path); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return nil
+}
+
+// writeAndClose writes data to a new file and closes it. On failure it removes the file.
+func writeAndClose(f *os.File, data []byte) error {
+	_, err := f.Write(data)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return nil
+}

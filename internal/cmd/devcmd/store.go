@@ -1,0 +1,95 @@
+package devcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/cmd/cli"
+	"github.com/meshnode/meshnode/internal/disk"
+	"github.com/meshnode/meshnode/node/admin"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const storeTimeout = 15 * time.Second
+
+// storeArgs returns run's arguments for one of the given number of nodes.
+func storeArgs(nodes int, dataDir string) []string {
+	replicas := "3"
+	if nodes < 3 {
+		replicas = "1"
+	}
+	return []string{"--data-dir", dataDir, "--store", "builtin", "--store-replicas", replicas, "--store-replace-after", "10s", "--max-downtime", "unlimited"}
+}
+
+// openDataDir locks --data-dir, or creates a temporary directory that closeDir removes. The nodes' own locks would not keep
+// a second dev from adding nodes to the directory.
+func (f *devFlags) openDataDir() (closeDir func() error, err error) {
+	if f.dataDir == "" {
+		f.dataDir, err = os.MkdirTemp("", "meshnode-dev-data-")
+		return func() error { return os.RemoveAll(f.dataDir) }, err
+	}
+	if err := os.MkdirAll(f.dataDir, 0o700); err != nil {
+		return nil, err
+	}
+	lock, err := disk.System().Lock(filepath.Join(f.dataDir, "LOCK"))
+	if _, used := errors.AsType[*disk.InUseError](err); used {
+		return nil, fmt.Errorf("%s is in use: stop the other dev, or use another --data-dir", f.dataDir)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return lock.Close, nil
+}
+
+// checkKeptNodes refuses to run only some of the nodes of a kept store, which may wait for the others forever.
+func (f *devFlags) checkKeptNodes() error {
+	if f.dataDir == "" {
+		return nil
+	}
+	hasStore := func(number int) bool {
+		_, err := os.Stat(filepath.Join(f.dataDir, fmt.Sprintf("node-%d", number), "store"))
+		return err == nil
+	}
+	kept := f.nodes
+	for hasStore(kept + 1) {
+		kept++
+	}
+	if kept > f.nodes {
+		return cli.Usagef("%s holds the state of %d nodes: use --nodes %d, or another --data-dir to start empty", f.dataDir, kept, kept)
+	}
+	return nil
+}
+
+// startStore creates the store unless it exists, and waits until it accepts writes. c leads to a
+// ready node, which therefore knows all of dev's processes and their data directories.
+func startStore(ctx context.Context, c rpc.Caller) error {
+	deadline := time.Now().Add(storeTimeout)
+	created := false
+	for {
+		method := admin.StoreInit
+		if created {
+			method = admin.StoreStatus
+		}
+		s, err := method.Call(ctx, c, &struct{}{}, rpc.Timeout(storeTimeout))
+		if err == nil || errors.Is(err, rpc.AlreadyExists) {
+			created = true
+		}
+		if err == nil {
+			if s.Problem == "" {
+				return nil
+			}
+			err = errors.New(s.Problem)
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("the store does not accept writes: %w", err)
+		}
+		if !pause.Sleep(ctx, awaitInterval) {
+			return ctx.Err()
+		}
+	}
+}

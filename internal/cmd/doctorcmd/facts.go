@@ -1,0 +1,158 @@
+package doctorcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/cmd/nodeinfo"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	"github.com/meshnode/meshnode/node/admin"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// facts are the answers of a cluster.
+type facts struct {
+	now          time.Time
+	hasTLS       bool      // all members use TLS, or none
+	clientExpiry time.Time // of the operator's certificate
+	members      []*member // without those that have left
+
+	// A cluster without a store has neither a reply nor an error in store and pauses.
+	store     answer[admin.StoreStatusReply]
+	pauses    answer[admin.PauseList]
+	placement answer[adminrpc.PlacementReply]
+	kinds     []entityrpc.Kind
+	kindsErr  error
+}
+
+type answer[T any] struct {
+	reply *T // nil if err is set
+	err   error
+}
+
+// member has the answers of one member. They are complete unless err is set.
+type member struct {
+	admin.MemberInfo
+	err      error
+	ping     *adminrpc.PingReply
+	expiry   time.Time      // of its certificate; zero without TLS
+	info     *nodeinfo.Info // nil if it is no daemon
+	warnings []adminrpc.MeshWarning
+	wrongMTU []string // the members whose path from this one drops large packets; it may be set despite err
+}
+
+func gather(ctx context.Context, c rpc.Caller, clientCert string, timeout rpc.CallOption) (*facts, error) {
+	list, err := admin.Members.Call(ctx, c, &admin.MembersRequest{Check: true}, timeout)
+	if err != nil {
+		return nil, err
+	}
+	f := &facts{now: time.Now(), hasTLS: clientCert != ""}
+	text, _ := os.ReadFile(clientCert) // if there is one, the connection has just used it
+	if all := nodeinfo.Expiries(text); len(all) > 0 {
+		f.clientExpiry = all[0]
+	}
+	var wg sync.WaitGroup
+	for _, info := range list.Members {
+		if info.State != "left" {
+			m := &member{MemberInfo: info}
+			f.members = append(f.members, m)
+			wg.Go(func() { m.err = m.ask(ctx, c, f.hasTLS, rpc.Peer(m.Name), timeout) })
+		}
+	}
+	wg.Wait()
+	wg.Go(func() { f.store = askAny(ctx, c, f.members, admin.StoreStatus, timeout) })
+	wg.Go(func() { f.pauses = askAny(ctx, c, f.members, admin.Pauses, timeout) })
+	wg.Go(func() { f.placement = askAny(ctx, c, f.members, adminrpc.Placement, timeout) })
+	wg.Go(func() { f.kinds, f.kindsErr = countKinds(ctx, c, timeout) })
+	wg.Wait()
+	return f, ctx.Err()
+}
+
+// expiryMetric is the source of a certificate's expiry, because embedded nodes have it too.
+var expiryMetric = regexp.MustCompile(`(?m)^meshnode_certificate_expiry_timestamp_seconds(?:\{.*\})? (\S+)`)
+
+func (m *member) ask(ctx context.Context, c rpc.Caller, hasTLS bool, opts ...rpc.CallOption) (err error) {
+	if m.State == "dead" {
+		return errors.New("it is dead")
+	}
+	if m.ping, err = adminrpc.Ping.Call(ctx, c, nil, opts...); err != nil {
+		return err
+	}
+	// This comes before any large reply, which a wrong MTU would drop.
+	if paths, err := adminrpc.CheckMTU.Call(ctx, c, nil, opts...); err == nil {
+		m.wrongMTU = paths.Dropping
+	} else if !errors.Is(err, rpc.PermissionDenied) {
+		return err
+	}
+	// The check makes the member call all others, so that it finds its cut links even if it is idle.
+	if _, err := admin.Members.Call(ctx, c, &admin.MembersRequest{Check: true}, opts...); err != nil {
+		return err
+	}
+	activity, err := adminrpc.Activity.Call(ctx, c, nil, opts...)
+	if err != nil {
+		return err
+	}
+	m.warnings = activity.Warnings
+	if m.info, err = nodeinfo.Describe.Call(ctx, c, nil, opts...); err != nil && !errors.Is(err, rpc.Unimplemented) {
+		return err
+	}
+	if !hasTLS {
+		return nil
+	}
+	metrics, err := adminrpc.Metrics.Call(ctx, c, nil, opts...)
+	if err != nil {
+		return err
+	}
+	match := expiryMetric.FindStringSubmatch(metrics.Text)
+	if match == nil {
+		return errors.New("its metrics lack the expiry of its certificate")
+	}
+	seconds, err := strconv.ParseFloat(match[1], 64)
+	m.expiry = time.Unix(int64(seconds), 0)
+	return err
+}
+
+// askAny returns the answer of the first member that serves a method. It is empty if no member that answers does so. A silent
+// member fails the check of the members.
+func askAny[T any](ctx context.Context, c rpc.Caller, members []*member, method rpc.Method[struct{}, T], timeout rpc.CallOption) answer[T] {
+	for _, m := range members {
+		if m.ping == nil {
+			continue
+		}
+		if reply, err := method.Call(ctx, c, nil, rpc.Peer(m.Name), timeout); !errors.Is(err, rpc.Unimplemented) {
+			return answer[T]{reply, err}
+		}
+	}
+	return answer[T]{}
+}
+
+func (f *facts) hasStore() bool { return f.store.reply != nil || f.store.err != nil }
+
+// countKinds counts the outstanding entities anew, because the nodes' own counts may precede a deploy. Those remain
+// as the fallback for a kind that is too large to count within the timeout.
+func countKinds(ctx context.Context, c rpc.Caller, timeout rpc.CallOption) ([]entityrpc.Kind, error) {
+	kinds, err := entityrpc.ListKinds(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	for i, k := range kinds {
+		if mayNeedMigration := !k.Workflow && (k.Schema > 1 || k.Expire > 0); !mayNeedMigration {
+			continue
+		}
+		counts, err := entityrpc.Count(k.Name).Call(ctx, c, &entityrpc.CountRequest{Sample: true}, rpc.Key(""), timeout)
+		if err != nil {
+			return kinds, fmt.Errorf("%s: %w", k.Name, err)
+		}
+		if !counts.Partial || k.Outstanding == (entityrpc.Outstanding{}) {
+			kinds[i].Outstanding = counts.Outstanding
+		}
+	}
+	return kinds, nil
+}

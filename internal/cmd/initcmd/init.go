@@ -1,0 +1,167 @@
+// Package initcmd implements the init command, which writes a new project from an embedded template.
+package initcmd
+
+import (
+	"context"
+	"embed"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/internal/cmd/cli"
+	"github.com/meshnode/meshnode/internal/cmd/render"
+)
+
+// The files end in .tmpl, so that Go and git do not act on go.mod and .gitignore.
+//
+//go:embed all:templates
+var templates embed.FS
+
+func Commands(a *cli.App) []*cobra.Command {
+	var template string
+	cmd := &cobra.Command{
+		Use:   "init [DIR]",
+		Short: "Create a project",
+		Long: `Writes a small project into DIR, by default the current directory. It keeps every file that
+exists, installs nothing, and prints the commands to run next.
+
+The template mesh is a keyed Go service with a handoff, and a test under random faults.
+
+The others have an entity, a test, a Dockerfile, and a meshnode.yaml with which 'meshnode dev'
+runs and watches it. react is typescript with a page, sign-in and a policy.`,
+		Example: `  meshnode init visits --template mesh
+  meshnode init --template typescript
+  meshnode init counter --template python`,
+		Args: cli.ArgCount(0, 1, "want at most one directory"),
+		RunE: cli.Action(func(_ context.Context, _ *cobra.Command, args []string) error {
+			if template == "" {
+				return cli.Usagef("choose --template mesh for a keyed Go service, or for an entity typescript, react, python or go")
+			}
+			p := &project{Dir: filepath.Clean(filepath.Join(args...))}
+			if err := p.write(template); err != nil {
+				return err
+			}
+			p.Next = p.nextCommands(template)
+			return a.Print(p, p.lines()...)
+		}),
+	}
+	cli.ChoiceFlag(cmd, &template, "template", "t", "", "the project's `template`: mesh, typescript, react, python or go", "mesh", "typescript", "react", "python", "go")
+	a.OutputFlag(cmd)
+	return []*cobra.Command{cmd}
+}
+
+// project is the result of init.
+//
+// Invariant: each file of the template is in either Created or Kept.
+type project struct {
+	Dir     string   `json:"dir"`
+	Created []string `json:"created,omitempty"`
+	Kept    []string `json:"kept,omitempty"`
+	Next    []string `json:"next"`
+}
+
+// filesOf maps the names of a template's files to their embedded paths. The template react adds to typescript.
+func filesOf(template string) (files map[string]string, err error) {
+	files = map[string]string{}
+	if template == "react" {
+		if files, err = filesOf("typescript"); err != nil {
+			return nil, err
+		}
+	}
+	root := "templates/" + template
+	err = fs.WalkDir(templates, root, func(file string, _ fs.DirEntry, err error) error {
+		if name, ok := strings.CutSuffix(file, ".tmpl"); ok {
+			files[strings.TrimPrefix(name, root+"/")] = file
+		}
+		return err
+	})
+	return files, err
+}
+
+func (p *project) write(template string) error {
+	files, err := filesOf(template)
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		switch err := create(filepath.Join(p.Dir, name), files[name]); {
+		case errors.Is(err, fs.ErrExist):
+			p.Kept = append(p.Kept, name)
+		case err != nil:
+			return err
+		default:
+			p.Created = append(p.Created, name)
+		}
+	}
+	return nil
+}
+
+func create(to, from string) error {
+	text, err := templates.ReadFile(from)
+	if err := errors.Join(err, os.MkdirAll(filepath.Dir(to), 0o755)); err != nil {
+		return err
+	}
+	file, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(text)
+	return errors.Join(err, file.Close())
+}
+
+func (p *project) has(name string) bool {
+	_, err := os.Stat(filepath.Join(p.Dir, name))
+	return err == nil
+}
+
+// nextCommands never takes meshnode from a registry, where it is not published.
+func (p *project) nextCommands(template string) (next []string) {
+	if p.Dir != "." {
+		next = append(next, "cd "+render.ShellQuote(p.Dir))
+	}
+	const useClone = "go mod edit -replace github.com/meshnode/meshnode=PATH_OF_YOUR_CLONE"
+	switch template {
+	case "mesh":
+		return append(next, useClone, "go mod tidy", "go test", "go run .")
+	case "go":
+		return append(next, useClone, "go mod tidy", "go mod vendor", "go test", "meshnode dev")
+	}
+	if !p.has("vendor") {
+		next = append(next, "# first install meshnode into this directory, as docs/how-to/install.md shows")
+	}
+	switch {
+	case template == "python":
+		return append(next, "python -m pip install pytest aiohttp", "python -m pytest", "meshnode dev")
+	case template == "react" && slices.Contains(p.Kept, "package.json"):
+		return append(next, `# app.ts needs "type": "module" in package.json`, "npm install ./vendor/meshnode-0.5.0.tgz tsx@4 react@19 react-dom@19",
+			"npm install --save-dev vite@8 @vitejs/plugin-react vitest@4 @types/node@20 @types/react@19 @types/react-dom@19",
+			"npx vitest run", "npx tsx dev.ts")
+	case slices.Contains(p.Kept, "package.json"): // its scripts are the user's
+		return append(next, `# app.ts needs "type": "module" in package.json`, "npm install ./vendor/meshnode-0.5.0.tgz tsx@4",
+			"npm install --save-dev vitest@4 @types/node@20", "npx vitest run", "npx --no meshnode dev")
+	}
+	return append(next, "npm install", "npm test", "npm run dev")
+}
+
+func (p *project) lines() (lines []string) {
+	for _, name := range p.Created {
+		lines = append(lines, "created  "+name)
+	}
+	for _, name := range p.Kept {
+		if strings.HasSuffix(name, "ignore") && p.has("meshnode.yaml") {
+			name += " (it should list .meshnode, which holds dev's state)"
+		}
+		lines = append(lines, "kept     "+name)
+	}
+	lines = append(lines, "", "Next:")
+	for _, command := range p.Next {
+		lines = append(lines, "  "+command)
+	}
+	return lines
+}

@@ -1,0 +1,52 @@
+package telemetry_test
+
+import (
+	"context"
+	"log"
+
+	"github.com/rs/zerolog"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/telemetry"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// This example traces 1% of a node's calls and exports the spans to a collector.
+func ExampleNew() {
+	ctx := context.Background()
+	exporter, err := otlptracehttp.New(ctx) // configured by the OTEL_* environment variables
+	if err != nil {
+		log.Fatal(err)
+	}
+	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter))
+	defer provider.Shutdown(ctx) //nolint:errcheck // the last spans may be lost
+
+	tracer := telemetry.New(telemetry.Config{Provider: provider, Ratio: 0.01})
+	n, err := node.New(node.Config{Interceptors: node.Interceptors{
+		Client: []rpc.ClientInterceptor{tracer.Client},
+		Server: []rpc.ServerInterceptor{tracer.Server},
+		Step:   tracer.Server,
+		Skip:   tracer.Skip,
+	}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := n.Run(ctx); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// This example adds the trace and span ids to a handler's log lines.
+func ExampleLogger() {
+	add := rpc.NewMethod[string, string]("cart.Add")
+	register := func(n *node.Node, logger zerolog.Logger) {
+		add.Handle(n, func(ctx context.Context, item *string) (*string, error) {
+			line := telemetry.Logger(ctx, logger)
+			line.Info().Str("item", *item).Msg("added")
+			return item, nil
+		})
+	}
+	_ = register
+}
