@@ -59,99 +59,85 @@ linters:
 
     depguard:
       rules:
-        # Layers. A package imports only its own layer and lower ones; tests are exempt.
+        # Layers. A package imports only its own layer and lower ones; tests are exempt. The root's go.mod already keeps
+        # the root from importing entity.
         #
-        #   6  cmd
-        #   5  sim, entity/entitytest
-        #   4  entity, workflow, queue, entity/store/builtin, gateway, prom, telemetry, internal/entities, internal/storage/{monitor,backup}
-        #   3  node, node/client
-        #   2  membership, admin, node/internal, the rest of internal
-        #   1  certs, router, rpc, store, transport, internal/{base,call,codec}
+        #   6  cmd and internal/cmd, in both modules
+        #   5  sim, entity/entitytest, entity/internal/{shop,simworkload}
+        #   4  gateway, node/{prom,telemetry}, internal/entityclient, entity/store/builtin,
+        #      entity/internal/storage/{monitor,backup}, the rest of entity
+        #   3  node, node/{client,shard}
+        #   2  membership, node/{admin,internal}, the rest of internal and of entity/internal/storage
+        #   1  router, rpc, transport, internal/{base,call,codec}, the rest of entity/store
         #
-        # The rules add up: each one covers a layer and all layers below it. The compiler already
-        # keeps cmd private.
+        # The rules add up: each one covers a layer and all layers below it.
+        layers-1-to-5:
+          files:
+            - $all
+            - "!${base-path}/{cmd,internal/cmd,examples,internal/demo,internal/checks,tests,bench}/**"
+            - "!${base-path}/entity/{cmd,internal/cmd,examples,internal/checks,tests,bench}/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/cmd, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/cmd, desc: it is in a higher layer}
         layers-1-to-4:
           files:
             - $all
+            - "!${base-path}/{cmd,internal/cmd,examples,internal/demo,internal/checks,tests,bench}/**"
+            - "!${base-path}/entity/{cmd,internal/cmd,examples,internal/checks,tests,bench}/**"
             - "!${base-path}/sim/**"
-            - "!${base-path}/entity/entitytest/**"
-            - "!${base-path}/cmd/**"
-            - "!${base-path}/internal/cmd/**"
-            - "!${base-path}/examples/**"
-            - "!${base-path}/entity/examples/**"
-            - "!${base-path}/internal/demo/**"
-            - "!${base-path}/bench/**"
-            - "!${base-path}/internal/checks/**"
-            - "!${base-path}/tests/**"
+            - "!${base-path}/entity/{entitytest,internal/shop,internal/simworkload}/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/sim, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/entitytest, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/shop, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/simworkload, desc: it is in a higher layer}
         layers-1-to-3:
           files:
-            - "${base-path}/transport/certs/**"
-            - "${base-path}/router/**"
-            - "${base-path}/rpc/**"
-            - "${base-path}/entity/store/**"
-            - "${base-path}/transport/**"
-            - "${base-path}/membership/**"
-            - "${base-path}/node/admin/**"
-            - "${base-path}/node/**"
-            - "${base-path}/internal/**"
-            - "!${base-path}/internal/cmd/**"
-            - "!${base-path}/internal/demo/**"
-            - "!${base-path}/internal/checks/**"
-            - "!${base-path}/tests/**"
-            - "!${base-path}/internal/entities/**"
-            - "!${base-path}/internal/entityclient/**"
-            - "!${base-path}/internal/storage/monitor/**"
-            - "!${base-path}/internal/storage/backup/**"
+            - "${base-path}/{internal,membership,node,router,rpc,transport}/**"
+            - "${base-path}/entity/{store,internal/storage}/**"
+            - "!${base-path}/node/{prom,telemetry}/**"
+            - "!${base-path}/internal/{checks,cmd,demo,entityclient}/**"
             - "!${base-path}/entity/store/builtin/**"
+            - "!${base-path}/entity/internal/storage/{monitor,backup}/**"
             - "!$test"
           deny:
-            - {pkg: github.com/meshnode/meshnode/entity, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/entity/workflow, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/entity/queue, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/gateway, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/node/prom, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/node/telemetry, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/internal/entities, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/internal/storage/monitor, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/internal/storage/backup, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/entity/store/builtin, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/entityclient, desc: it is in a higher layer}
+        entity-layers-1-to-3:
+          files:
+            - "${base-path}/entity/{store,internal/storage}/**"
+            - "!${base-path}/entity/store/builtin/**"
+            - "!${base-path}/entity/internal/storage/{monitor,backup}/**"
+            - "!$test"
+          list-mode: lax
+          allow:
+            - github.com/meshnode/meshnode/entity/store$
+            - github.com/meshnode/meshnode/entity/store/internal
+            - github.com/meshnode/meshnode/entity/internal/sameversion
+            - github.com/meshnode/meshnode/entity/internal/storage/pausetable
+            - github.com/meshnode/meshnode/entity/internal/storage/sysrecord
+          deny:
+            - {pkg: github.com/meshnode/meshnode/entity, desc: it is in a higher layer}
         layers-1-to-2:
           files:
-            - "${base-path}/transport/certs/**"
-            - "${base-path}/router/**"
-            - "${base-path}/rpc/**"
-            - "${base-path}/entity/store/**"
-            - "${base-path}/transport/**"
-            - "${base-path}/membership/**"
-            - "${base-path}/node/admin/**"
-            - "${base-path}/node/internal/**"
-            - "${base-path}/internal/**"
-            - "!${base-path}/internal/cmd/**"
-            - "!${base-path}/internal/demo/**"
-            - "!${base-path}/internal/checks/**"
-            - "!${base-path}/tests/**"
-            - "!${base-path}/internal/entities/**"
-            - "!${base-path}/internal/entityclient/**"
-            - "!${base-path}/internal/storage/monitor/**"
-            - "!${base-path}/internal/storage/backup/**"
+            - "${base-path}/{internal,membership,node/admin,node/internal,router,rpc,transport}/**"
+            - "${base-path}/entity/{store,internal/storage}/**"
+            - "!${base-path}/internal/{checks,cmd,demo,entityclient}/**"
             - "!${base-path}/entity/store/builtin/**"
+            - "!${base-path}/entity/internal/storage/{monitor,backup}/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/node$, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/node/client, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/node/shard, desc: it is in a higher layer}
         layer-1:
           files:
-            - "${base-path}/transport/certs/**"
-            - "${base-path}/router/**"
-            - "${base-path}/rpc/**"
+            - "${base-path}/{internal/base,internal/call,internal/codec,router,rpc,transport}/**"
             - "${base-path}/entity/store/**"
-            - "${base-path}/transport/**"
-            - "${base-path}/internal/base/**"
-            - "${base-path}/internal/codec/**"
-            - "${base-path}/internal/call/**"
             - "!${base-path}/entity/store/builtin/**"
             - "!$test"
           deny:
@@ -183,81 +169,80 @@ linters:
             - "!$test"
           deny:
             - *caller
-        # Within internal/entities, from the bottom up. These rules add up too. Its package comment describes the folders.
-        entities-up-to-entityrpc:
+        entityrpc:
           files:
             - "${base-path}/internal/entityclient/entityrpc/**"
             - "!$test"
           deny:
-            - {pkg: github.com/meshnode/meshnode/internal/entities, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/entityclient, desc: it is in a higher layer}
+        # Within entity/internal, from the bottom up. These rules add up too. The comment of package hosting describes the folders.
         entities-up-to-access:
           files:
-            - "${base-path}/internal/entities/access/**"
+            - "${base-path}/entity/internal/access/**"
             - "!$test"
           deny:
-            - {pkg: github.com/meshnode/meshnode/internal/entities/messages, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/messages, desc: it is in a higher layer}
         entities-up-to-messages:
           files:
-            - "${base-path}/internal/entities/{access,messages}/**"
+            - "${base-path}/entity/internal/{access,messages}/**"
             - "!$test"
           deny:
-            - {pkg: github.com/meshnode/meshnode/internal/entities/search, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/search, desc: it is in a higher layer}
         entities-up-to-search:
           files:
-            - "${base-path}/internal/entities/{access,messages,search}/**"
+            - "${base-path}/entity/internal/{access,messages,search}/**"
             - "!$test"
           deny:
-            - {pkg: github.com/meshnode/meshnode/internal/entities/realtime, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/realtime, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/entityclient/chunks, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/entityclient/live, desc: it is in a higher layer}
         entities-up-to-realtime:
           files:
-            - "${base-path}/internal/entities/{access,messages,search,realtime}/**"
+            - "${base-path}/entity/internal/{access,messages,search,realtime}/**"
             - "!$test"
           deny:
-            - {pkg: github.com/meshnode/meshnode/internal/entities/maintenance, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/maintenance, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/entityclient/schemacount, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/entityclient/workflowrpc, desc: it is in a higher layer}
         entities-up-to-maintenance:
           files:
-            - "${base-path}/internal/entities/{access,messages,search,realtime,maintenance}/**"
+            - "${base-path}/entity/internal/{access,messages,search,realtime,maintenance}/**"
             - "!$test"
-          list-mode: lax
-          allow:
-            - github.com/meshnode/meshnode/internal/entityclient/workflowrpc # It only declares, and operators count and list runs.
           deny:
-            - {pkg: github.com/meshnode/meshnode/internal/entities$, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/internal/entities/workflows, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/internal/entities/apps, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/hosting, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/workflows, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/apps, desc: it is in a higher layer}
         entities-workflows:
           files:
-            - "${base-path}/internal/entities/workflows/**"
+            - "${base-path}/entity/internal/workflows/**"
             - "!$test"
           deny:
-            - {pkg: github.com/meshnode/meshnode/internal/entities/apps, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/apps, desc: it is in a higher layer}
         # Not even the kernel's tests may use a feature.
         entities-kernel:
           files:
-            - "${base-path}/internal/entities/kernel/**"
+            - "${base-path}/entity/internal/kernel/**"
           list-mode: lax
           allow:
-            - github.com/meshnode/meshnode/internal/entities/kernel
+            - github.com/meshnode/meshnode/entity/internal/kernel
+            - github.com/meshnode/meshnode/entity/internal/checks
+            - github.com/meshnode/meshnode/entity/internal/pace
+            - github.com/meshnode/meshnode/entity/internal/roundrobin
+            - github.com/meshnode/meshnode/entity/internal/storage
+            - github.com/meshnode/meshnode/entity/store
             - github.com/meshnode/meshnode/internal/entityclient/entityrpc
+            - github.com/meshnode/meshnode/internal/entityclient/queuerpc # It derives the call id of a receipt.
+            - github.com/meshnode/meshnode/internal/entityclient/txntrace
           deny:
-            - {pkg: github.com/meshnode/meshnode/internal/entities, desc: a feature takes part through runtime.Hooks}
-            - {pkg: github.com/meshnode/meshnode/entity$, desc: it wires all features}
-        # The mesh, with package sim, knows nothing of the layer above.
+            - {pkg: github.com/meshnode/meshnode/entity, desc: a feature takes part through runtime.Hooks}
+            - {pkg: github.com/meshnode/meshnode/internal/entityclient, desc: a feature takes part through runtime.Hooks}
+        # Like the layers 1 to 3, package sim knows nothing of entities.
         mesh:
           files:
-            - "${base-path}/{membership,node,router,rpc,transport,internal/control,internal/traffic}/**"
             - "${base-path}/sim/*.go"
             - "!$test"
-          list-mode: lax
-          allow:
-            - github.com/meshnode/meshnode/internal/disk
           deny:
-            - {pkg: github.com/meshnode/meshnode/entity, desc: the mesh offers it extension.Layer and extension.Registers}
-            - {pkg: github.com/meshnode/meshnode/entity/workflow, desc: the mesh offers it extension.Layer and extension.Registers}
-            - {pkg: github.com/meshnode/meshnode/entity/queue, desc: the mesh offers it extension.Layer and extension.Registers}
-            - {pkg: github.com/meshnode/meshnode/entity/store, desc: the mesh offers it extension.Layer and extension.Registers}
-            - {pkg: github.com/meshnode/meshnode/internal/entities, desc: the mesh offers it extension.Layer and extension.Registers}
-            - {pkg: github.com/meshnode/meshnode/internal/storage, desc: the mesh offers it extension.Layer and extension.Registers}
+            - {pkg: github.com/meshnode/meshnode/internal/entityclient, desc: the mesh offers entities extension.Layer and extension.Registers}
         transport:
           files:
             - "${base-path}/transport/**"
@@ -270,14 +255,15 @@ linters:
           files:
             - $all
             - "!${base-path}/node/**"
+            - "!${base-path}/internal/checks/**"
             - "!${base-path}/entity/node.go"
             - "!${base-path}/internal/entityclient/blocks/blocks.go"
-            - "!${base-path}/internal/storage/agreement/storage.go"
+            - "!${base-path}/entity/internal/storage/agreement/storage.go"
             - "!${base-path}/gateway/gateway.go"
-            - "!${base-path}/node/prom/*.go"
             - "!${base-path}/sim/control.go"
             - "!${base-path}/entity/store/builtin/builtin.go"
             - "!${base-path}/internal/cmd/runcmd/wiring.go"
+            - "!${base-path}/entity/internal/cmd/runstore/wiring.go"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/internal/control/extension, desc: take what you need from the node as an argument}
@@ -299,58 +285,41 @@ linters:
             - {pkg: github.com/hashicorp/memberlist, desc: only the adapter membership/internal/swim may use it}
         postgres:
           files:
-            - $all
+            - "${base-path}/entity/**"
             - "!${base-path}/entity/store/postgres/**"
-            - "!${base-path}/cmd/**"
-            - "!${base-path}/internal/cmd/**"
-            - "!${base-path}/examples/**"
-            - "!${base-path}/entity/examples/**"
-            - "!${base-path}/internal/demo/**"
-            - "!${base-path}/bench/**"
-            - "!${base-path}/internal/checks/**"
-            - "!${base-path}/tests/**"
+            - "!${base-path}/entity/{cmd,internal/cmd,examples,internal/checks,tests,bench}/**"
             - "!$test"
           deny:
             - {pkg: github.com/jackc, desc: only entity/store/postgres may use the driver}
             - {pkg: github.com/meshnode/meshnode/entity/store/postgres, desc: libraries take a store.Store}
         mongodb:
           files:
-            - $all
+            - "${base-path}/entity/**"
             - "!${base-path}/entity/store/mongodb/**"
-            - "!${base-path}/cmd/**"
-            - "!${base-path}/internal/cmd/**"
-            - "!${base-path}/examples/**"
-            - "!${base-path}/entity/examples/**"
-            - "!${base-path}/internal/demo/**"
-            - "!${base-path}/bench/**"
-            - "!${base-path}/internal/checks/**"
-            - "!${base-path}/tests/**"
+            - "!${base-path}/entity/{cmd,internal/cmd,examples,internal/checks,tests,bench}/**"
             - "!$test"
           deny:
             - {pkg: go.mongodb.org, desc: only entity/store/mongodb may use the driver}
             - {pkg: github.com/meshnode/meshnode/entity/store/mongodb, desc: libraries take a store.Store}
         raft:
           files:
-            - $all
-            - "!${base-path}/entity/store/builtin/internal/**"
-            - "!${base-path}/bench/**"
+            - "${base-path}/entity/**"
+            - "!${base-path}/entity/{store/builtin/internal,bench}/**"
             - "!$test"
           deny:
             - {pkg: go.etcd.io, desc: only the internal packages of entity/store/builtin may use Raft and bbolt}
         test-support:
           files:
             - $all
-            - "!${base-path}/internal/checks/**"
-            - "!${base-path}/tests/**"
-            - "!${base-path}/internal/cmd/clitest/**"
-            - "!${base-path}/examples/**"
-            - "!${base-path}/entity/examples/**"
-            - "!${base-path}/internal/demo/**"
-            - "!${base-path}/bench/**"
+            - "!${base-path}/{internal/checks,internal/cmd/clitest,internal/demo,tests,examples,bench}/**"
+            - "!${base-path}/entity/{internal/checks,tests,examples,bench}/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/internal/checks, desc: product code must not import test support or examples}
-            - {pkg: github.com/meshnode/meshnode/tests, desc: product code must not import test support or examples}
+            - {pkg: github.com/meshnode/meshnode/internal/demo, desc: product code must not import test support or examples}
+            - {pkg: github.com/meshnode/meshnode/entity/internal/checks, desc: product code must not import test support or examples}
+            - {pkg: github.com/meshnode/meshnode/entity/tests, desc: product code must not import test support or examples}
+            - {pkg: github.com/meshnode/meshnode/entity/examples, desc: product code must not import test support or examples}
             - {pkg: github.com/meshnode/meshnode/examples, desc: product code must not import test support or examples}
         no-io:
           files:
@@ -392,18 +361,18 @@ linters:
       - path: (^|/)internal/|^(entity/)?examples/|^sim/\w+/|^membership/(gossip|member)/|^transport/(callctx|connlimit|mux|pipe|portmux|sequencer|wire)/
         text: "^exported:"
       # Package sockets implements transport.Network.
-      - path: ^(transport/sockets|internal/checks|tests|bench)/
+      - path: ^(transport/sockets|(entity/)?(internal/checks|tests|bench))/
         text: go through transport\.Network
       # Real processes cannot be replayed anyway.
-      - path: ^tests/
+      - path: ^(entity/)?tests/
         text: use a source seeded
       # Unix sockets do not cross the network.
-      - path: ^(internal/)?cmd/
+      - path: ^(entity/)?(internal/)?cmd/
         source: net\.\w+\("unix(gram)?"
         text: go through transport\.Network
       - path-except: ^(transport/wire|internal/codec/pack)/
         text: codecs do not read the clock
-      - path: ^(cmd|internal/cmd|internal/demo|examples|entity/examples|bench|tools|internal/checks|tests|sim/exact/simulator)/
+      - path: ^((entity/)?(cmd|internal/cmd|examples|bench|internal/checks|tests)|internal/demo|tools|sim/exact/(guest|simulator))/
         text: libraries return errors
       # Packages rpcstate and extension use these embedded fields through their promoted methods.
       - path: ^(rpc|node)/

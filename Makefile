@@ -1,11 +1,16 @@
 # CONTRIBUTING.md explains these targets, and the checks beyond them. None needs root.
-.PHONY: build test lint fmt generate check
+.PHONY: build build-full test lint fmt generate check
 
+# The standard build.
 build:
 	go build -o bin/ ./cmd/meshnode
 
+# The full build, in its place.
+build-full:
+	go -C entity build -o ../bin/ ./cmd/meshnode
+
 test:
-	go test ./...
+	go test ./... && go -C entity test ./...
 
 lint:
 	.ci/lint
@@ -17,6 +22,8 @@ fmt:
 generate:
 	cd internal/observability/console && npm ci && npm run build
 	go test ./gateway/internal/openapi -update
-	go test ./internal/checks/archtest ./cmd/meshnode ./internal/cmd/runcmd -update
+	go -C tests test ./archtest -update
+	go -C entity test ./cmd/meshnode ./internal/cmd/runstore -run Documented -update
 
 check: lint test
+	go -C tests test -count=1 ./archtest ./mutants

@@ -8,7 +8,7 @@
 #   COMPARE_BASE=HEAD       the commit to compare with
 #   COMPARE_ROUNDS=9        runs per benchmark; the step prints the median, minimum and maximum
 #   COMPARE_CALLS=1000000   calls per run
-#   COMPARE_PACKAGE=node    the package that has the benchmarks
+#   COMPARE_PACKAGE=node    the folder that has the benchmarks, in both commits
 #   COMPARE_BENCH='Mesh/raw/c=64 Mesh/raw-worker/c=64 Mesh/typed-keyed/c=64'   their names, without "Benchmark"
 #
 # For durable calls: COMPARE_PACKAGE=entity COMPARE_BENCH=Durable/method/c=64 COMPARE_CALLS=200000
@@ -45,8 +45,8 @@ run_compare() {
   mkdir "$work/base"
   mkfifo "$work/never"
   git archive "$base" | tar -x -C "$work/base"
-  go -C "$work/base" test -c -o "$work/old.test" "$package"
-  go test -c -o "$work/new.test" "$package"
+  go -C "$work/base/$package" test -c -o "$work/old.test"
+  go -C "$package" test -c -o "$work/new.test"
   printf 'time per call against %s\n' "$base"
   for name in ${COMPARE_BENCH:-Mesh/raw/c=64 Mesh/raw-worker/c=64 Mesh/typed-keyed/c=64}; do
     for ((round = 0; round < ${COMPARE_ROUNDS:-9}; round++)); do compare_once "$name"; done >"$work/percents"

@@ -12,6 +12,31 @@ build_release() {
 
 run_release() { build_release "$work/release"; }
 
+# run_install: the modules come only from directories, so no registry is asked for meshnode.
+run_install() {
+  local module=github.com/meshnode/meshnode dir=$work/install version
+  go -C tools/release run . -proxy "$dir/proxy"
+  version=$(<"$dir/proxy/$module/@v/list")
+  go mod tidy -diff && go -C entity mod tidy -diff || return # They download all that the rest needs, and verify it.
+  GOPROXY=file://$dir/proxy,file://$(go env GOMODCACHE)/cache/download
+  # The machine's module cache must not remember this tree as the release.
+  export GOPROXY GOMODCACHE=$dir/modules GOSUMDB=off GOFLAGS="$GOFLAGS -modcacherw"
+  mkdir "$dir/app" && cd "$dir/app" || return
+
+  GOBIN=$dir/standard go install "$module/cmd/meshnode@$version"
+  "$dir/standard/meshnode" version | grep -F "meshnode $version " | grep -w standard
+  GOBIN=$dir/full go install "$module/entity/cmd/meshnode@$version"
+  "$dir/full/meshnode" version | grep -F "meshnode $version " | grep -w full
+
+  echo 'the published go.sum of entity is correct, which go install does not check'
+  go -C "$GOMODCACHE/$module/entity@$version" mod tidy -diff
+
+  echo 'an exact run with entities finds both modules in the module cache'
+  go mod init app
+  go get "$module/entity@$version"
+  "$dir/full/meshnode" sim steady --exact --nodes 3 --duration 5s --set workload.entities=true
+}
+
 run_deploy() {
   local dir=$work/deploy arch artifact apiserver controllers
   local -A netns node_pid
@@ -42,7 +67,7 @@ check_packages() (
   fi
   trap 'dpkg --purge meshnode; userdel meshnode' EXIT
   dpkg -i "$artifact.deb"
-  /usr/bin/meshnode version | grep '^meshnode v[0-9]'
+  /usr/bin/meshnode version | grep '^meshnode v[0-9]' | grep -w full
   runuser -u meshnode -- /usr/bin/meshnode config check --config /etc/meshnode/meshnode.yaml
   systemd-analyze verify --recursive-errors=no meshnode.service # with this flag, warnings fail too
   systemd-analyze security --offline=yes --threshold=20 meshnode.service | tail -n 1

@@ -149,7 +149,7 @@ run_step() {
     set -e
     trap - EXIT INT TERM
     for need in ${needs[$1]}; do provide "$need"; done
-    if declare -F "run_$1" >/dev/null; then "run_$1"; else cd "tests/$1" && process_test; fi
+    if declare -F "run_$1" >/dev/null; then "run_$1"; else test_subject "$1"; fi
   ) </dev/null &>>"$log" 3>&- &
   step_pid=$!
   set +m

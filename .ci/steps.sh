@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The steps of .ci/run. A step runs its function run_NAME, or without one, the tests in the folder tests/NAME.
+# The steps of .ci/run. A step runs its function run_NAME, or without one, the tests in tests/NAME and entity/tests/NAME.
 #
 # LANE is the step's place in the gate: "first" and "last" run alone, and the others at the same time. With "-", it is not
 # in the gate. SLOW says whether its long form runs every night. NEEDS are cases of the function provide, or else Debian packages.
@@ -7,10 +7,13 @@
 #    NAME               LANE  SLOW NEEDS                                TITLE
 step build              first no   ''                                   'builds what the process tests share, and runs meshnode dev'
 step lint               idle  no   node                                 'formatters and linters, as in make lint'
+step architecture       idle  no   ''                                   'api.txt, formats, logs and dependencies of both modules; the mutants still apply'
+step standalone         idle  yes  ''                                   'without the folder entity, the root builds and is tidy; long: it passes its tests'
 step console            idle  no   node                                 'the committed bundle of the console matches its sources'
 step site               idle  yes  'node python3-sphinx furo'           'builds the documentation, and checks its links'
 step sdk                1     yes  'node python postgres nginx openssl curl' 'both SDKs, and their conformance suite'
 step harness            1     yes  'node python'                        'tests on the harness in Vitest and pytest, and the samples of the guide'
+step embedding          idle  no   ''                                   'an application keeps its old grpc, OpenTelemetry and pgx when it imports the mesh'
 step sim                1     yes  ''                                   'shipped and random scenarios of the simulator'
 step mesh               2     yes  wamerican                            'joins, leaves, crashes, data directories and TLS'
 step chaos              2     yes  network                              'kills, freezes, restarts and partitions under plain calls'
@@ -23,16 +26,18 @@ step runs               3     yes  node                                 'workflo
 step upgrade            3     yes  'node databases'                     'data and open runs of earlier releases; schema changes under load'
 step leader             3     yes  ''                                   'kills of the leader of the built-in store, and a rolling restart'
 step operate            3     yes  ''                                   'key rotation, drains, reloads and upgrades under load'
-step test               last  yes  ''                                   'go test ./..., shuffled'
+step mixed              3     no   ''                                   'standard and full nodes in one cluster'
+step test               last  yes  ''                                   'go test ./... in both modules, shuffled'
 step race               last  no   'gcc libc6-dev'                      'the transport, the node and the gateway, with the race detector'
 step race-faults        last  no   'gcc libc6-dev'                      'entities, workflows and the store under faults, with the race detector'
-step race-entities      -     yes  'gcc libc6-dev'                      'all packages of the entity layer, with the race detector'
-step race-mesh          -     yes  'gcc libc6-dev'                      'all other packages, with the race detector'
+step race-entities      -     yes  'gcc libc6-dev'                      'all packages of the module entity, with the race detector'
+step race-mesh          -     yes  'gcc libc6-dev'                      'all packages of the root module, with the race detector'
+step newest             -     yes  ''                                   'the tests of the root, with the newest dependencies, which entity requires'
 step coverage           -     yes  ''                                   'the tests cover 85 % of each public package'
 step fuzz               -     yes  ''                                   'every fuzz target, for FUZZTIME each'
 step soak               -     yes  ''                                   'calls and streams over failing connections'
 step cross              -     yes  ''                                   'builds and vets for macOS and Windows'
-step modules            -     yes  node                                 'lints and tests the other Go modules'
+step modules            -     yes  node                                 'lints and tests the Go modules that the gate omits'
 step joining            -     yes  network                              'discovery, blocked ports, and rejoins'
 step foreign            -     yes  'node perl curl neovim python3-pynvim' 'third-party HTTP and MessagePack-RPC clients'
 step entities           -     yes  postgres                             'entity state during joins, leaves, kills and balancing'
@@ -58,6 +63,7 @@ step examples           -     yes  'node python curl fortunes redis-server' 'the
 step samples            -     yes  'node python postgres prometheus'    'the code, commands and configuration of the how-to pages'
 step tutorials          -     yes  packages                             'runs the tutorials and the README, on the default ports'
 step quickstart         -     yes  'packages python procps'             'from the built packages to a tested service, on the default ports'
+step install            -     yes  ''                                   'go install of both builds, from a module proxy in a directory'
 step deploy             -     yes  'network node kubernetes systemd rpm skopeo jq curl openssl' 'packages, systemd unit, Compose file, Helm chart and image'
 step benchmarks         -     yes  'node python postgres mongodb'       'runs every benchmark once, to see that it works'
 step mutants            -     yes  'network node postgres'              'plants a bug against each guarantee; MUTANTS=REGEXP selects some'
@@ -106,54 +112,102 @@ go_test() {
 
 process_test() { go_test -tags "$(size process process,long)" "$@"; }
 
+# test_subject NAME ARG...: runs a subject's tests of the standard build, and then those of the full build.
+test_subject() {
+  local dir found=0
+  for dir in "tests/$1" "entity/tests/$1"; do
+    compgen -G "$dir/*_test.go" >/dev/null || continue
+    found=1
+    (cd "$dir" && process_test "${@:2}")
+  done
+  ((found)) || { echo "neither tests/$1 nor entity/tests/$1 has tests" && return 1; }
+}
+
+# in_entity COMMAND...: runs a command in the module entity.
+in_entity() { (cd entity && "$@"); }
+
 # check_coverage ARG...: runs a command that takes -coverprofile, and checks that profile.
 check_coverage() {
   local profile=$work/$BASHPID.cover
   "$@" -coverprofile "$profile"
-  COVER_PROFILE=$profile process_test ./tests/coverage
+  COVER_PROFILE=$profile test_subject coverage
 }
 
 run_build() {
   local module
   # Lint needs these. At its idle priority, a download on a busy machine can time out in the TLS handshake.
-  for module in . tools tools/lint bench tests/browser; do go -C "$module" mod download; done
-  go list -export -test -tags process ./tests/... >/dev/null # Otherwise each lane would compile the same packages.
+  for module in . entity tools tools/lint {.,entity}/{tests,bench} entity/tests/browser; do go -C "$module" mod download; done
+  # Otherwise each lane would compile the same packages.
+  for module in tests entity/tests; do go -C "$module" list -export -test -tags process ./... >/dev/null; done
   go run ./cmd/meshnode dev --once
+  go -C entity run ./cmd/meshnode dev --once
 }
 
 run_lint() { .ci/lint; }
-# The step sim runs the shipped scenarios.
-run_test() { go_test -shuffle="${SHUFFLE:-on}" -tags "$(size '' long)" -skip "$(size '^$' '^TestShipped')" ./...; }
+run_architecture() { (cd tests && go_test ./...); } # the tests that start no cluster
+
+# Runs the README's command. The step sim runs the shipped scenarios. -exec keeps the flags from the go commands that tests start.
+run_test() {
+  local flags verbose=${VERBOSE:-${ENFORCE_TARGETS:-}}
+  flags="-count=1 -timeout=30m -shuffle=${SHUFFLE:-on} $(size -skip=^TestShipped -tags=long)"
+  flags+=" ${verbose:+-v} ${RUN:+\"-run=$RUN\"} ${ENFORCE_TARGETS:+-parallel=1} \"-exec=env 'GOFLAGS=$GOFLAGS'\""
+  local -x GOFLAGS="$GOFLAGS $flags"
+  { go test ./... && go -C entity test ./...; } | sed -u '/\[no test files\]$/d'
+}
+
+# copy_tree DIRECTORY PATHSPEC...: copies files of the repository, without those that git ignores.
+copy_tree() {
+  mkdir "$1"
+  git ls-files -z --cached --others --exclude-standard -- "${@:2}" | tar --null --ignore-failed-read -T - -cf - | tar -C "$1" -xf -
+}
+
+# run_standalone: builds a copy without entity/, to prove that the root needs nothing from it.
+run_standalone() {
+  copy_tree "$work/standalone" ':!entity'
+  cd "$work/standalone" || return
+  go mod tidy -diff
+  go build ./...
+  go vet -tags process,long ./...
+  ((!full)) || go_test -shuffle="${SHUFFLE:-on}" ./...
+}
+
+# copy_with_newest DIRECTORY: copies the root module, and raises its requirements to those of entity.
+copy_with_newest() {
+  copy_tree "$1" ':!entity'
+  awk '/^\t/ && $1 !~ /meshnode/ { print "-require=" $1 "@" $2 }' entity/go.mod | xargs go -C "$1" mod edit
+  go -C "$1" mod tidy
+  [[ $(go -C "$1" list -m google.golang.org/grpc) == "$(go -C entity list -m google.golang.org/grpc)" ]]
+}
+
+run_newest() {
+  copy_with_newest "$work/newest"
+  cd "$work/newest" || return
+  go_test -shuffle="${SHUFFLE:-on}" ./...
+}
+
 run_soak() { go_test -v -run '^TestSoak$' ./transport/mux -soak "${SOAK:-20s}"; }
-run_samples() { process_test -run '^TestSamples' ./cmd/meshnode; }
-run_shop() { process_test -parallel 1 -timeout "$((4 * ${SHOP_SECONDS:-0} + 1800))s" ./tests/shop; }
-run_mesh() { process_test -count "$(size 1 10)" ./tests/mesh; }
-run_chaos() { process_test -count "$(size 1 2)" ./tests/chaos; }
-run_linearizable() { process_test -parallel "$(size 2 1)" ./tests/linearizable; }
-run_joining() { process_test -parallel 4 ./tests/joining; }
-run_rolling() { process_test -parallel 1 ./tests/rolling; }
-run_growth() { process_test -parallel 3 ./tests/growth; }
-run_endurance() { process_test -v -timeout 0 ./tests/endurance; }
+run_samples() { in_entity process_test -run '^TestSamples' ./cmd/meshnode; }
+run_shop() { test_subject shop -parallel 1 -timeout "$((4 * ${SHOP_SECONDS:-0} + 1800))s"; }
+run_mesh() { test_subject mesh -count "$(size 1 10)"; }
+run_chaos() { test_subject chaos -count "$(size 1 2)"; }
+run_linearizable() { test_subject linearizable -parallel "$(size 2 1)"; }
+run_joining() { test_subject joining -parallel 4; }
+run_rolling() { test_subject rolling -parallel 1; }
+run_growth() { test_subject growth -parallel 3; }
+run_endurance() { test_subject endurance -v -timeout 0; }
 
 race_test() { GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go_test -race -shuffle="${SHUFFLE:-on}" "$@"; }
 
-# race_matching GREP_ARG...: tests the packages that grep selects.
-race_matching() {
-  local packages
-  mapfile -t packages < <(go list ./... | cut -d / -f 4- | grep -E "$@" | sed 's|^|./|')
-  wait $!
-  race_test "${packages[@]}"
-}
+run_race-entities() { in_entity race_test ./...; }
+run_race-mesh() { race_test ./...; }
 
-entity_layer='^(entity|examples|internal/(entities|entityclient|storage|checks))'
-run_race-entities() { race_matching "$entity_layer"; }
-run_race-mesh() { race_matching --invert-match "$entity_layer"; }
-run_race() { race_test ./node ./gateway ./transport/mux ./node/client; }
+# These run in the module entity, so that the gate compiles the mesh only once with the race detector.
+run_race() { in_entity race_test github.com/meshnode/meshnode/{node,gateway,transport/mux,node/client} ./internal/gatewaytest; }
 
 # These tests cross all features of entities, and the built-in store, with faults.
 run_race-faults() {
-  race_test -run '^TestShopSurvivesEverything$|^TestLinearizability/^1$|^TestRandomPrograms$|^TestViewersConverge/^0' \
-    ./sim/runner ./entity ./internal/checks/flowgen ./internal/entities/realtime/clustertest
+  in_entity race_test -run '^TestShopSurvivesEverything$|^TestLinearizability/^1$|^TestRandomPrograms$|^TestViewersConverge/^0' \
+    ./internal/simworkload . ./internal/checks/flowgen ./internal/realtime/clustertest
 }
 
 run_console() {
@@ -164,29 +218,65 @@ run_console() {
   diff -rq "$console/dist" "$work/$console/dist" || { echo "$console/dist is out of date; run make generate" && return 1; }
 }
 
-# A copy of the database may be old, so .ci/checklist records the caveat with the result.
+# A copy of the database may be old, so .ci/checklist records the caveat with the result. The root's minimum versions are old
+# on purpose, so what is reachable only with those is a caveat too.
 run_vulnerabilities() {
+  local scan status=0
+  scan=("$(go -C tools tool -n govulncheck)" ${VULNDB:+-db "file://$VULNDB"} ./...)
   [[ -z ${VULNDB:-} ]] ||
     echo "CAVEAT: used a copy of the database that ends with $(find "$VULNDB" -name 'GO-*.json' -printf '%f\n' | sort -V | tail -n 1 | cut -d . -f 1)"
-  "$(go -C tools tool -n govulncheck)" ${VULNDB:+-db "file://$VULNDB"} ./...
+  in_entity "${scan[@]}"
+  copy_with_newest "$work/scanned"
+  (cd "$work/scanned" && "${scan[@]}")
+  "${scan[@]}" | tee "$work/minimum.out" || status=$?
+  ((status == 3)) || return "$status" # 3: it has found some.
+  echo "CAVEAT: the root's minimum versions reach $(grep -oP '^Vulnerability #\d+: \K\S+' "$work/minimum.out" | paste -sd ' ')"
+}
+
+# run_embedding: every line of the root's go.mod raises that version in each application that imports the mesh.
+run_embedding() {
+  local root=$PWD pinned=(google.golang.org/grpc go.opentelemetry.io/otel{,/metric,/sdk,/trace} github.com/jackc/pgx/v5)
+  mkdir "$work/embedding" && cd "$work/embedding" || return
+  cp -r "$root"/tests/embedding/testdata/{go.mod,go.sum,service} .
+  go mod tidy -diff
+  go list -m "${pinned[@]}" >before
+  cp "$root/tests/embedding/testdata/main.go" .
+  go mod edit -require github.com/meshnode/meshnode@v0.0.0 -replace "github.com/meshnode/meshnode=$root"
+  go mod tidy
+  go list -m "${pinned[@]}" | diff before - || { echo "importing the mesh has raised these versions; lower them in go.mod" && return 1; }
+  go run -ldflags=-s .
+}
+
+# test_public_packages ARG...: tests those of the current module. The databases need servers, so their own steps check them.
+test_public_packages() {
+  local packages
+  mapfile -t packages < <(go list ./... | grep -vE '/(internal|cmd|examples|entity/store/postgres|entity/store/mongodb)(/|$)')
+  wait $!
+  go_test "${packages[@]}" "$@"
+}
+
+# cover_mesh -coverprofile FILE: the root's public packages also count their tests that need entities.
+cover_mesh() {
+  local packages
+  printf -v packages '%s,' github.com/meshnode/meshnode/{gateway,sim,sim/runner,node/admin,node/telemetry}
+  test_public_packages "$@"
+  in_entity go_test -coverpkg "${packages%,}" -coverprofile "$2.entity" ./internal/{gatewaytest,simtest,simworkload,admintest,telemetrytest}
+  tail -n +2 "$2.entity" >>"$2"
 }
 
 run_coverage() {
-  local packages
-  # The tests of the databases need servers, so their own steps check them.
-  mapfile -t packages < <(go list ./... | grep -vE '/(internal|cmd|examples|tests|entity/store/postgres|entity/store/mongodb)(/|$)')
-  wait $!
-  check_coverage go_test "${packages[@]}"
+  check_coverage cover_mesh
+  check_coverage in_entity test_public_packages
 }
 
 run_postgres() {
-  check_coverage process_test ./entity/store/postgres
-  ((!full)) || process_test -run '^TestMigrate' ./cmd/meshnode
+  check_coverage in_entity process_test ./store/postgres
+  ((!full)) || in_entity process_test -run '^TestMigrate' ./cmd/meshnode
 }
 
 run_mongodb-store() {
-  check_coverage process_test ./entity/store/mongodb
-  process_test -run '^TestMongo' ./cmd/meshnode
+  check_coverage in_entity process_test ./store/mongodb
+  in_entity process_test -run '^TestMongo' ./cmd/meshnode
 }
 
 # The Python apps run from the wheel, as they would for a user. Debian 12 lacks pydantic 2, which the unit tests need.
@@ -196,7 +286,7 @@ run_sdk() {
   (cd entity/sdk/python && "$python" -m mypy --cache-dir "$cache/mypy")
   "$python" -m pip install --quiet --no-index --no-build-isolation --root-user-action ignore --target "$wheel" ./entity/sdk/python
   test -f "$wheel/meshnode/py.typed"
-  OLDEST_PYTHON=$cache/python/bin/python PYTHON_SDK=$wheel process_test -parallel 4 ./tests/sdk
+  OLDEST_PYTHON=$cache/python/bin/python PYTHON_SDK=$wheel test_subject sdk -parallel 4
 }
 
 run_frameworks() {
@@ -204,16 +294,15 @@ run_frameworks() {
   for version in 3.10 3.14; do
     require_conda "frameworks-$version" "python=$version" aiohttp django gevent gunicorn fastapi uvicorn psycopg opentelemetry-sdk debugpy
   done
-  FRAMEWORK_PYTHONS=$cache/frameworks-3.10/bin:$cache/frameworks-3.14/bin process_test ./tests/frameworks
+  FRAMEWORK_PYTHONS=$cache/frameworks-3.10/bin:$cache/frameworks-3.14/bin test_subject frameworks
 }
 
 # Builds in a copy of the whole tree, because pages link to source files. SITE_OUTPUT=DIRECTORY keeps the site.
 run_site() {
   local site=$work/site target
-  mkdir "$site"
-  git ls-files -z --cached --others --exclude-standard | tar --null --ignore-failed-read -T - -cf - | tar -C "$site" -xf -
+  copy_tree "$site"
   npm --prefix "$site/docs" ci --prefer-offline --no-audit --no-fund
-  npm --prefix "$site/sdk/typescript" ci --prefer-offline --ignore-scripts --no-audit --no-fund
+  npm --prefix "$site/entity/sdk/typescript" ci --prefer-offline --ignore-scripts --no-audit --no-fund
   npm --prefix "$site/docs" run api
   npm --prefix "$site/docs" run build
   grep -F '(/concepts/which.md)' "$site/docs/.vitepress/dist/llms.txt"
@@ -234,27 +323,31 @@ run_quickstart() {
 }
 
 run_cross() {
-  local os
+  local os module
   for os in darwin windows; do
-    GOOS=$os CGO_ENABLED=0 go build ./...
-    GOOS=$os CGO_ENABLED=0 go vet ./...
+    for module in . entity; do
+      GOOS=$os CGO_ENABLED=0 go -C "$module" build ./...
+      GOOS=$os CGO_ENABLED=0 go -C "$module" vet ./...
+    done
+    for module in tests entity/tests; do GOOS=$os CGO_ENABLED=0 go -C "$module" vet ./...; done
   done
 }
 
 run_modules() {
   local module
-  MODULES='tests/traces tests/types tools/release entity/examples/rate-limiter/compare' .ci/lint
+  MODULES='entity/tests/traces tests/types tools/release entity/examples/rate-limiter/compare' .ci/lint
   go mod verify
+  go -C entity mod verify
   for module in tools tools/lint; do go -C "$module" mod tidy -diff; done
-  for module in bench tools/release entity/examples/rate-limiter/compare; do (cd "$module" && go_test ./...); done
+  for module in bench entity/bench tools/release entity/examples/rate-limiter/compare; do (cd "$module" && go_test ./...); done
 }
 
-# fuzz_one PACKAGE TARGET: Go before 1.27 sometimes reports the end of the fuzz time as "context deadline exceeded",
+# fuzz_one FOLDER TARGET: Go before 1.27 sometimes reports the end of the fuzz time as "context deadline exceeded",
 # without a failing input (golang/go issue 75804). A busy machine may not get past the seed corpus, so it tries again.
 fuzz_one() {
   local log=$work/fuzz.out
   for _ in 1 2 3; do
-    if ! go test -run='^$' -fuzz="^$2\$" -fuzztime="${FUZZTIME:-5s}" -fuzzminimizetime=10x "$1" &>"$log"; then
+    if ! go -C "$1" test -run='^$' -fuzz="^$2\$" -fuzztime="${FUZZTIME:-5s}" -fuzzminimizetime=10x &>"$log"; then
       if grep -q 'Failing input written' "$log" || ! grep -q '^ *context deadline exceeded$' "$log"; then break; fi
     fi
     grep -o 'execs: [1-9][0-9]*' "$log" | tail -n 1 && return
@@ -273,20 +366,22 @@ run_fuzz() {
 
 run_benchmarks() {
   local name
-  git grep -l '^func Benchmark' -- '*_test.go' ':!bench' | sed -E 's|^|./|; s|/[^/]*$||' | sort -u |
-    xargs go test -run='^$' -bench=. -benchtime=1x
-  cd bench || return
+  git grep -l '^func Benchmark' -- '*_test.go' ':!bench' ':!entity/bench' | sed -E 's|/[^/]*$||' | sort -u |
+    xargs -I FOLDER go -C FOLDER test -run='^$' -bench=. -benchtime=1x
+  go -C bench build -o "$work/bench" .
+  for name in calls cluster quorum scaling; do "$work/bench" "$name" --quick; done
+  cd entity/bench || return
   mkdir "$work/python" && ln -s /usr/bin/python3 "$work/python" # Another Python on the PATH may lack aiohttp.
   local PATH=$work/python:$PATH
   go build -o "$work/bench" .
-  for name in calls cluster quorum scaling clients builtin postgres timers workflows capacity growth sockets watches users backup; do "$work/bench" "$name" --quick; done
+  for name in clients builtin postgres timers workflows capacity growth sockets watches users backup; do "$work/bench" "$name" --quick; done
   "$work/bench" mongodb --quick --stores 2,postgres,builtin
   "$work/bench" apps --quick --cases memory,large-python,neighbor
   "$work/bench" overload --quick --handlers 100ms --shapes pool --loads 0.5,2 --plot "$work/overload.svg"
 }
 
 # plant FILE: the mutants need programs of their own, so they share none with the other steps.
-plant() { FIXTURE_DIR='' go_test -v -parallel 2 -tags process -run '^TestMutantsAreKilled$' ./internal/checks/mutants -file "$1"; }
+plant() { (cd tests/mutants && FIXTURE_DIR='' go_test -v -parallel 2 -tags process -run '^TestMutantsAreKilled$' . -file "$1"); }
 run_mutants() { if [[ -n ${MUTANTS:-} ]]; then plant '*.yaml'; else plant guarantees.yaml; fi; }
 run_mutants-invariants() { plant invariants.yaml; }
 run_mutants-promises() { plant promises.yaml; }

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/benchkit"
 )
 
 // cell is one combination of a peer, a size and a number of callers.
@@ -18,7 +20,7 @@ type cell struct {
 
 // String names the cell for messages.
 func (c cell) String() string {
-	return fmt.Sprintf("%s, %s, %s", c.peer, sizeText(c.size), callersText(c.callers))
+	return fmt.Sprintf("%s, %s, %s", c.peer, sizeText(c.size), benchkit.CallersText(c.callers))
 }
 
 // sample is the result of one measurement of a cell.
@@ -59,7 +61,7 @@ type load struct {
 // worker is one caller. Other goroutines read its fields only after it has exited.
 type worker struct {
 	calls uint64
-	hist  histogram
+	hist  benchkit.Histogram
 	err   error
 	_     [64]byte // keeps the counters of two workers out of one cache line
 }
@@ -78,13 +80,13 @@ func measure(ctx context.Context, p Peer, c cell, t timing) (sample, error) {
 		l.ended.Go(func() { w.run(l, call, body, every, i) })
 	}
 	begin := time.Now()
-	err := wait(ctx, t.warm)
+	err := benchkit.Wait(ctx, t.warm)
 	err = errors.Join(err, waitTimeout(drainTimeout, "a first reply", &l.replied))
 	window := max(t.window, min(2*time.Since(begin), slowWindow))
 	opened := time.Now()
 	l.phase.Store(measuring)
 	if err == nil {
-		err = wait(ctx, window)
+		err = benchkit.Wait(ctx, window)
 	}
 	l.phase.Store(stopped)
 	elapsed := time.Since(opened)
@@ -131,7 +133,7 @@ func (w *worker) run(l *load, call func() ([]byte, error), body []byte, every, o
 		case measuring:
 			w.calls++
 			if timed {
-				w.hist.add(took)
+				w.hist.Add(took)
 			}
 		default:
 			return
@@ -141,19 +143,19 @@ func (w *worker) run(l *load, call func() ([]byte, error), body []byte, every, o
 
 // sum combines the counts of the workers into one sample.
 func (l *load) sum(elapsed time.Duration) (sample, error) {
-	var hist histogram
+	var hist benchkit.Histogram
 	var calls uint64
 	for _, w := range l.workers {
 		if w.err != nil {
 			return sample{}, w.err
 		}
 		calls += w.calls
-		hist.merge(&w.hist)
+		hist.Merge(&w.hist)
 	}
 	if calls == 0 {
 		return sample{}, errors.New("no call ended within the window: measure longer")
 	}
-	return sample{callsPerSecond: float64(calls) / elapsed.Seconds(), p50: hist.quantile(0.50), p99: hist.quantile(0.99)}, nil
+	return sample{callsPerSecond: float64(calls) / elapsed.Seconds(), p50: hist.Quantile(0.50), p99: hist.Quantile(0.99)}, nil
 }
 
 // bodyOf returns the body of a caller. Its first and last byte differ from those of all other
@@ -176,16 +178,6 @@ func checkReply(reply, body []byte) error {
 		return fmt.Errorf("wrong reply: %d bytes %.8x… for %d bytes %.8x…", len(reply), reply, len(body), body)
 	}
 	return nil
-}
-
-// wait sleeps for d. If ctx is done first, it returns the cause.
-func wait(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // waitTimeout waits for wg and returns an error after d.

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/internal/checks/benchkit"
 )
 
 // lowLoadGap is the time between two calls of the whole cluster at low load.
@@ -22,7 +24,7 @@ const lowLoadGap = time.Millisecond
 
 // clusterBench compares processes that all call each other. Unlike in a pair, few of their calls share a write.
 type clusterBench struct {
-	selected *selection
+	selected *benchkit.Selection
 	sizes    []int
 	callers  int
 	output   string
@@ -39,33 +41,33 @@ type clusterResult struct {
 }
 
 func clusterCommand() *cobra.Command {
-	b := &clusterBench{selected: selectAll(namesOf(echoServices(), func(s service) string { return s.name })...)}
-	cmd := comparison{
-		name: "cluster", summary: "Keyed calls among many processes, versus memberlist with grpc-go or arpc",
-		rounds: 3, window: 5 * time.Second, quickWindow: 200 * time.Millisecond, run: b.run,
-	}.command()
-	b.selected.addFlag(cmd, "peers", "the libraries to measure")
+	b := &clusterBench{selected: benchkit.SelectAll(benchkit.NamesOf(echoServices(), func(s service) string { return s.name })...)}
+	cmd := benchkit.Comparison{
+		Name: "cluster", Summary: "Keyed calls among many processes, versus memberlist with grpc-go or arpc",
+		Rounds: 3, Window: 5 * time.Second, QuickWindow: 200 * time.Millisecond, Run: b.run,
+	}.Command()
+	b.selected.AddFlag(cmd, "peers", "the libraries to measure")
 	cmd.Flags().IntSliceVar(&b.sizes, "processes", []int{3, 10, 50}, "sizes of the cluster")
-	setQuickDefault(cmd, "processes", 3)
+	benchkit.SetQuickDefault(cmd, "processes", 3)
 	cmd.Flags().IntVar(&b.callers, "callers", 16, "concurrent callers in each process")
 	cmd.Flags().StringVarP(&b.output, "output", "o", "text", "text or json")
 	return cmd
 }
 
-func (b *clusterBench) run(ctx context.Context, o options, stdout, stderr io.Writer) error {
-	err := errors.Join(checkOutput(b.output), checkRange("--callers", b.callers, 1, maxEchoCallers))
+func (b *clusterBench) run(ctx context.Context, o benchkit.Options, stdout, stderr io.Writer) error {
+	err := errors.Join(benchkit.CheckOutput(b.output), benchkit.CheckRange("--callers", b.callers, 1, maxEchoCallers))
 	for _, size := range b.sizes {
-		err = errors.Join(err, checkRange("--processes", size, 2, 200))
+		err = errors.Join(err, benchkit.CheckRange("--processes", size, 2, 200))
 	}
 	if err != nil {
 		return err
 	}
 	var results []clusterResult
-	for round := range o.rounds {
+	for round := range o.Rounds {
 		for _, size := range b.sizes {
-			for i := range b.selected.names {
-				r := clusterResult{Peer: b.selected.names[(i+round)%len(b.selected.names)], Processes: size, Round: round + 1}
-				fmt.Fprintf(stderr, "round %d of %d: %d processes of %s\n", r.Round, o.rounds, size, r.Peer)
+			for i := range b.selected.Names {
+				r := clusterResult{Peer: b.selected.Names[(i+round)%len(b.selected.Names)], Processes: size, Round: round + 1}
+				fmt.Fprintf(stderr, "round %d of %d: %d processes of %s\n", r.Round, o.Rounds, size, r.Peer)
 				if err := b.measure(ctx, o, &r); err != nil {
 					return err
 				}
@@ -74,21 +76,21 @@ func (b *clusterBench) run(ctx context.Context, o options, stdout, stderr io.Wri
 		}
 	}
 	if b.output == "json" {
-		return writeJSON(stdout, results)
+		return benchkit.WriteJSON(stdout, results)
 	}
-	return clusterTable(results).write(stdout)
+	return clusterTable(results).Write(stdout)
 }
 
-func clusterTable(results []clusterResult) *rangeTable {
-	var table rangeTable
+func clusterTable(results []clusterResult) *benchkit.RangeTable {
+	var table benchkit.RangeTable
 	for _, r := range results {
 		prefix := fmt.Sprintf("%d processes, %s: ", r.Processes, r.Peer)
-		table.add(prefix+"calls/s", r.Calls)
-		table.add(prefix+"packets per call", r.Packets)
-		table.add(prefix+"CPU seconds to start", r.StartCPU)
+		table.Add(prefix+"calls/s", r.Calls)
+		table.Add(prefix+"packets per call", r.Packets)
+		table.Add(prefix+"CPU seconds to start", r.StartCPU)
 		for _, other := range results {
 			if r.Peer == meshTypedService.name && other.Peer != r.Peer && other.Round == r.Round && other.Processes == r.Processes {
-				table.add(prefix+"rate / "+other.Peer, r.Calls/other.Calls)
+				table.Add(prefix+"rate / "+other.Peer, r.Calls/other.Calls)
 			}
 		}
 	}
@@ -96,12 +98,12 @@ func clusterTable(results []clusterResult) *rangeTable {
 }
 
 // measure starts a cluster, and fills in the figures of r.
-func (b *clusterBench) measure(ctx context.Context, o options, r *clusterResult) (err error) {
+func (b *clusterBench) measure(ctx context.Context, o benchkit.Options, r *clusterResult) (err error) {
 	var cluster memberProcesses
 	defer func() { cluster.stop() }()
 	var seeds []string
 	for i := range r.Processes {
-		addr, err := cluster.add(ctx, memberConfig{Library: r.Peer, Name: fmt.Sprint("n", i), Seeds: seeds, Size: r.Processes}, o.profile)
+		addr, err := cluster.add(ctx, memberConfig{Library: r.Peer, Name: fmt.Sprint("n", i), Seeds: seeds, Size: r.Processes}, o.Profile)
 		if err != nil {
 			return err
 		}
@@ -112,7 +114,7 @@ func (b *clusterBench) measure(ctx context.Context, o options, r *clusterResult)
 	if r.StartCPU, err = cluster.sum(); err != nil {
 		return err
 	}
-	low := memberLoad{Window: 3 * o.window, Gap: lowLoadGap * time.Duration(r.Processes)}
+	low := memberLoad{Window: 3 * o.Window, Gap: lowLoadGap * time.Duration(r.Processes)}
 	if _, err := cluster.apply(low); err != nil { // opens the connections, and lets gossip settle
 		return err
 	}
@@ -122,7 +124,7 @@ func (b *clusterBench) measure(ctx context.Context, o options, r *clusterResult)
 		return err
 	}
 	r.Packets = (loopbackPackets() - before) / (rate * low.Window.Seconds())
-	r.Calls, err = cluster.apply(memberLoad{Start: time.Now().Add(o.window / 2), Window: o.window, Callers: b.callers})
+	r.Calls, err = cluster.apply(memberLoad{Start: time.Now().Add(o.Window / 2), Window: o.Window, Callers: b.callers})
 	return err
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/checks/benchkit"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -84,7 +85,7 @@ func joinCluster(ctx context.Context, cfg memberConfig, out *json.Encoder) (Peer
 		return nil, err
 	}
 	defer stop()
-	before, _ := cpuTime() // All libraries share this binary, and the cost of loading it.
+	before, _ := benchkit.CPUTime() // All libraries share this binary, and the cost of loading it.
 	start := startWithMemberlist
 	if cfg.Library == meshTypedService.name {
 		start = startWithMesh
@@ -97,11 +98,11 @@ func joinCluster(ctx context.Context, cfg memberConfig, out *json.Encoder) (Peer
 	}
 	_ = out.Encode(m.addr)
 	for m.members() < cfg.Size {
-		if err := wait(joining, joinPoll); err != nil {
+		if err := benchkit.Wait(joining, joinPoll); err != nil {
 			return nil, err
 		}
 	}
-	after, _ := cpuTime()
+	after, _ := benchkit.CPUTime()
 	_ = out.Encode((after - before).Seconds())
 	return m.connect()
 }
@@ -114,7 +115,7 @@ func (l memberLoad) run(ctx context.Context, peer Peer) (callsPerSecond float64,
 	call := peer.Caller(bodyOf(clusterBodyBytes, 0))
 	calls := 0
 	began := time.Now()
-	for due := time.Duration(randomIndex(int(l.Gap))); due < l.Window && err == nil; due += l.Gap {
+	for due := time.Duration(benchkit.RandomIndex(int(l.Gap))); due < l.Window && err == nil; due += l.Gap {
 		time.Sleep(due - time.Since(began))
 		_, err = call()
 		calls++
@@ -122,7 +123,7 @@ func (l memberLoad) run(ctx context.Context, peer Peer) (callsPerSecond float64,
 	return float64(calls) / l.Window.Seconds(), err
 }
 
-func randomKey() string { return strconv.Itoa(randomIndex(clusterKeys)) }
+func randomKey() string { return strconv.Itoa(benchkit.RandomIndex(clusterKeys)) }
 
 func startWithMesh(ctx context.Context, cfg memberConfig) (*clusterMember, error) {
 	n, err := startNode(ctx, setup{}, cfg.Name, cfg.Seeds...)
@@ -152,7 +153,7 @@ func (m meshRouter) Caller(body []byte) func() ([]byte, error) {
 
 // startWithMemberlist starts a library's server, and a memberlist with default settings whose name is that server's address.
 func startWithMemberlist(ctx context.Context, cfg memberConfig) (*clusterMember, error) {
-	libraries, err := pick(echoServices(), []string{cfg.Library}, func(s service) string { return s.name })
+	libraries, err := benchkit.Pick(echoServices(), []string{cfg.Library}, func(s service) string { return s.name })
 	if err != nil {
 		return nil, err
 	}

@@ -4,27 +4,12 @@ package main
 
 import "github.com/spf13/cobra"
 
-// unixCommands returns the commands that start stores or apps.
+// unixCommands returns the commands that need a Unix system.
 func unixCommands() []*cobra.Command {
 	return []*cobra.Command{
 		clusterCommand(),
 		memberCommand(),
 		quorumCommand(),
 		scalingCommand(),
-		clientsCommand(),
-		builtinCommand(),
-		postgresCommand(),
-		mongodbCommand(),
-		workflowsCommand(),
-		appsCommand(),
-		socketsCommand(),
-		watchesCommand(),
-		usersCommand(),
-		growthCommand(),
-		capacityCommand(),
-		backupCommand(),
-		timersCommand(),
-		overloadCommand(),
-		workerCommand(),
 	}
 }

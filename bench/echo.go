@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/internal/checks/benchkit"
 )
 
 const maxEchoCallers = 4096
@@ -32,7 +34,7 @@ type echoBench struct {
 	peers []service
 
 	// Flags.
-	selected  *selection
+	selected  *benchkit.Selection
 	bodyBytes int
 	tuned     bool
 	tls       bool
@@ -41,16 +43,16 @@ type echoBench struct {
 }
 
 func (b *echoBench) command(summary string) *cobra.Command {
-	cmd := comparison{
-		name:        b.name,
-		summary:     summary,
-		rounds:      5,
-		window:      time.Second,
-		quickWindow: 200 * time.Millisecond,
-		run:         b.run,
-	}.command()
-	b.selected = selectAll(namesOf(b.peers, func(p service) string { return p.name })...)
-	b.selected.addFlag(cmd, "peers", "the libraries to measure")
+	cmd := benchkit.Comparison{
+		Name:        b.name,
+		Summary:     summary,
+		Rounds:      5,
+		Window:      time.Second,
+		QuickWindow: 200 * time.Millisecond,
+		Run:         b.run,
+	}.Command()
+	b.selected = benchkit.SelectAll(benchkit.NamesOf(b.peers, func(p service) string { return p.name })...)
+	b.selected.AddFlag(cmd, "peers", "the libraries to measure")
 	cmd.Flags().IntSliceVar(&b.callers, "callers", []int{1, 64, 512}, "numbers of concurrent callers")
 	cmd.Flags().IntVar(&b.bodyBytes, "size", 64, "bytes of each request and reply, such as 65536")
 	cmd.Flags().BoolVar(&b.tuned, "tuned", false, "GOGC=400 for all, and stream workers and static windows for grpc-go")
@@ -61,14 +63,14 @@ func (b *echoBench) command(summary string) *cobra.Command {
 
 func (b *echoBench) checkFlags() error {
 	for _, n := range b.callers {
-		if err := checkRange("--callers", n, 1, maxEchoCallers); err != nil {
+		if err := benchkit.CheckRange("--callers", n, 1, maxEchoCallers); err != nil {
 			return err
 		}
 	}
-	return errors.Join(checkRange("--size", b.bodyBytes, 2, 1<<20), checkOutput(b.output))
+	return errors.Join(benchkit.CheckRange("--size", b.bodyBytes, 2, 1<<20), benchkit.CheckOutput(b.output))
 }
 
-func (b *echoBench) run(ctx context.Context, o options, stdout, stderr io.Writer) error {
+func (b *echoBench) run(ctx context.Context, o benchkit.Options, stdout, stderr io.Writer) error {
 	if err := b.checkFlags(); err != nil {
 		return err
 	}
@@ -89,15 +91,15 @@ func (b *echoBench) run(ctx context.Context, o options, stdout, stderr io.Writer
 		baseline: b.peers[0].name,
 		size:     b.bodyBytes,
 		callers:  b.callers,
-		rounds:   o.rounds,
-		timing:   timing{warm: o.window / 5, window: o.window},
+		rounds:   o.Rounds,
+		timing:   timing{warm: o.Window / 5, window: o.Window},
 	}
 	for _, peer := range b.peers {
-		if b.selected.has(peer.name) {
+		if b.selected.Has(peer.name) {
 			p.peers = append(p.peers, peer.inChild(with))
 		}
 	}
-	stop, err := startProfile(o.profile, b.name)
+	stop, err := startProfile(o.Profile, b.name)
 	if err != nil {
 		return err
 	}
@@ -108,9 +110,9 @@ func (b *echoBench) run(ctx context.Context, o options, stdout, stderr io.Writer
 		return failed
 	}
 	if b.output == "json" {
-		return errors.Join(failed, writeJSON(stdout, rows))
+		return errors.Join(failed, benchkit.WriteJSON(stdout, rows))
 	}
 	fmt.Fprintf(stdout, "%s, %s/%s, GOMAXPROCS=%d; medians of %s\n\n",
-		runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.GOMAXPROCS(0), roundsText(o.rounds))
+		runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.GOMAXPROCS(0), benchkit.RoundsText(o.Rounds))
 	return errors.Join(failed, writeTables(stdout, rows, p.baseline))
 }

@@ -2,10 +2,7 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"net"
-	"slices"
-	"strings"
 )
 
 // Peer is a client and its server, connected over loopback.
@@ -22,17 +19,6 @@ type Peer interface {
 type peerType struct {
 	name  string
 	start func(ctx context.Context) (Peer, error)
-}
-
-// pick returns the rows with the given names, in the order of the table.
-func pick[T any](table []T, names []string, nameOf func(T) string) ([]T, error) {
-	known := namesOf(table, nameOf)
-	for _, name := range names {
-		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("unknown name %q; choose from %s", name, strings.Join(known, ", "))
-		}
-	}
-	return slices.DeleteFunc(table, func(row T) bool { return !slices.Contains(names, nameOf(row)) }), nil
 }
 
 // Message is the message of the typed peers: one field with the bytes, like protobuf's BytesValue

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/meshnode/meshnode/internal/checks/benchkit"
 )
 
 // TestMain lets the test binary act as the server of a two-process peer.
@@ -75,14 +77,14 @@ func TestPeersCloseUnused(t *testing.T) {
 
 func TestPick(t *testing.T) {
 	name := func(p peerType) string { return p.name }
-	got, err := pick(peerTypes(), []string{"meshnode", "grpc-go"}, name)
+	got, err := benchkit.Pick(peerTypes(), []string{"meshnode", "grpc-go"}, name)
 	if err != nil || len(got) != 2 || got[0].name != "grpc-go" || got[1].name != "meshnode" {
 		t.Errorf("pick: %v, %v", got, err)
 	}
-	if all := selectAll(namesOf(peerTypes(), name)...); len(all.names) != len(peerTypes()) {
-		t.Errorf("without the flag, the selection is %v", all.names)
+	if all := benchkit.SelectAll(benchkit.NamesOf(peerTypes(), name)...); len(all.Names) != len(peerTypes()) {
+		t.Errorf("without the flag, the selection is %v", all.Names)
 	}
-	if _, err := pick(peerTypes(), []string{"corba"}, name); err == nil {
+	if _, err := benchkit.Pick(peerTypes(), []string{"corba"}, name); err == nil {
 		t.Error("pick takes an unknown name")
 	}
 }

@@ -12,31 +12,32 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/checks/benchkit"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 func quorumCommand() *cobra.Command {
-	return comparison{
-		name:        "quorum",
-		summary:     "Calls to two of three replicas, before and while one is frozen",
-		rounds:      3,
-		window:      time.Second,
-		quickWindow: 200 * time.Millisecond,
-		run: func(ctx context.Context, o options, stdout, _ io.Writer) error {
-			stop, err := startProfile(o.profile, "quorum")
+	return benchkit.Comparison{
+		Name:        "quorum",
+		Summary:     "Calls to two of three replicas, before and while one is frozen",
+		Rounds:      3,
+		Window:      time.Second,
+		QuickWindow: 200 * time.Millisecond,
+		Run: func(ctx context.Context, o benchkit.Options, stdout, _ io.Writer) error {
+			stop, err := startProfile(o.Profile, "quorum")
 			if err != nil {
 				return err
 			}
 			defer stop()
-			for range o.rounds {
-				if err := measureQuorum(ctx, o.window, stdout); err != nil {
+			for range o.Rounds {
+				if err := measureQuorum(ctx, o.Window, stdout); err != nil {
 					return err
 				}
 			}
 			return nil
 		},
-	}.command()
+	}.Command()
 }
 
 // measureQuorum prints four windows of each phase. With the defaults, they end before the frozen replica is declared dead.
@@ -68,7 +69,7 @@ func measureQuorum(ctx context.Context, window time.Duration, stdout io.Writer) 
 			var memory runtime.MemStats
 			runtime.ReadMemStats(&memory)
 			fmt.Fprintf(stdout, "%-7s  %7s calls/s  p99 %5.2f ms  %3d MiB\n",
-				phase, grouped(s.callsPerSecond), s.p99.Seconds()*1000, (memory.HeapInuse+memory.StackInuse)>>20)
+				phase, benchkit.Grouped(s.callsPerSecond), s.p99.Seconds()*1000, (memory.HeapInuse+memory.StackInuse)>>20)
 		}
 		if err := last.process.Signal(syscall.SIGSTOP); err != nil {
 			return err

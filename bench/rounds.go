@@ -8,7 +8,8 @@ import (
 	"io"
 	"runtime"
 	"slices"
-	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/benchkit"
 )
 
 // plan describes what one run measures.
@@ -33,9 +34,6 @@ type row struct {
 	Ratio    float64 `json:"rate_ratio,omitempty"`
 	P50Ratio float64 `json:"p50_ratio,omitempty"`
 }
-
-// minWindow is the shortest meaningful measurement window.
-const minWindow = 25 * time.Millisecond
 
 // run performs all measurements, and reports each round with one line of progress. Failed
 // measurements are listed in the error and omitted from the rows.
@@ -78,15 +76,15 @@ func measureCell(ctx context.Context, peer peerType, c cell, t timing) (sample, 
 // rows returns the medians, sorted by callers and calls/s.
 func (p plan) rows(results map[cell][]sample) []row {
 	rate := func(s sample) float64 { return s.callsPerSecond }
-	p50 := func(s sample) float64 { return micros(s.p50) }
+	p50 := func(s sample) float64 { return benchkit.Micros(s.p50) }
 	var out []row
 	for c, samples := range results {
 		baseline := results[cell{p.baseline, c.size, c.callers}]
 		out = append(out, row{
 			Peer: c.peer, Size: c.size, Callers: c.callers,
-			Calls: medianOf(samples, rate), Ratio: ratio(samples, baseline, rate),
-			P50: medianOf(samples, p50), P50Ratio: ratio(samples, baseline, p50),
-			P99: medianOf(samples, func(s sample) float64 { return micros(s.p99) }),
+			Calls: benchkit.MedianOf(samples, rate), Ratio: ratio(samples, baseline, rate),
+			P50: benchkit.MedianOf(samples, p50), P50Ratio: ratio(samples, baseline, p50),
+			P99: benchkit.MedianOf(samples, func(s sample) float64 { return benchkit.Micros(s.p99) }),
 		})
 	}
 	slices.SortFunc(out, func(a, b row) int {
@@ -109,26 +107,5 @@ func ratio(samples, baseline []sample, value func(sample) float64) float64 {
 			}
 		}
 	}
-	return median(ratios)
+	return benchkit.Median(ratios)
 }
-
-func medianOf[T any](all []T, value func(T) float64) float64 {
-	values := make([]float64, 0, len(all))
-	for _, s := range all {
-		values = append(values, value(s))
-	}
-	return median(values)
-}
-
-// median returns the middle value, or the mean of the two in the middle. It returns 0 for no
-// values. It sorts values.
-func median(values []float64) float64 {
-	n := len(values)
-	if n == 0 {
-		return 0
-	}
-	slices.Sort(values)
-	return (values[(n-1)/2] + values[n/2]) / 2
-}
-
-func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }

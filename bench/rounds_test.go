@@ -11,24 +11,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-)
 
-func TestMedian(t *testing.T) {
-	for _, c := range []struct {
-		values []float64
-		want   float64
-	}{
-		{nil, 0},
-		{[]float64{3}, 3},
-		{[]float64{9, 1}, 5},
-		{[]float64{9, 1, 2}, 2},
-		{[]float64{4, 1, 3, 2}, 2.5},
-	} {
-		if got := median(slices.Clone(c.values)); got != c.want {
-			t.Errorf("median of %v: %v, want %v", c.values, got, c.want)
-		}
-	}
-}
+	"github.com/meshnode/meshnode/internal/checks/benchkit"
+)
 
 // TestRatioWithinRounds simulates a machine that gets twice as fast with each round. The ratio must
 // not change.
@@ -109,7 +94,7 @@ a<b&"c"      999    5.00    6.00             -            -
 
 func TestJSON(t *testing.T) {
 	var b bytes.Buffer
-	if err := writeJSON(&b, someRows()); err != nil {
+	if err := benchkit.WriteJSON(&b, someRows()); err != nil {
 		t.Fatal(err)
 	}
 	var got []map[string]any
@@ -122,7 +107,7 @@ func TestJSON(t *testing.T) {
 		}
 	}
 	b.Reset()
-	if err := writeJSON[row](&b, nil); err != nil || strings.TrimSpace(b.String()) != "[]" {
+	if err := benchkit.WriteJSON[row](&b, nil); err != nil || strings.TrimSpace(b.String()) != "[]" {
 		t.Errorf("no rows are %q, %v", b.String(), err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/checks/benchkit"
 	"github.com/meshnode/meshnode/sim"
 )
 
@@ -24,23 +25,23 @@ const (
 
 func scalingCommand() *cobra.Command {
 	var sizes []int
-	workloads := selectAll(plainWorkload, handoffWorkload, shardWorkload)
-	cmd := comparison{
-		name:        "scaling",
-		summary:     "Traffic, convergence and calls in large simulated clusters; all times are virtual",
-		rounds:      3,
-		window:      10 * time.Second,
-		quickWindow: time.Second,
-		noProfile:   true,
-		run: func(ctx context.Context, o options, stdout, stderr io.Writer) error {
+	workloads := benchkit.SelectAll(plainWorkload, handoffWorkload, shardWorkload)
+	cmd := benchkit.Comparison{
+		Name:        "scaling",
+		Summary:     "Traffic, convergence and calls in large simulated clusters; all times are virtual",
+		Rounds:      3,
+		Window:      10 * time.Second,
+		QuickWindow: time.Second,
+		NoProfile:   true,
+		Run: func(ctx context.Context, o benchkit.Options, stdout, stderr io.Writer) error {
 			defer debug.SetGCPercent(debug.SetGCPercent(200))
 			for _, members := range sizes {
-				if err := checkRange("--members", members, 5, 1000); err != nil {
+				if err := benchkit.CheckRange("--members", members, 5, 1000); err != nil {
 					return err
 				}
 			}
 			for _, members := range sizes {
-				for _, workload := range workloads.names {
+				for _, workload := range workloads.Names {
 					if err := measureScaling(ctx, o, members, workload, stdout, stderr); err != nil {
 						return fmt.Errorf("%d members, %s: %w", members, workload, err)
 					}
@@ -48,22 +49,22 @@ func scalingCommand() *cobra.Command {
 			}
 			return nil
 		},
-	}.command()
+	}.Command()
 	cmd.Flags().IntSliceVar(&sizes, "members", []int{10, 100, 300}, "the sizes of the cluster")
-	setQuickDefault(cmd, "members", 10)
-	workloads.addFlag(cmd, "workloads", "what the members run")
+	benchkit.SetQuickDefault(cmd, "members", 10)
+	workloads.AddFlag(cmd, "workloads", "what the members run")
 	return cmd
 }
 
 // measureScaling simulates one cluster for each round, whose number is the seed, and prints the ranges.
-func measureScaling(ctx context.Context, o options, members int, workload string, stdout, stderr io.Writer) error {
-	var table rangeTable
-	for round := range o.rounds {
+func measureScaling(ctx context.Context, o benchkit.Options, members int, workload string, stdout, stderr io.Writer) error {
+	var table benchkit.RangeTable
+	for round := range o.Rounds {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		fmt.Fprintf(stderr, "%d members, %s: round %d of %d\n", members, workload, round+1, o.rounds)
-		r := &scalingRun{load: newScalingLoad(workload, members), window: o.window, table: &table}
+		fmt.Fprintf(stderr, "%d members, %s: round %d of %d\n", members, workload, round+1, o.Rounds)
+		r := &scalingRun{load: newScalingLoad(workload, members), window: o.Window, table: &table}
 		cfg := sim.Config{Nodes: members, Seed: uint64(round + 1), Setup: r.load.serve}
 		var runErr error
 		if err := sim.Run(cfg, nil, func() { runErr = r.run(cfg, ctx.Err) }); err != nil || runErr != nil {
@@ -71,7 +72,7 @@ func measureScaling(ctx context.Context, o options, members int, workload string
 		}
 	}
 	fmt.Fprintf(stdout, "\n%d members, %s\n", members, workload)
-	return table.write(stdout)
+	return table.Write(stdout)
 }
 
 // scalingRun is one simulated cluster. Its methods run in virtual time.
@@ -79,7 +80,7 @@ type scalingRun struct {
 	cluster *sim.Cluster
 	load    *scalingLoad
 	window  time.Duration
-	table   *rangeTable
+	table   *benchkit.RangeTable
 }
 
 // run measures the start, the idle cluster, and then each change of the members under load. It polls interrupted, because a
@@ -98,12 +99,12 @@ func (r *scalingRun) run(cfg sim.Config, interrupted func() error) (err error) {
 	if _, err := r.cluster.WaitConverged(ctx); err != nil {
 		return err
 	}
-	r.table.add("start: all agree, s", r.cluster.Now().Seconds())
+	r.table.Add("start: all agree, s", r.cluster.Now().Seconds())
 
 	time.Sleep(settleTime)
 	before := r.sentBytes()
 	time.Sleep(r.window)
-	r.table.add("idle: sent per node, B/s", float64(r.sentBytes()-before)/float64(cfg.Nodes)/r.window.Seconds())
+	r.table.Add("idle: sent per node, B/s", float64(r.sentBytes()-before)/float64(cfg.Nodes)/r.window.Seconds())
 
 	victim := cfg.Nodes - 1
 	for _, change := range []struct {
@@ -147,14 +148,14 @@ func (r *scalingRun) measure(ctx context.Context, name string, change func() err
 	calls := stop()
 
 	if name != "steady" {
-		r.table.add(name+": all agree, s", agreed.Seconds())
+		r.table.Add(name+": all agree, s", agreed.Seconds())
 		if r.load.workload == shardWorkload {
-			r.table.add(name+": all shard keys run, s", ranAgain.Seconds())
+			r.table.Add(name+": all shard keys run, s", ranAgain.Seconds())
 		}
 	}
-	r.table.add(name+": slowest call, ms", calls.slowest.Seconds()*1000)
-	r.table.add(name+": calls", float64(calls.total))
-	r.table.add(name+": failed calls", float64(calls.failed))
+	r.table.Add(name+": slowest call, ms", calls.slowest.Seconds()*1000)
+	r.table.Add(name+": calls", float64(calls.total))
+	r.table.Add(name+": failed calls", float64(calls.failed))
 	return err
 }
 

@@ -1,9 +1,9 @@
 package entity
 
 import (
+	"github.com/meshnode/meshnode/entity/internal/access"
+	"github.com/meshnode/meshnode/entity/internal/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/entities/access"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/entities"
-	"github.com/meshnode/meshnode/internal/entities/apps/app"
-	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
+	"github.com/meshnode/meshnode/entity/internal/apps/app"
+	"github.com/meshnode/meshnode/entity/internal/apps/appproto"
+	"github.com/meshnode/meshnode/entity/internal/hosting"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -113,7 +113,7 @@ func (scriptedApp) Invoke(_ context.Context, req *appproto.Request) (*appproto.R
 }
 
 func serveScriptsInApp(h *harness, n *node.Node) {
-	host := app.NewHost(entities.HostOf(entity.NewHost(n, entity.WithStore(h.store))))
+	host := app.NewHost(hosting.HostOf(entity.NewHost(n, entity.WithStore(h.store))))
 	if err := host.Serve(appproto.Kind{Name: "account", Memory: h.store == nil, Expire: time.Hour}, scriptedApp{}); err != nil {
 		h.t.Error(err)
 	}

@@ -3,8 +3,8 @@ package entity
 import (
 	"cmp"
 
+	"github.com/meshnode/meshnode/entity/internal/kernel/rows"
 	"github.com/meshnode/meshnode/entity/internal/statecodec"
-	"github.com/meshnode/meshnode/internal/entities/kernel/rows"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
-	"github.com/meshnode/meshnode/internal/entities/realtime"
+	"github.com/meshnode/meshnode/entity/internal/kernel/backend"
+	"github.com/meshnode/meshnode/entity/internal/kernel/runtime"
+	"github.com/meshnode/meshnode/entity/internal/realtime"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/checks/faultstore"
+	"github.com/meshnode/meshnode/entity/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/entityclient/live"
 )
 

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/hosting"
 	"github.com/meshnode/meshnode/entity/store"
-	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/internal/entityclient/blocks"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/node"
@@ -15,7 +15,7 @@ import (
 
 // Host runs the entities of one node. Every node that serves a kind needs a Host with the same methods.
 type Host struct {
-	cfg entities.HostConfig
+	cfg hosting.HostConfig
 	holder
 	catalog *entityrpc.Catalog
 
@@ -23,7 +23,7 @@ type Host struct {
 	kinds map[*kind]*hostedKind
 }
 
-type holder = entities.Holder
+type holder = hosting.Holder
 
 // HostOption configures a Host.
 type HostOption func(*Host)
@@ -98,14 +98,14 @@ func NewHost(n *node.Node, opts ...HostOption) *Host {
 	h.cfg.Faults = h.cfg.Faults || simulatesFaults(n)
 	blocks.Attach(n)
 	env := envOf(n)
-	h.holder = entities.NewHost(n, env, h.cfg).Holder()
+	h.holder = hosting.NewHost(n, env, h.cfg).Holder()
 	h.catalog = env.Catalog
 	return h
 }
 
 // hostedKind is a kind on one host.
 type hostedKind struct {
-	*entities.Kind
+	*hosting.Kind
 	declared  *kind
 	authorize handler // nil unless the kind has Authorize
 }
@@ -121,7 +121,7 @@ func (h *Host) hostedLocked(k *kind) *hostedKind {
 	cfg := k.cfg
 	cfg.Access.Decide = hosted.decide
 	var err error
-	hosted.Kind, err = entities.HostOf(h).AddKind(cfg)
+	hosted.Kind, err = hosting.HostOf(h).AddKind(cfg)
 	k.require(err == nil, "%v", err)
 	h.kinds[k] = hosted
 	return hosted

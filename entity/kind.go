@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/hosting"
+	"github.com/meshnode/meshnode/entity/internal/kernel/backend"
+	"github.com/meshnode/meshnode/entity/internal/kernel/runtime"
 	"github.com/meshnode/meshnode/entity/internal/statecodec"
-	"github.com/meshnode/meshnode/internal/entities"
-	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -21,7 +21,7 @@ type Kind[S any] struct{ kind *kind }
 
 // kind is a Kind without its type parameter.
 type kind struct {
-	cfg       entities.KindConfig
+	cfg       hosting.KindConfig
 	codec     *statecodec.Codec
 	eventType atomic.Value // the reflect.Type of NewEvents
 	indexes   []indexFunc
@@ -53,7 +53,7 @@ func New[S any](name string, opts ...Option) Kind[S] {
 }
 
 func newKind(name string, newCodec func(kind string) (*statecodec.Codec, error), opts []Option) *kind {
-	k := &kind{cfg: entities.KindConfig{KindConfig: runtime.KindConfig{Name: name, Durable: true}}}
+	k := &kind{cfg: hosting.KindConfig{KindConfig: runtime.KindConfig{Name: name, Durable: true}}}
 	err := entityrpc.CheckKind(name)
 	if err == nil {
 		k.codec, err = newCodec(name)

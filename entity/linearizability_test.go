@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/internal/checks/linearize/collections"
+	"github.com/meshnode/meshnode/entity/internal/checks/linearize/transactions"
 	"github.com/meshnode/meshnode/entity/store"
-	"github.com/meshnode/meshnode/internal/checks/linearize/collections"
-	"github.com/meshnode/meshnode/internal/checks/linearize/transactions"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"

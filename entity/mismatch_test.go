@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/internal/checks/faultstore"
+	"github.com/meshnode/meshnode/entity/internal/storage/agreement"
+	"github.com/meshnode/meshnode/entity/internal/storage/monitor"
 	"github.com/meshnode/meshnode/entity/store"
-	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/storage/agreement"
-	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -1,12 +1,12 @@
 package entity
 
 import (
+	"github.com/meshnode/meshnode/entity/internal/hosting"
+	"github.com/meshnode/meshnode/entity/internal/kernel/runtime"
+	"github.com/meshnode/meshnode/entity/internal/storage/agreement"
 	"github.com/meshnode/meshnode/internal/control/extension"
-	"github.com/meshnode/meshnode/internal/entities"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entityclient/chunks"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
-	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -14,7 +14,7 @@ import (
 // This file is the only one in the entity layer that reaches inside a node.
 
 // envOf returns what the entity layer needs from n.
-func envOf(n *node.Node) entities.Env {
+func envOf(n *node.Node) hosting.Env {
 	inside := extension.Of(n)
 	storage := agreement.Attach(n, n.Logger())
 	kernel := runtime.Env{
@@ -33,7 +33,7 @@ func envOf(n *node.Node) entities.Env {
 		ResetService:       inside.ResetService,
 		ReportTransactions: inside.ReportTransactions,
 	}
-	return entities.Env{
+	return hosting.Env{
 		Env:           kernel,
 		Agreement:     storage,
 		Registers:     inside.Registers,

@@ -5,8 +5,8 @@ import (
 	"reflect"
 	"strings"
 
+	"github.com/meshnode/meshnode/entity/internal/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/codec/pack"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/storage/backup"
+	"github.com/meshnode/meshnode/entity/internal/storage/backup"
 	"github.com/meshnode/meshnode/node"
 )
 

@@ -3,9 +3,9 @@ package entity
 import (
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/kernel/backend"
+	"github.com/meshnode/meshnode/entity/internal/kernel/schedule"
 	"github.com/meshnode/meshnode/internal/codec/pack"
-	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
-	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
 	"github.com/meshnode/meshnode/rpc"
 )
 

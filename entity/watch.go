@@ -4,10 +4,10 @@ import (
 	"context"
 	"iter"
 
+	"github.com/meshnode/meshnode/entity/internal/kernel/runtime"
+	"github.com/meshnode/meshnode/entity/internal/realtime"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/codec/pack"
-	"github.com/meshnode/meshnode/internal/entities/kernel/runtime"
-	"github.com/meshnode/meshnode/internal/entities/realtime"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/entityclient/live"
 	"github.com/meshnode/meshnode/rpc"

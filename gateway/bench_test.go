@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"bytes"
@@ -8,20 +8,22 @@ import (
 	"net/http/httptest"
 	"testing"
 
+	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/internal/checks/testgateway"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // BenchmarkCall compares the gateway with a hand-written handler that makes the same typed call. In
 // the socket variants, the client dominates the time.
 func BenchmarkCall(b *testing.B) {
-	l := newHarness(b, 1, Config{})
+	l := testgateway.New(b, 1, gateway.Config{})
 	bare := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var req item
+		var req testgateway.Item
 		if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		reply, err := addMethod.Call(r.Context(), l.nodes[0], &req, rpc.Key(r.URL.Query().Get("key")))
+		reply, err := testgateway.AddMethod.Call(r.Context(), l.Members[0], &req, rpc.Key(r.URL.Query().Get("key")))
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
@@ -33,7 +35,7 @@ func BenchmarkCall(b *testing.B) {
 	for _, c := range []struct {
 		name    string
 		handler http.Handler
-	}{{"bare", bare}, {"gateway", New(l.nodes[0], Config{})}} {
+	}{{"bare", bare}, {"gateway", gateway.New(l.Members[0], gateway.Config{})}} {
 		b.Run("handler/"+c.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {

@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"os"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/gateway/internal/invoke"
 	"github.com/meshnode/meshnode/gateway/internal/rest"
+	"github.com/meshnode/meshnode/internal/checks/testgateway"
 )
 
 // TestDocumented checks that the documentation has each path, parameter and header.
@@ -17,7 +18,7 @@ func TestDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{}
-	for _, rt := range newIdleGateway(t).private.router.Routes() {
+	for _, rt := range testgateway.Idle(t).Inspect().Routes {
 		path, _, _ := strings.Cut(rt.Path, "{")
 		want = append(want, "`"+path)
 	}

@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"bufio"
@@ -10,7 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testgateway"
 )
 
 const (
@@ -20,8 +22,8 @@ const (
 )
 
 // statuses writes raw to a new connection and returns the status of every response on it.
-func (l *harness) statuses(raw string) (got []int) {
-	nc := l.dial()
+func statuses(l *testgateway.Harness, raw string) (got []int) {
+	nc := dial(l)
 	_, _ = io.WriteString(nc, raw)
 	for in := bufio.NewReader(nc); ; {
 		resp, err := http.ReadResponse(in, nil)
@@ -37,7 +39,7 @@ func (l *harness) statuses(raw string) (got []int) {
 // uses Content-Length sees one request, so the gateway must not serve the second.
 func TestSmuggledRequestIsNotServed(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newHarness(t, 1, Config{})
+		l := testgateway.New(t, 1, gateway.Config{})
 		const body = "2\r\n{}\r\n0\r\n\r\n" + lastRequest
 		length := fmt.Sprintf("Content-Length: %d\r\n", len(body))
 		both := length + chunkedField + "\r\n" + body
@@ -55,7 +57,7 @@ func TestSmuggledRequestIsNotServed(t *testing.T) {
 			// Here the roles are reversed: net/http ignores Transfer-Encoding in HTTP/1.0.
 			"HTTP/1.0": {"GET /livez HTTP/1.0\r\nHost: localhost\r\nConnection: keep-alive\r\n" + chunkedField + "\r\n" + lastRequest, []int{200}},
 		} {
-			if got := l.statuses(c.send); !slices.Equal(got, c.want) {
+			if got := statuses(l, c.send); !slices.Equal(got, c.want) {
 				t.Errorf("%s: statuses %d, want %d", name, got, c.want)
 			}
 		}
@@ -71,9 +73,9 @@ func TestHandlerCannotKeepAmbiguousConnection(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				l := newHarness(t, 1, Config{})
+				l := testgateway.New(t, 1, gateway.Config{})
 				var served atomic.Int32
-				l.urls[0] = l.listenWith(New(l.nodes[0], Config{}), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				l.URLs[0] = l.ServeWith(gateway.New(l.Members[0], gateway.Config{}), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 					served.Add(1)
 					handle(w)
 				}))
@@ -82,7 +84,7 @@ func TestHandlerCannotKeepAmbiguousConnection(t *testing.T) {
 					"GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n" + lastRequest,
 				} {
 					start := time.Now()
-					got := l.statuses(raw)
+					got := statuses(l, raw)
 					took := time.Since(start)
 					time.Sleep(time.Second) // a buffered request could run after the close
 					if n := served.Swap(0); n != 1 || !slices.Equal(got, []int{200}) || took > time.Second {
@@ -96,8 +98,8 @@ func TestHandlerCannotKeepAmbiguousConnection(t *testing.T) {
 
 func TestUnambiguousRequestsKeepConnection(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newHarness(t, 1, Config{})
-		got := l.statuses(echoHead + "Content-Length: 2\r\n\r\n{}" + "OPTIONS * HTTP/1.1\r\nHost: localhost\r\n\r\n" + lastRequest)
+		l := testgateway.New(t, 1, gateway.Config{})
+		got := statuses(l, echoHead+"Content-Length: 2\r\n\r\n{}"+"OPTIONS * HTTP/1.1\r\nHost: localhost\r\n\r\n"+lastRequest)
 		if !slices.Equal(got, []int{200, 200, 200}) {
 			t.Errorf("statuses %d, want three times 200", got)
 		}

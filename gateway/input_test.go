@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"net/http"
@@ -8,15 +8,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testgateway"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // TestBadInput checks the status and error message for each kind of invalid request.
 func TestBadInput(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newHarness(t, 1, Config{Limits: Limits{MaxBody: 1000}})
+		l := testgateway.New(t, 1, gateway.Config{Limits: gateway.Limits{MaxBody: 1000}})
 		long := strings.Repeat("x", 2000)
 		for _, c := range []struct {
 			method, path, body string
@@ -68,18 +70,18 @@ func TestBadInput(t *testing.T) {
 			{"POST", "/v1/stream/cart.Add?key=k", "", nil, 501, "a unary method"},
 			{"POST", "/v1/call/cart.Sums?key=k", "", nil, 501, "a stream"},
 		} {
-			a := l.send(c.method, l.urls[0]+c.path, c.body, c.headers...)
-			if p := decoded[problem.Problem](t, a); a.StatusCode != c.status || p.Status != c.status || !strings.Contains(p.Detail, c.message) {
-				t.Errorf("%s %.80s %.20q %v: %d %s; want %d with %q", c.method, c.path, c.body, c.headers, a.StatusCode, a.body, c.status, c.message)
+			a := l.Send(c.method, l.URLs[0]+c.path, c.body, c.headers...)
+			if p := testgateway.Decoded[problem.Problem](t, a); a.StatusCode != c.status || p.Status != c.status || !strings.Contains(p.Detail, c.message) {
+				t.Errorf("%s %.80s %.20q %v: %d %s; want %d with %q", c.method, c.path, c.body, c.headers, a.StatusCode, a.Text, c.status, c.message)
 			}
 			if c.status == 405 && a.Header.Get("Allow") == "" {
 				t.Errorf("%s %s: no header Allow", c.method, c.path)
 			}
 		}
-		if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", ""); a.StatusCode != 200 {
-			t.Errorf("afterwards: %d %s", a.StatusCode, a.body)
+		if a := l.Send("POST", l.URLs[0]+"/v1/call/cart.Add?key=k", ""); a.StatusCode != 200 {
+			t.Errorf("afterwards: %d %s", a.StatusCode, a.Text)
 		}
-		if a := l.send("GET", l.urls[0]+"/metrics", ""); !strings.Contains(a.body, `meshnode_http_responses_total{status="415"} 2`) {
+		if a := l.Send("GET", l.URLs[0]+"/metrics", ""); !strings.Contains(a.Text, `meshnode_http_responses_total{status="415"} 2`) {
 			t.Error("the metrics do not count the responses")
 		}
 	})
@@ -88,7 +90,7 @@ func TestBadInput(t *testing.T) {
 // TestOpenAPI checks that the OpenAPI document and the served routes match.
 func TestOpenAPI(t *testing.T) {
 	t.Parallel()
-	g := newIdleGateway(t)
+	g := testgateway.Idle(t)
 	w := httptest.NewRecorder()
 	g.ServeHTTP(w, httptest.NewRequest("GET", "/v1/openapi.json", nil))
 	type operation struct {
@@ -99,11 +101,11 @@ func TestOpenAPI(t *testing.T) {
 		}
 		Responses map[string]any
 	}
-	doc := decoded[struct {
+	doc := testgateway.Decoded[struct {
 		OpenAPI string
 		Paths   map[string]map[string]operation
-	}](t, response{w.Result(), w.Body.String()})
-	if doc.OpenAPI != "3.1.0" || len(doc.Paths) != len(g.private.router.Routes()) {
+	}](t, testgateway.Response{Response: w.Result(), Text: w.Body.String()})
+	if doc.OpenAPI != "3.1.0" || len(doc.Paths) != len(g.Inspect().Routes) {
 		t.Fatalf("version %q with %d paths", doc.OpenAPI, len(doc.Paths))
 	}
 	for path, methods := range doc.Paths {

@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"crypto/tls"
@@ -14,27 +14,17 @@ import (
 	"github.com/coder/websocket"
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testgateway"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// testTokens returns one token for each role, named after it.
-func testTokens() (tokens []Token) {
-	for role := rpc.RoleRead; role <= rpc.RoleAdmin; role++ {
-		tokens = append(tokens, Token{Name: role.String(), Role: role, Secret: secretOf(role)})
-	}
-	return tokens
-}
-
-func secretOf(role rpc.Role) string { return role.String() + "-0123456789abcdef" }
-
-func bearerOf(role rpc.Role) []string { return []string{"Authorization", "Bearer " + secretOf(role)} }
-
 func TestTokenRoles(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newHarness(t, 2, Config{Access: Access{Tokens: testTokens()}})
+		l := testgateway.New(t, 2, gateway.Config{Access: gateway.Access{Tokens: testgateway.Tokens()}})
 		for _, c := range []struct {
 			request string
 			need    rpc.Role
@@ -49,10 +39,10 @@ func TestTokenRoles(t *testing.T) {
 		} {
 			method, path, _ := strings.Cut(c.request, " ")
 			for role := rpc.RoleRead; role <= rpc.RoleAdmin; role++ {
-				a := l.send(method, l.urls[0]+path, "", bearerOf(role)...)
-				denied := a.StatusCode == 403 && a.Header.Get("Mesh-Outcome") == problem.OutcomeNotExecuted && strings.Contains(a.body, "requires the role "+c.need.String())
+				a := l.Send(method, l.URLs[0]+path, "", testgateway.BearerOf(role)...)
+				denied := a.StatusCode == 403 && a.Header.Get("Mesh-Outcome") == problem.OutcomeNotExecuted && strings.Contains(a.Text, "requires the role "+c.need.String())
 				if role < c.need && !denied || role >= c.need && a.StatusCode != c.status {
-					t.Errorf("%s as %s: %d %s", c.request, role, a.StatusCode, a.body)
+					t.Errorf("%s as %s: %d %s", c.request, role, a.StatusCode, a.Text)
 				}
 			}
 		}
@@ -62,16 +52,16 @@ func TestTokenRoles(t *testing.T) {
 func TestCertificateRolesAndProtect(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		var log testkit.Log
-		l := newHarness(t, 1, Config{})
-		g := New(l.nodes[0], Config{Access: Access{Tokens: testTokens(), Certificates: true}, Logger: zerolog.New(&log)})
+		l := testgateway.New(t, 1, gateway.Config{})
+		g := gateway.New(l.Members[0], gateway.Config{Access: gateway.Access{Tokens: testgateway.Tokens(), Certificates: true}, Logger: zerolog.New(&log)})
 		for _, c := range []struct {
 			role, token   string
 			call, protect int
 		}{
 			{"read", "", 403, 403},
 			{"", "", 200, 403},
-			{"admin", secretOf(rpc.RoleRead), 200, 200},
-			{"read", secretOf(rpc.RoleCall), 200, 403},
+			{"admin", testgateway.SecretOf(rpc.RoleRead), 200, 200},
+			{"read", testgateway.SecretOf(rpc.RoleCall), 200, 403},
 		} {
 			leaf := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), DNSNames: []string{"ops"}}
 			if c.role != "" {
@@ -93,21 +83,14 @@ func TestCertificateRolesAndProtect(t *testing.T) {
 	})
 }
 
-// getAs makes a GET, and does not read the body.
-func (l *harness) getAs(role rpc.Role, url string) (*http.Response, error) {
-	r, _ := http.NewRequestWithContext(l.t.Context(), "GET", url, nil)
-	r.Header.Set("Authorization", "Bearer "+secretOf(role))
-	return l.client.Do(r)
-}
-
 func TestRevokedTokenClosesStreams(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		cfg := Config{Access: Access{Tokens: testTokens()}}
-		l := newHarness(t, 1, cfg)
-		g := New(l.nodes[0], cfg)
-		at := l.listen(g)
+		cfg := gateway.Config{Access: gateway.Access{Tokens: testgateway.Tokens()}}
+		l := testgateway.New(t, 1, cfg)
+		g := gateway.New(l.Members[0], cfg)
+		at := l.Serve(g)
 		open := func(role rpc.Role) *websocket.Conn {
-			conn, _, err := websocket.Dial(t.Context(), at+"/v1/stream/cart.Sums?any", &websocket.DialOptions{HTTPHeader: http.Header{"Authorization": bearerOf(role)[1:]}, HTTPClient: l.client})
+			conn, _, err := websocket.Dial(t.Context(), at+"/v1/stream/cart.Sums?any", &websocket.DialOptions{HTTPHeader: http.Header{"Authorization": testgateway.BearerOf(role)[1:]}, HTTPClient: l.Client})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -116,20 +99,20 @@ func TestRevokedTokenClosesStreams(t *testing.T) {
 		}
 		revoked, kept := open(rpc.RoleCall), open(rpc.RoleAdmin)
 		eventsURL := at + "/v1/events"
-		events, err := l.getAs(rpc.RoleRead, eventsURL)
+		events, err := l.GetAs(rpc.RoleRead, eventsURL)
 		if err != nil || events.StatusCode != 200 {
 			t.Fatal(events, err)
 		}
 		defer events.Body.Close()
 
-		g.SetTokens(testTokens()[2:])
+		g.SetTokens(testgateway.Tokens()[2:])
 		closed := make(chan error, 1)
 		go func() {
 			_, _ = io.Copy(io.Discard, events.Body)
 			_, _, err := revoked.Read(t.Context())
 			closed <- err
 		}()
-		if testkit.Await(t, testTimeout, "the streams to close", closed) == nil {
+		if testkit.Await(t, testgateway.Timeout, "the streams to close", closed) == nil {
 			t.Error("the WebSocket of a revoked token is open")
 		}
 		_ = kept.Write(t.Context(), websocket.MessageText, []byte(`{"n":1}`))
@@ -138,7 +121,7 @@ func TestRevokedTokenClosesStreams(t *testing.T) {
 		}
 		g.SetTokens(nil)
 		for _, url := range []string{eventsURL, at + "/metrics"} {
-			if a := l.send("GET", url, "", bearerOf(rpc.RoleRead)...); a.StatusCode != 401 {
+			if a := l.Send("GET", url, "", testgateway.BearerOf(rpc.RoleRead)...); a.StatusCode != 401 {
 				t.Errorf("%s without any tokens: %d", url, a.StatusCode)
 			}
 		}

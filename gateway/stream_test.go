@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"bufio"
@@ -12,30 +12,32 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testgateway"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // socket opens a WebSocket to a stream.
-func (l *harness) socket(url string) (*websocket.Conn, context.Context) {
-	l.t.Helper()
-	ctx, cancel := context.WithTimeout(l.t.Context(), testTimeout)
-	l.t.Cleanup(cancel)
-	conn, resp, err := websocket.Dial(ctx, url, &websocket.DialOptions{HTTPClient: l.client})
+func socket(l *testgateway.Harness, url string) (*websocket.Conn, context.Context) {
+	l.T.Helper()
+	ctx, cancel := context.WithTimeout(l.T.Context(), testgateway.Timeout)
+	l.T.Cleanup(cancel)
+	conn, resp, err := websocket.Dial(ctx, url, &websocket.DialOptions{HTTPClient: l.Client})
 	if err != nil {
-		l.t.Fatal(err)
+		l.T.Fatal(err)
 	}
 	if resp.Header.Get("Mesh-Node") == "" {
-		l.t.Errorf("headers %v", resp.Header)
+		l.T.Errorf("headers %v", resp.Header)
 	}
-	l.t.Cleanup(func() { _ = conn.CloseNow() })
+	l.T.Cleanup(func() { _ = conn.CloseNow() })
 	return conn, ctx
 }
 
 func TestWebSocket(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newHarness(t, 2, Config{})
+		l := testgateway.New(t, 2, gateway.Config{})
 		say := func(conn *websocket.Conn, ctx context.Context, kind websocket.MessageType, msg, want string) {
 			t.Helper()
 			if err := conn.Write(ctx, kind, []byte(msg)); err != nil {
@@ -48,10 +50,10 @@ func TestWebSocket(t *testing.T) {
 				t.Fatalf("%q: got %s, %v; want %s", msg, text, err, want)
 			}
 		}
-		for _, url := range l.urls {
-			conn, ctx := l.socket(url + "/v1/stream/cart.Sums?peer=b")
+		for _, url := range l.URLs {
+			conn, ctx := socket(l, url+"/v1/stream/cart.Sums?peer=b")
 			say(conn, ctx, websocket.MessageText, `{"n":2}`, `{"item":"","n":2}`)
-			packed, err := rpc.Encode(nil, &item{N: 5})
+			packed, err := rpc.Encode(nil, &testgateway.Item{N: 5})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -60,19 +62,19 @@ func TestWebSocket(t *testing.T) {
 			if _, _, err := conn.Read(ctx); websocket.CloseStatus(err) != websocket.StatusNormalClosure {
 				t.Errorf("the end is %v", err)
 			}
-			conn, ctx = l.socket(url + "/v1/stream/cart.Sums?key=k")
+			conn, ctx = socket(l, url+"/v1/stream/cart.Sums?key=k")
 			say(conn, ctx, websocket.MessageText, `{"item":"fail"}`, "")
 			_, _, err = conn.Read(ctx)
 			if websocket.CloseStatus(err) != 4005 || !strings.Contains(err.Error(), "no such item") {
 				t.Errorf("an error ends the socket with %v", err)
 			}
-			conn, ctx = l.socket(url + "/v1/stream/cart.Sums?key=k")
+			conn, ctx = socket(l, url+"/v1/stream/cart.Sums?key=k")
 			say(conn, ctx, websocket.MessageText, `{`, "")
 			if _, _, err = conn.Read(ctx); websocket.CloseStatus(err) != websocket.StatusInvalidFramePayloadData {
 				t.Errorf("bad JSON ends the socket with %v", err)
 			}
 		}
-		conn, ctx := l.socket(l.urls[0] + "/v1/stream/cart.Sums?peer=b")
+		conn, ctx := socket(l, l.URLs[0]+"/v1/stream/cart.Sums?peer=b")
 		say(conn, ctx, websocket.MessageBinary, strings.Repeat("x", 5<<20), "")
 		if _, _, err := conn.Read(ctx); websocket.CloseStatus(err) != 4000+websocket.StatusCode(rpc.ResourceExhausted) {
 			t.Errorf("a message that is too long ends the socket with %v", err)
@@ -127,20 +129,20 @@ func readEvents(t *testing.T, lines *bufio.Scanner, visit func(event) bool) {
 // Last-Event-ID reaches the handler as metadata.
 func TestEventIDs(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newHarness(t, 1, Config{})
+		l := testgateway.New(t, 1, gateway.Config{})
 		last := make(chan string, 1)
-		rpc.NewStream[any, any]("cart.Last").Handle(l.nodes[0], func(ctx context.Context, _ *rpc.ServerStream[any, any]) error {
+		rpc.NewStream[any, any]("cart.Last").Handle(l.Members[0], func(ctx context.Context, _ *rpc.ServerStream[any, any]) error {
 			info, _ := rpc.InfoFrom(ctx)
 			last <- info.Metadata["last-event-id"]
 			return nil
 		})
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, l.urls[0]+"/v1/stream/cart.Last?key=k", nil)
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, l.URLs[0]+"/v1/stream/cart.Last?key=k", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		r.Header.Set("Sec-Fetch-Site", "same-origin")
 		r.Header.Set("Last-Event-ID", "42")
-		resp, err := l.client.Do(r)
+		resp, err := l.Client.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -153,19 +155,19 @@ func TestEventIDs(t *testing.T) {
 
 func TestStreamAsEvents(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newHarness(t, 1, Config{})
+		l := testgateway.New(t, 1, gateway.Config{})
 		for _, c := range []struct{ method, query, body, want string }{
 			{"GET", "&message=%7B%22n%22%3A3%7D", "", `{"item":"","n":3} {"item":"all","n":3} end {}`},
 			{"POST", "", `{"n":4}`, `{"item":"","n":4} {"item":"all","n":4} end {}`},
 			{"POST", "", `{"item":"fail"}`, `error {"title":"Not Found","status":404,"detail":"no such item","code":"NotFound","outcome":"answered"}`},
 		} {
-			r, err := http.NewRequestWithContext(t.Context(), c.method, l.urls[0]+"/v1/stream/cart.Sums?key=k"+c.query, strings.NewReader(c.body))
+			r, err := http.NewRequestWithContext(t.Context(), c.method, l.URLs[0]+"/v1/stream/cart.Sums?key=k"+c.query, strings.NewReader(c.body))
 			if err != nil {
 				t.Fatal(err)
 			}
 			r.Header.Set("Sec-Fetch-Site", "same-origin")
 			r.Header.Set("Accept", "text/event-stream")
-			resp, err := l.client.Do(r)
+			resp, err := l.Client.Do(r)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -185,15 +187,15 @@ func TestStreamAsEvents(t *testing.T) {
 // TestEvents checks that a subscriber is notified when a member joins and leaves.
 func TestEvents(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newHarness(t, 2, Config{})
+		l := testgateway.New(t, 2, gateway.Config{})
 		seen := map[string]bool{}
-		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+		ctx, cancel := context.WithTimeout(t.Context(), testgateway.Timeout)
 		defer cancel()
-		r, err := http.NewRequestWithContext(ctx, "GET", l.urls[0]+"/v1/events", nil)
+		r, err := http.NewRequestWithContext(ctx, "GET", l.URLs[0]+"/v1/events", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := l.client.Do(r)
+		resp, err := l.Client.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -211,7 +213,7 @@ func TestEvents(t *testing.T) {
 			}
 			return true
 		})
-		l.add(Config{})
+		l.Add(gateway.Config{})
 		until := func(all ...string) func(event) bool {
 			return func(e event) bool {
 				var m memberEvent
@@ -237,7 +239,7 @@ func TestEvents(t *testing.T) {
 			}
 		}
 		readEvents(t, lines, until("c serving", "joined c"))
-		if err := l.nodes[2].Stop(t.Context()); err != nil {
+		if err := l.Members[2].Stop(t.Context()); err != nil {
 			t.Error(err)
 		}
 		readEvents(t, lines, until("c draining", "c left", "left c"))

@@ -123,7 +123,7 @@ func New(cfg Config) (*Node, error) {
 	builtin.Register(n.ctx, builtin.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,
 		Stats: n.stats, Metrics: extension.Of(n).Metrics, Counters: n.Stats, Stop: n.Stop, Log: ratelog.Limit(n.log, 1000),
-		Versions: admin.Versions{Version: version.String(), AppVersion: cfg.AppVersion, Supports: extension.Of(n).Hooks.NewestVersion()},
+		Versions: admin.Versions{Version: version.String(), Build: version.Build(), AppVersion: cfg.AppVersion, Supports: extension.Of(n).Hooks.NewestVersion()},
 		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
 		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall, Announcer: n.announcer, Problem: n.problem, OverMemory: n.isOverMemory,
 		Warnings: n.warnings,

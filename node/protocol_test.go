@@ -16,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// Gossip metadata, hashing and placement never change. internal/checks/archtest pins the methods and the stored types.
+// Gossip metadata, hashing and placement never change. tests/archtest pins the methods and the stored types.
 func TestProtocolIsPinned(t *testing.T) {
 	t.Parallel()
 	n, err := New(Config{Name: "a"})

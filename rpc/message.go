@@ -207,7 +207,7 @@ func invokeQueue(ctx context.Context, c Caller, call *Call) error {
 		return nil
 	}
 	if e.Code == Unimplemented {
-		e = reject(Unimplemented, "messages need a store, and no node has one; see entity.WithStore or meshnode run --store")
+		e = reject(Unimplemented, "messages need a store, and no node has one; see entity.WithStore or meshnode run --store, in the full build")
 	}
 	return e.withNotExecuted(NotExecuted(e) && !mayHaveRun)
 }

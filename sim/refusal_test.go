@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/traffic/budget"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -96,8 +97,8 @@ func TestRefusalsAddLittleLoadAndMoveNone(t *testing.T) {
 				if first, last := slices.Min(gaps), slices.Max(gaps); first < refusalDelay || last-first < refusalDelay/3 {
 					t.Errorf("the retries came after %v to %v", first, last)
 				}
-				if s.served.Load() > 0 || sumOfCounter(c, "ejections") > 0 {
-					t.Errorf("other nodes served %d calls; %d ejections", s.served.Load(), sumOfCounter(c, "ejections"))
+				if s.served.Load() > 0 || testsim.SumOfCounter(c, "ejections") > 0 {
+					t.Errorf("other nodes served %d calls; %d ejections", s.served.Load(), testsim.SumOfCounter(c, "ejections"))
 				}
 			})
 		})

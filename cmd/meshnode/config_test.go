@@ -1,7 +1,6 @@
 package main
 
 import (
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -11,14 +10,6 @@ import (
 	"github.com/meshnode/meshnode/internal/cmd/clitest"
 	"github.com/meshnode/meshnode/membership"
 )
-
-func putFile(t *testing.T, path, text string) string {
-	t.Helper()
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
 
 func TestConfigErrors(t *testing.T) {
 	t.Parallel()
@@ -42,30 +33,25 @@ func TestConfigErrors(t *testing.T) {
 		"- a":                                    "line 1: want NAME: VALUE",
 		"zone: z\nname: \"s3cret":                "line 2:",
 		"gossip-key: s3cret":                     "--gossip-key",
-		"store-replicas: 5":                      "require --store builtin",
 		"http: 0.0.0.0:7180":                     "unauthenticated remote access",
-		"entity: [cart]":                         "--entity requires an app",
-		"entity: [cart:memory]":                  "--entity requires an app",
-		"entity: [cart:memroy]":                  "or cart:memory",
-		"command: [no-such-app]":                 "not found",
+		"command: [no-such-app]\nserve: a.*":     "not found",
 		"http-token: @tokens":                    "in quotes",
 		"http: localhost:1\nhttp-token: main.go": "put @ before it",
-		"store: mysql://u:s3cret@db":             "must start with postgres://",
 		"http-token:s3cret: x":                   "unknown setting",
 		"pprof: true":                            "line 1: pprof: this setting was removed",
 		"app-command: x":                         "under 'dev:'",
 		"name: a b":                              "printable ASCII",
 	} {
-		r := meshnode.Run(t, "", "config", "check", "--weight", "2", "--config", putFile(t, path, text))
+		r := meshnode.Run(t, "", "config", "check", "--weight", "2", "--config", clitest.WriteFile(t, path, text))
 		if r.Status != cli.ExitUsage || !strings.Contains(r.Stderr, want) || strings.Contains(r.Stderr, "s3cret") {
 			t.Errorf("%q: %+v; want %q", text, r, want)
 		}
 	}
-	meshnode.MustRun(t, "config", "check", "--config", putFile(t, path, "# only a comment\n"))
+	meshnode.MustRun(t, "config", "check", "--config", clitest.WriteFile(t, path, "# only a comment\n"))
 }
 
 func TestConfigShowHidesCredentialsInAllURLs(t *testing.T) {
-	path := putFile(t, filepath.Join(t.TempDir(), "config.yaml"), `
+	path := clitest.WriteFile(t, filepath.Join(t.TempDir(), "config.yaml"), `
 jwt-issuer: ["https://u:s3cret@id.example", "https://b.example prefix=b: keys=https://b.example/keys?token=s3cret"]
 command: [node, app.js, "--db=postgres://u:s3cret@db/x"]
 `)
@@ -81,20 +67,20 @@ func TestConfigShow(t *testing.T) {
 	t.Setenv("MESHNODE_JOIN", "env:1")
 	t.Setenv("MESHNODE_DATADIR", "x")
 	t.Setenv("MESHNODE_SERVICE_HOST", "x")
-	path := putFile(t, filepath.Join(t.TempDir(), "config.yaml"), `
+	path := clitest.WriteFile(t, filepath.Join(t.TempDir(), "config.yaml"), `
 name: file
 join: [file:1, file:2]
 app-version: 1.10
 gossip-key: s3cret
 http-token: "@tokens"
-store: postgres://u:s3cret@db/x?password=s3cret
+app: http://u:s3cret@db/x?password=s3cret
 command: [python3, app.py]
 `)
 	r := meshnode.Run(t, "", "config", "show", "--config", path, "--name", "flag")
 	got := strings.Join(strings.Fields(r.Stdout), " ")
 	for _, want := range []string{
 		`name: "flag" # flag`, `join: ["env:1"] # environment`, `app-version: "1.10" # file`, `profile: "lan" # default`,
-		`http-token: "@tokens"`, `"postgres://REDACTED@db/x?REDACTED"`, `command: ["python3","app.py"]`,
+		`http-token: "@tokens"`, `"http://REDACTED@db/x?REDACTED"`, `command: ["python3","app.py"]`,
 	} {
 		if !strings.Contains(got, want) || strings.Contains(got, "s3cret") {
 			t.Errorf("want %s and no secret in:\n%s", want, r.Stdout)
@@ -103,7 +89,7 @@ command: [python3, app.py]
 	if r.Stderr != "warning: unknown environment variable MESHNODE_DATADIR (did you mean MESHNODE_DATA_DIR?)\n" {
 		t.Error(r.Stderr)
 	}
-	meshnode.MustRun(t, "config", "check", "--config", putFile(t, path, meshnode.MustRun(t, "config", "show")))
+	meshnode.MustRun(t, "config", "check", "--config", clitest.WriteFile(t, path, meshnode.MustRun(t, "config", "show")))
 }
 
 func TestPolicyTest(t *testing.T) {
@@ -136,7 +122,7 @@ func TestPolicyTest(t *testing.T) {
 		{users + "  keys: [{sub}]", "--user al cart.Add al", 2, "in quotes"},
 		{rule + "- callers: x", "shop cart.Add", 2, "line 4: want callers and methods"},
 	} {
-		r := meshnode.Run(t, "", append([]string{"policy", "test", "--policy", putFile(t, path, c.text)}, strings.Fields(c.call)...)...)
+		r := meshnode.Run(t, "", append([]string{"policy", "test", "--policy", clitest.WriteFile(t, path, c.text)}, strings.Fields(c.call)...)...)
 		if r.Status != c.status || !strings.Contains(r.Stdout+r.Stderr, c.want) {
 			t.Errorf("%q, %s: %+v; want %s", c.text, c.call, r, c.want)
 		}
@@ -146,7 +132,7 @@ func TestPolicyTest(t *testing.T) {
 func TestRotatedKeysAndReloadedSettings(t *testing.T) {
 	t.Parallel()
 	dir, newKey := t.TempDir(), func() string { return membership.FormatKey(membership.GenerateKey()) }
-	old, next, path := newKey(), newKey(), putFile(t, filepath.Join(dir, "config.yaml"), "app-version: v1")
+	old, next, path := newKey(), newKey(), clitest.WriteFile(t, filepath.Join(dir, "config.yaml"), "app-version: v1")
 	var p *clitest.Process
 	start := func(key string) {
 		p = meshnode.Start(t, "run", "-n", "a", "-b", "127.0.0.1:0", "--profile", "local", "-d", dir, "--gossip-key", key, "--config", path)
@@ -163,7 +149,7 @@ func TestRotatedKeysAndReloadedSettings(t *testing.T) {
 			t.Errorf("after a restart:\n%sbefore it:\n%s", ask("keys", "list"), rotated)
 		}
 	}
-	putFile(t, path, "app-version: v2\nweight: 2.5\nname: b")
+	clitest.WriteFile(t, path, "app-version: v2\nweight: 2.5\nname: b")
 	clitest.WaitFor(t, func() bool { return regexp.MustCompile(` 2\.5 .* v1\n`).MatchString(ask("members")) })
 	clitest.WaitFor(t, func() bool {
 		return regexp.MustCompile(`\["app-version"\].*after a restart(?s:.*)\["name"\].*overridden`).MatchString(p.Stderr.String())

@@ -1,9 +1,13 @@
 // Command meshnode runs a node, and inspects and calls running nodes. Run "meshnode --help" or see
 // docs/reference/commands.md for its commands.
 //
-// Each group of commands is a package under internal (runcmd, devcmd, simcmd, inspectcmd, callcmd,
-// entitycmd, queuecmd, storecmd, certcmd) that exports a Commands function. Package cli has the
-// flag, error and help handling that they share, and package render formats their text output.
+// This is the standard build: the daemon, the gateway, the proxy, the console and the simulator. The full build,
+// [github.com/meshnode/meshnode/entity/cmd/meshnode], adds entities, workflows, stores, backups and the export of
+// traces. The standard build refuses their commands and settings, and says how to install the full one.
+//
+// Each group of commands is a package under internal/cmd that exports a Commands function, and package program
+// joins them for both builds. Package cli has the flag, error and help handling that they share, and package
+// render formats their text output.
 //
 // # Flags and environment
 //

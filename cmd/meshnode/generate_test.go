@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/clitest"
 	"github.com/meshnode/meshnode/transport/certs"
 )
@@ -17,7 +16,7 @@ import (
 func enterProject(t *testing.T, settings string) {
 	t.Helper()
 	t.Chdir(t.TempDir())
-	putFile(t, "meshnode.yaml", settings)
+	clitest.WriteFile(t, "meshnode.yaml", settings)
 }
 
 // generate returns the files that the command has changed.
@@ -25,63 +24,6 @@ func generate(t *testing.T, args string) string {
 	t.Helper()
 	out := meshnode.MustRun(t, strings.Fields("config generate -o json "+args)...)
 	return strings.Join(clitest.Decode[struct{ Changed []string }](t, out).Changed, " ")
-}
-
-func wantRefusal(t *testing.T, args, want string) {
-	t.Helper()
-	if r := meshnode.Run(t, "", strings.Fields(args)...); r.Status == cli.ExitOK || !strings.Contains(r.Stderr, want) {
-		t.Errorf("%s: %+v; want %q", args, r, want)
-	}
-}
-
-func TestGenerateAndRunAcceptEveryTemplate(t *testing.T) {
-	app, err := os.Executable() // stands in for node and python, which need not be installed
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, template := range []string{"typescript", "react", "python", "go"} {
-		t.Run(template, func(t *testing.T) {
-			t.Chdir(t.TempDir())
-			meshnode.MustRun(t, "init", "--template", template)
-			if out := meshnode.MustRun(t, "config", "generate", "10.0.0.1", "b.internal", "fd00::3"); strings.Contains(out, "warning") {
-				t.Error(out)
-			}
-			if out := meshnode.MustRun(t, "config", "generate", "--dir", "trial", "127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"); strings.Contains(out, "warning") {
-				t.Error(out)
-			}
-			if err := os.Rename("production/node-2", "moved"); err != nil {
-				t.Fatal(err)
-			}
-			for _, dir := range []string{".", "production/node-1", "moved", "production/node-3"} {
-				meshnode.MustRun(t, "config", "check", "--config", dir+"/meshnode.yaml", "--", app)
-			}
-		})
-	}
-}
-
-func TestGenerateAdaptsTheProjectToEachHost(t *testing.T) {
-	const three = "10.0.0.1 10.0.0.2 10.0.0.3"
-	for _, c := range []struct{ settings, hosts, want string }{
-		{"store-replicas: 1", three, `store-replicas: "3"`},
-		{"", "10.0.0.1", `store-replicas: "1"`},
-		{"", "10.0.0.1", `join: ["10.0.0.1:7101"]`}, // or the node would create a store by itself
-		{"", "a.internal", `bind: "0.0.0.0:7101"`},
-		{"http: 127.0.0.1:8000", "10.0.0.1:7102", `http: "10.0.0.1:8001"`},
-		{"http-public: 0.0.0.0:443", three, `http-public: "0.0.0.0:443"`},
-		{"http-public: 0.0.0.0:443", "127.0.0.2", `http-public: "127.0.0.2:443"`},
-		{"data-dir: /var/lib/meshnode", three, `data-dir: "/var/lib/meshnode"`},
-		{"data-dir: /var/lib/meshnode", "127.0.0.1", `node-1/data"`},
-		{"store: postgres://db/shop\nstore-replicas: 1", three, `store: "postgres://db/shop"`},
-		{`command: [app, 'a "b" \c']`, three, `command: ["app","a \"b\" \\c"]`},
-	} {
-		t.Run("", func(t *testing.T) {
-			enterProject(t, c.settings)
-			generate(t, c.hosts)
-			if got := meshnode.MustRun(t, "config", "show", "--config", "production/node-1/meshnode.yaml"); !strings.Contains(got, c.want) {
-				t.Errorf("%+v:\n%s", c, got)
-			}
-		})
-	}
 }
 
 func TestGenerateChangesOnlyWhatItMust(t *testing.T) {
@@ -115,9 +57,9 @@ func TestGenerateChangesOnlyWhatItMust(t *testing.T) {
 	if err := os.Remove("production/secrets/gossip.key"); err != nil {
 		t.Fatal(err)
 	}
-	wantRefusal(t, "config generate", "restore it from your backup")
-	putFile(t, "meshnode.yaml", "cluster: other")
-	wantRefusal(t, "config generate", "would refuse the name other")
+	meshnode.MustFail(t, "config generate", "restore it from your backup")
+	clitest.WriteFile(t, "meshnode.yaml", "cluster: other")
+	meshnode.MustFail(t, "config generate", "would refuse the name other")
 }
 
 func TestGeneratedFilesArePrivateAndNameTheirHost(t *testing.T) {
@@ -145,9 +87,9 @@ func TestGeneratedFilesArePrivateAndNameTheirHost(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	wantRefusal(t, "leave --credentials production/admin", "choose one node with --addr")
-	wantRefusal(t, "leave --credentials production/admin --addr 127.0.0.1:1", "127.0.0.1:1")
-	wantRefusal(t, "members --credentials production", "want the directory admin")
+	meshnode.MustFail(t, "leave --credentials production/admin", "choose one node with --addr")
+	meshnode.MustFail(t, "leave --credentials production/admin --addr 127.0.0.1:1", "127.0.0.1:1")
+	meshnode.MustFail(t, "members --credentials production", "want the directory admin")
 }
 
 func TestGenerateWritesNothingForInvalidInput(t *testing.T) {
@@ -173,10 +115,9 @@ func TestGenerateWritesNothingForInvalidInput(t *testing.T) {
 		{"bootstrap: true", "a", "not safe in production"},
 		{"name: a", "a", "generated value"},
 		{"polcy: a", "a", "did you mean policy?"},
-		{"store-replicas: 5", "a b c", "at least that many hosts"},
 	} {
-		putFile(t, "meshnode.yaml", c.settings)
-		wantRefusal(t, "config generate "+c.args, c.want)
+		clitest.WriteFile(t, "meshnode.yaml", c.settings)
+		meshnode.MustFail(t, "config generate "+c.args, c.want)
 		if files, _ := os.ReadDir("."); len(files) != 1 {
 			t.Fatalf("%+v has left %v", c, files)
 		}
@@ -187,33 +128,10 @@ func TestGenerateDistributesNoDamagedSecret(t *testing.T) {
 	for name, text := range map[string]string{"gossip.key": "", "tokens": "call token"} {
 		enterProject(t, "")
 		generate(t, "a")
-		putFile(t, "production/secrets/"+name, text)
-		wantRefusal(t, "config generate", name)
+		clitest.WriteFile(t, "production/secrets/"+name, text)
+		meshnode.MustFail(t, "config generate", name)
 		if got, _ := os.ReadFile("production/node-1/" + name); string(got) == text {
 			t.Errorf("the node's %s is overwritten", name)
-		}
-	}
-}
-
-func TestGenerateNamesTheNodesToRestart(t *testing.T) {
-	enterProject(t, "")
-	generate(t, "a")
-	if out := meshnode.MustRun(t, "config", "generate", "b", "c"); !strings.Contains(out, "  node-1: store-replicas\nCheck") {
-		t.Error(out)
-	}
-	if out := meshnode.MustRun(t, "config", "generate", "d"); strings.Contains(out, "restart these nodes") {
-		t.Error(out)
-	}
-}
-
-func TestGenerateWarnsAboutABackupDirectory(t *testing.T) {
-	t.Chdir(t.TempDir())
-	meshnode.MustRun(t, "init", "--template", "python")
-	// The template ignores backups, but a directory must also be shared.
-	for to, want := range map[string]int{"s3://bucket/shop": 0, "backups/shop": 1, "saved": 3} {
-		putFile(t, "meshnode.yaml", "backup-to: "+to)
-		if out := meshnode.MustRun(t, "config", "generate", "a", "b", "c"); strings.Count(out, "warning:") != want {
-			t.Errorf("%s: want %d warnings:\n%s", to, want, out)
 		}
 	}
 }
@@ -240,20 +158,20 @@ func TestDoctorFindsKeysThatWouldFailARestart(t *testing.T) {
 		{"gossip.key", otherKey, "does not use the gossip key"},
 	} {
 		good, _ := os.ReadFile(c.file)
-		putFile(t, c.file, c.text)
+		clitest.WriteFile(t, c.file, c.text)
 		expect("doctor", "failed   settings      node-1 "+c.want)
-		putFile(t, c.file, string(good))
+		clitest.WriteFile(t, c.file, string(good))
 	}
-	putFile(t, "gossip.key", otherKey)
+	clitest.WriteFile(t, "gossip.key", otherKey)
 	expect("keys add @gossip.key", "")
 	expect("doctor", "ok       settings")
 }
 
 func TestRemovedFlagsSayWhatToDo(t *testing.T) {
-	wantRefusal(t, "run --jwt-keys k", "keys=SOURCE")
-	wantRefusal(t, "dev --jwt-keys k", "keys=SOURCE")
-	wantRefusal(t, "config check --config "+putFile(t, filepath.Join(t.TempDir(), "c"),
+	meshnode.MustFail(t, "run --jwt-keys k", "keys=SOURCE")
+	meshnode.MustFail(t, "dev --jwt-keys k", "keys=SOURCE")
+	meshnode.MustFail(t, "config check --config "+clitest.WriteFile(t, filepath.Join(t.TempDir(), "c"),
 		"http: 127.0.0.1:1\njwt-issuer: i keys=main.go\njwt-audience: a"), "no public signing key")
 	t.Setenv("MESHNODE_OTLP_ENDPOINT", "http://collector")
-	wantRefusal(t, "config check", "OTEL_EXPORTER_OTLP_ENDPOINT")
+	meshnode.MustFail(t, "config check", "OTEL_EXPORTER_OTLP_ENDPOINT")
 }

@@ -1,88 +1,28 @@
 package main
 
 import (
-	"bytes"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
-
-	"github.com/spf13/pflag"
 
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/clitest"
 	"github.com/meshnode/meshnode/node"
 )
 
-// Every command has a description and examples, and each flag names its variable unless it is destructive.
 func TestHelp(t *testing.T) {
-	root := newRoot(&cli.App{Stdout: &bytes.Buffer{}, Stderr: &bytes.Buffer{}})
-	var names []string
-	all := root.Commands()
-	for _, cmd := range root.Commands() {
-		all = append(all, cmd.Commands()...)
-	}
-	for _, cmd := range all {
-		if cmd.Name() == "help" || cmd.Hidden {
-			continue
-		}
-		path := strings.Fields(cmd.CommandPath())[1:]
-		names = append(names, strings.Join(path, " "))
-		text := meshnode.MustRun(t, append([]string{"help"}, path...)...)
-		if cmd.CommandPath() != "meshnode run" && text != meshnode.MustRun(t, append(path, "--help")...) {
-			t.Errorf("help %s and %s --help differ", path, path)
-		}
-		for _, want := range []string{"Usage:\n  " + cmd.CommandPath(), "Examples:\n  "} {
-			if !strings.Contains(text, want) {
-				t.Errorf("%s --help lacks %q", cmd.Name(), want)
-			}
-		}
-		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			if f.Hidden {
-				return
-			}
-			if !strings.Contains(text, "--"+f.Name) || strings.Contains(text, "["+cli.EnvName(f.Name)+"]") != cli.HasEnv(f) {
-				t.Errorf("%s --help lacks --%s, or is wrong about its variable", cmd.Name(), f.Name)
-			}
-			if cli.IsDestructive(f.Name) && cmd.Flags().Lookup("config") != nil {
-				t.Errorf("%s would read --%s from its configuration file", cmd.Name(), f.Name)
-			}
-		})
-		for line := range strings.Lines(text) {
-			if len(line) > 112 {
-				t.Errorf("%s --help has a line of %d columns: %s", cmd.Name(), len(line), line)
-			}
-		}
-	}
-	slices.Sort(names)
-	want := []string{
+	meshnode.CheckHelp(t, []string{
 		"call", "cert", "cert ca", "cert issue", "completion", "config", "config check", "config generate", "config show", "dev", "doctor", "drain",
-		"entity", "entity delete", "entity drop", "entity export", "entity find", "entity import",
-		"entity kinds", "entity list", "entity migrate", "entity show", "entity status", "entity watch",
 		"evict", "explain", "health", "init", "keygen", "keys", "keys add", "keys list", "keys remove", "keys use",
-		"leave", "members", "methods", "owner", "pause", "policy", "policy test",
-		"queue", "queue cancel", "queue drop", "queue list", "queue retry", "queue show", "queue status",
+		"leave", "members", "methods", "owner", "policy", "policy test",
 		"rebalance", "rebalance pause", "rebalance plan", "rebalance reset", "rebalance resume",
-		"resume", "ring", "rollout", "rollout clear", "rollout set", "rollout status", "route", "run",
+		"ring", "rollout", "rollout clear", "rollout set", "rollout status", "route", "run",
 		"sim", "sim compare", "sim fuzz", "sim init", "sim list", "sim test", "stats",
-		"store", "store backup", "store backups", "store can-stop", "store compact", "store confirm-time", "store init", "store recover", "store restore", "store status", "store verify", "top", "uncordon",
+		"top", "uncordon",
 		"upgrade", "upgrade finalize", "upgrade status",
-		"user", "user block", "user purge", "user top", "user unblock", "version", "weight",
-		"workflow", "workflow cancel", "workflow check", "workflow list", "workflow retry", "workflow show", "workflow signal", "workflow start",
-	}
-	if !slices.Equal(names, want) {
-		t.Errorf("commands are %v; want %v", names, want)
-	}
-	overview := meshnode.MustRun(t)
-	for _, name := range want {
-		if strings.Contains(name, " ") {
-			continue
-		}
-		if !strings.Contains(overview, "\n  "+name+" ") {
-			t.Errorf("the overview lacks %s", name)
-		}
-	}
+		"version", "weight",
+	})
 }
 
 func TestVersion(t *testing.T) {

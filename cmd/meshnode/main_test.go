@@ -5,17 +5,17 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/freeport"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/clitest"
+	"github.com/meshnode/meshnode/internal/cmd/program"
 	"github.com/meshnode/meshnode/membership"
 )
 
-var meshnode = clitest.Program(newRoot)
+var meshnode = clitest.Program(program.Extensions{}.NewRoot)
 
 func TestMain(m *testing.M) { os.Exit(testkit.RunAndCheckLeaks(m, 20*time.Second)) }
 
@@ -104,16 +104,4 @@ func TestRestartAfterLeaveWait(t *testing.T) {
 			t.Errorf("leave printed %q", out)
 		}
 	}
-}
-
-func TestForwardedCopyOfASignalDoesNotAbortTheShutdown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		signals, began := make(chan os.Signal, 3), time.Now()
-		for _, after := range []time.Duration{0, 100 * time.Millisecond, time.Second} {
-			time.AfterFunc(after, func() { signals <- os.Interrupt })
-		}
-		if awaitSecondSignal(signals); time.Since(began) != time.Second {
-			t.Errorf("aborted after %v; want 1s", time.Since(began))
-		}
-	})
 }

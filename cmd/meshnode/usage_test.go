@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"context"
 	"io"
 	"os"
 	"path/filepath"
@@ -59,8 +58,6 @@ func TestUsageErrors(t *testing.T) {
 		{"call mesh.Ping --key k --send --retries 3", "--retries cannot be used with --send", "call"},
 		{"call mesh.Ping --key k --send --no-wait --timeout 1s", "use --expire to limit", "call"},
 		{"call mesh.Ping --any leastloaded", "use --any=least-loaded", "call"},
-		{"queue stat", `unknown command "stat" (did you mean "status"?)`, "queue"},
-		{"queue cancl x", `unknown command "cancl" (did you mean "cancel"?)`, "queue"},
 		{"keygen --out=", "--out needs the name of a file", "keygen"},
 		{"keygen --force", "--force requires --out", "keygen"},
 		{"call mesh.Ping --any --owner-only", "--owner-only requires --key", "call"},
@@ -112,22 +109,7 @@ func TestUsageErrors(t *testing.T) {
 		{"keygen --bytes 20", "want 16, 24 or 32", "keygen"},
 		{"completion tcsh", "want one shell: bash, zsh, fish, powershell", "completion"},
 	} {
-		t.Run(c.args, func(t *testing.T) {
-			r := meshnode.Run(t, "", strings.Split(c.args, " ")...)
-			if r.Status != cli.ExitUsage || r.Stdout != "" {
-				t.Errorf("exit status %d and %q on stdout; want %d and nothing", r.Status, r.Stdout, cli.ExitUsage)
-			}
-			if strings.Count(r.Stderr, "\n") != 1 || !strings.HasSuffix(r.Stderr, "\n") {
-				t.Errorf("stderr is not one line: %q", r.Stderr)
-			}
-			if !strings.Contains(r.Stderr, c.want) {
-				t.Errorf("stderr is %q; want %q in it", r.Stderr, c.want)
-			}
-			path := strings.TrimSpace("meshnode " + c.help)
-			if !strings.HasPrefix(r.Stderr, path+": ") || !strings.HasSuffix(r.Stderr, "; see '"+path+" --help'\n") {
-				t.Errorf("stderr is %q; want %q before and its help after", r.Stderr, path)
-			}
-		})
+		t.Run(c.args, func(t *testing.T) { meshnode.MustRejectUsage(t, c.args, c.want, c.help) })
 	}
 }
 
@@ -196,31 +178,17 @@ func TestEmptySecuritySettings(t *testing.T) {
 	if err := os.WriteFile(empty, []byte("\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	refused := func(t *testing.T, args ...string) {
-		t.Helper()
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel() // a node that does start exits at once
-		var out strings.Builder
-		if status := meshnode.Execute(ctx, args, strings.NewReader(""), io.Discard, &out); status != cli.ExitUsage || !strings.Contains(out.String(), "empty") {
-			t.Errorf("%q: status %d: %s", args, status, out.String())
-		}
-	}
 	node := []string{"run", "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0"}
-	t.Run("encrypt-to", func(t *testing.T) {
-		refused(t, "store", "backup", "-", "--encrypt-to=")
-		t.Setenv("MESHNODE_ENCRYPT_TO", "")
-		refused(t, "store", "backup", "-")
-	})
-	for _, flag := range []string{"backup-encrypt-to", "gossip-key", "http-token", "http-cert", "http-key", "tls-cert", "tls-key", "tls-ca"} {
+	for _, flag := range []string{"gossip-key", "http-token", "http-cert", "http-key", "tls-cert", "tls-key", "tls-ca"} {
 		t.Run(flag, func(t *testing.T) {
-			refused(t, append(node, "--"+flag+"=")...)
+			meshnode.MustRejectEmpty(t, append(node, "--"+flag+"=")...)
 			if flag == "gossip-key" || flag == "http-token" {
-				refused(t, append(node, "--"+flag+"=@"+empty)...)
+				meshnode.MustRejectEmpty(t, append(node, "--"+flag+"=@"+empty)...)
 			}
 			t.Setenv(cli.EnvName(flag), "")
-			refused(t, node...)
+			meshnode.MustRejectEmpty(t, node...)
 			if strings.HasPrefix(flag, "tls") {
-				refused(t, "members")
+				meshnode.MustRejectEmpty(t, "members")
 			}
 		})
 	}

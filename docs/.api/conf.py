@@ -5,7 +5,7 @@ from pathlib import Path
 
 from sphinx.util import logging
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "sdk" / "python"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "entity" / "sdk" / "python"))
 
 project = "meshnode"
 extensions = ["sphinx.ext.autodoc"]

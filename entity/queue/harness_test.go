@@ -11,14 +11,14 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/faultstore"
+	"github.com/meshnode/meshnode/entity/internal/messages/delivery"
+	"github.com/meshnode/meshnode/entity/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/membudget"
-	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/control/extension"
-	"github.com/meshnode/meshnode/internal/entities/messages/delivery"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
-	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"

@@ -1,10 +1,9 @@
 package queue
 
 import (
-	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/entities/kernel/message"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -94,17 +93,13 @@ type KindStatus struct {
 	Oldest time.Time `json:"oldest"` // since when the first of them has been ready
 }
 
-// CallID identifies the message or the tick of a timer that a handler is serving. It returns false for
-// an ordinary call. Every delivery has the same value, so a handler can use it to detect duplicates. It is
-// the same as entity.Context.CallID, and is not the id with which the message was sent.
-func CallID(ctx context.Context) (id string, ok bool) {
-	info, ok := rpc.InfoFrom(ctx)
-	if !ok {
-		return "", false
+// Reason says in one line why the message is pending or dead. It is empty if the message is done.
+func (m *Message) Reason() string {
+	switch {
+	case m.State == Done:
+		return ""
+	case m.Code != rpc.OK:
+		return (&rpc.Error{Code: m.Code, Message: m.Error}).Error()
 	}
-	receipt, _ := message.ReceiptOf(info.Metadata) // nil after an error
-	if receipt == nil {
-		return "", false
-	}
-	return receipt.CallID(), true
+	return messages.PendingReason(m.Blocked, m.Attempts, m.Due)
 }

@@ -11,14 +11,10 @@ package queue
 
 import (
 	"context"
-	"slices"
 
-	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entityclient/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 )
-
-var methods = queuerpc.Declare[Message, Query, Page, Status]()
 
 // Queue manages the messages of a cluster. It is safe for concurrent use, and any Queue of a cluster can answer
 // for any message.
@@ -26,35 +22,22 @@ var methods = queuerpc.Declare[Message, Query, Page, Status]()
 // Errors are *rpc.Error: Unimplemented if no node has a store, Unavailable or DeadlineExceeded if
 // the store is down, ResourceExhausted if it is full, and NotFound for an id that is unknown,
 // dropped or past its retention.
-type Queue struct{ caller rpc.Caller }
+type Queue struct{ client *queuerpc.Client }
 
 // New returns a queue that reaches the store through c, which is a node or a client. A node with a
 // store uses its own. Otherwise the queue calls any node that has one.
-func New(c rpc.Caller) *Queue { return &Queue{caller: c} }
-
-// Reason says in one line why the message is pending or dead. It is empty if the message is done.
-func (m *Message) Reason() string {
-	switch {
-	case m.State == Done:
-		return ""
-	case m.Code != rpc.OK:
-		return (&rpc.Error{Code: m.Code, Message: m.Error}).Error()
-	}
-	return messages.PendingReason(m.Blocked, m.Attempts, m.Due)
-}
+func New(c rpc.Caller) *Queue { return &Queue{queuerpc.New(c)} }
 
 // Show returns a message with its request and reply. It needs rpc.RoleRead.
 func (q *Queue) Show(ctx context.Context, id string) (*Message, error) {
-	return methods.Show.Call(ctx, q.caller, &messages.Ref{ID: id})
+	message, err := q.client.Show(ctx, id)
+	return messageOf(message), err
 }
 
 // List returns a page of messages and timers. It needs rpc.RoleRead.
 func (q *Queue) List(ctx context.Context, query Query) (*Page, error) {
-	page, err := methods.List.Call(ctx, q.caller, &query)
-	if err == nil && query.Caller != "" { // Nodes do not filter by it.
-		page.Messages = slices.DeleteFunc(page.Messages, func(m Message) bool { return m.Caller != query.Caller })
-	}
-	return page, err
+	page, err := q.client.List(ctx, query.toWire())
+	return pageOf(page), err
 }
 
 // Select returns the ids of all messages that match query, for Retry or Drop. It ignores After and Limit, and
@@ -62,32 +45,13 @@ func (q *Queue) List(ctx context.Context, query Query) (*Page, error) {
 // Dead letters come oldest first, so that retries
 // keep their order. Pending messages come newest first, so that dropping one does not release the next.
 func (q *Queue) Select(ctx context.Context, query Query) (ids []string, err error) {
-	if query.State == "" {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "a filter needs a state")
-	}
-	for query.After, query.Limit = 0, 1000; ; {
-		page, err := q.List(ctx, query)
-		if err != nil {
-			return nil, err
-		}
-		for _, message := range page.Messages {
-			if !message.Dropped && (message.Timer == "" || message.State == Dead) {
-				ids = append(ids, message.ID)
-			}
-		}
-		if query.After = page.Next; page.Next == 0 {
-			break
-		}
-	}
-	if query.State == Pending {
-		slices.Reverse(ids)
-	}
-	return ids, nil
+	return q.client.Select(ctx, query.toWire())
 }
 
 // Status counts the pending messages and the dead letters. It needs rpc.RoleRead.
 func (q *Queue) Status(ctx context.Context) (*Status, error) {
-	return methods.Status.Call(ctx, q.caller, nil)
+	status, err := q.client.Status(ctx)
+	return statusOf(status), err
 }
 
 // Cancel makes a pending message a dead letter, and returns it. A durable entity then does not apply
@@ -96,20 +60,34 @@ func (q *Queue) Status(ctx context.Context) (*Status, error) {
 //
 // A message with a ReplyTo is deleted instead, and its sender gets the error Canceled.
 func (q *Queue) Cancel(ctx context.Context, id string) (*Message, error) {
-	return methods.Cancel.Call(ctx, q.caller, &messages.Ref{ID: id})
+	message, err := q.client.Cancel(ctx, id)
+	return messageOf(message), err
 }
 
 // Retry sends a dead letter again, behind the pending messages to its key and with a new timeout.
 // It needs rpc.RoleAdmin, and fails with FailedPrecondition if the message is not a dead letter.
 func (q *Queue) Retry(ctx context.Context, id string) error {
-	_, err := methods.Retry.Call(ctx, q.caller, &messages.Ref{ID: id})
-	return err
+	return q.client.Retry(ctx, id)
 }
 
 // Drop deletes a dead letter, or cancels and deletes a pending message. Its id can then be used again.
 // Of a delivered message, it deletes the request and the reply, but keeps the id, so that a retry of its sender
 // fails with FailedPrecondition instead of running again. Drop needs rpc.RoleAdmin.
 func (q *Queue) Drop(ctx context.Context, id string) error {
-	_, err := methods.Drop.Call(ctx, q.caller, &messages.Ref{ID: id})
-	return err
+	return q.client.Drop(ctx, id)
+}
+
+// CallID identifies the message or the tick of a timer that a handler is serving. It returns false for
+// an ordinary call. Every delivery has the same value, so a handler can use it to detect duplicates. It is
+// the same as entity.Context.CallID, and is not the id with which the message was sent.
+func CallID(ctx context.Context) (id string, ok bool) {
+	info, ok := rpc.InfoFrom(ctx)
+	if !ok {
+		return "", false
+	}
+	delivery, ok := queuerpc.DeliveryOf(info.Metadata)
+	if !ok {
+		return "", false
+	}
+	return delivery.CallID(), true
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
+	"github.com/meshnode/meshnode/entity/internal/workflows/machine"
 	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/entity/workflow"
-	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/rpc"
 )
 

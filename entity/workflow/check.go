@@ -6,8 +6,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/entities/workflows/engine"
-	"github.com/meshnode/meshnode/internal/entities/workflows/replaycheck"
+	"github.com/meshnode/meshnode/entity/internal/workflows/engine"
+	"github.com/meshnode/meshnode/entity/internal/workflows/replaycheck"
 	"github.com/meshnode/meshnode/rpc"
 )
 

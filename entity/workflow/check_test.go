@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/storage/backup"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/workflow"
-	"github.com/meshnode/meshnode/internal/storage/backup"
 )
 
 // stepsThenSignal returns a function that runs the steps in names, and then waits. "+name" is a step that a patch adds,

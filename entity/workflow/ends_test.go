@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/workflow"
-	"github.com/meshnode/meshnode/internal/checks/faultstore"
 )
 
 func TestContinueAsNewInABranchPausesTheRun(t *testing.T) {

@@ -15,9 +15,9 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/entity/internal/workflows/engine"
+	"github.com/meshnode/meshnode/entity/internal/workflows/machine"
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/entities/workflows/engine"
-	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
 	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )

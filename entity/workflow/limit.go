@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/meshnode/meshnode/internal/entities/workflows/limiter/limit"
+	"github.com/meshnode/meshnode/entity/internal/workflows/limiter/limit"
 	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -11,8 +11,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/entities/workflows/engine"
-	"github.com/meshnode/meshnode/internal/entities/workflows/machine"
+	"github.com/meshnode/meshnode/entity/internal/workflows/engine"
+	"github.com/meshnode/meshnode/entity/internal/workflows/machine"
 	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -32,10 +32,10 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/internal/hosting"
+	"github.com/meshnode/meshnode/entity/internal/kernel/schedule"
+	"github.com/meshnode/meshnode/entity/internal/workflows/engine"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/entities"
-	"github.com/meshnode/meshnode/internal/entities/kernel/schedule"
-	"github.com/meshnode/meshnode/internal/entities/workflows/engine"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
@@ -103,7 +103,7 @@ func Replay() Option { return func(c *config) error { c.Replay = true; return ni
 //
 // Handle panics if h has no store or already serves the name, or if an option is invalid.
 func (w Workflow[In, Out]) Handle(h *entity.Host, fn func(run *Run, input In) (Out, error), opts ...Option) {
-	open := opener(ratelog.Limit(entities.HostOf(h).Node.Logger(), 5), fn)
+	open := opener(ratelog.Limit(hosting.HostOf(h).Node.Logger(), 5), fn)
 	serve(h, w.name, engine.Config{Open: open, Input: reflect.TypeFor[In](), LimitKey: limitKey(func(In) string { return "" })}, w.types, opts)
 }
 
@@ -115,7 +115,7 @@ func serve(h *entity.Host, name string, cfg engine.Config, types *rpc.Spec, opts
 		err = cmp.Or(err, o((*config)(&cfg)))
 	}
 	if err == nil {
-		_, err = engine.Serve(entities.HostOf(h), name, cfg)
+		_, err = engine.Serve(hosting.HostOf(h), name, cfg)
 	}
 	if err != nil {
 		panic(fmt.Sprintf("workflow: %s: %v", name, err))

@@ -12,7 +12,7 @@ import (
 
 const seriesCount = 100
 
-func main() { demo.MainService(3, serve, run) }
+func main() { demo.Main(3, serve, run) }
 
 func run(ctx context.Context, c *demo.Cluster) error {
 	if err := writeAll(ctx, c, 1); err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func main() { demo.MainService(3, func(n *node.Node) error { return serve(n, get) }, run) }
+func main() { demo.Main(3, func(n *node.Node) error { return serve(n, get) }, run) }
 
 func get(ctx context.Context, url string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)

@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/demo"
 )
 
-func main() { demo.MainService(3, corpus(readFortunes).serve, run) }
+func main() { demo.Main(3, corpus(readFortunes).serve, run) }
 
 func run(ctx context.Context, c *demo.Cluster) error {
 	docs, err := readFortunes()

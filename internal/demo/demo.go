@@ -14,13 +14,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/entity/store/builtin"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // Cluster is a set of node processes on loopback, and a client that is connected to them.
@@ -32,28 +28,21 @@ type Cluster struct {
 }
 
 // Main starts size copies of this executable, which call serve to register their handlers. It then
-// calls run, stops the nodes and deletes their data. It exits with status 1 on an error.
-func Main(size int, serve func(*entity.Host), run func(context.Context, *Cluster) error) {
-	start(size, func(n *node.Node, store *builtin.Store) error {
-		serve(entity.NewHost(n, entity.WithStore(store)))
-		return nil
-	}, run)
+// calls run, and stops the nodes. It exits with status 1 on an error.
+func Main(size int, serve func(*node.Node) error, run func(context.Context, *Cluster) error) {
+	MainWithData(size, func(n *node.Node, _ string) (func(), error) { return func() {}, serve(n) }, run)
 }
 
-// MainService is Main for a service without entities.
-func MainService(size int, serve func(*node.Node) error, run func(context.Context, *Cluster) error) {
-	start(size, func(n *node.Node, _ *builtin.Store) error { return serve(n) }, run)
-}
+// Setup registers the handlers of a node, which may keep data in dir. The node calls closeData after it has stopped.
+type Setup func(n *node.Node, dir string) (closeData func(), _ error)
 
-// setup registers the handlers of a node.
-type setup func(*node.Node, *builtin.Store) error
-
-func start(size int, serve setup, run func(context.Context, *Cluster) error) {
+// MainWithData is Main for nodes with a directory, which it finally deletes.
+func MainWithData(size int, serve Setup, run func(context.Context, *Cluster) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var err error
 	if dir := os.Getenv("DEMO_NODE_DIR"); dir != "" {
-		err = runNode(ctx, builtin.Config{Dir: dir, Replicas: size}, os.Args[1:], serve)
+		err = runNode(ctx, dir, os.Args[1:], serve)
 	} else {
 		err = runCluster(ctx, size, run)
 	}
@@ -62,19 +51,16 @@ func start(size int, serve setup, run func(context.Context, *Cluster) error) {
 	}
 }
 
-func runNode(ctx context.Context, storage builtin.Config, seeds []string, serve setup) error {
-	n, err := node.New(node.Config{Name: filepath.Base(storage.Dir), Zone: os.Getenv("DEMO_ZONE"), Seeds: seeds, Profile: membership.Local})
+func runNode(ctx context.Context, dir string, seeds []string, serve Setup) error {
+	n, err := node.New(node.Config{Name: filepath.Base(dir), Zone: os.Getenv("DEMO_ZONE"), Seeds: seeds, Profile: membership.Local})
 	if err != nil {
 		return err
 	}
-	store, err := builtin.Open(n, storage)
+	closeData, err := serve(n, dir)
 	if err != nil {
 		return err
 	}
-	defer store.Close()
-	if err := serve(n, store); err != nil {
-		return err
-	}
+	defer closeData()
 	startCtx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	if err := n.Start(startCtx); err != nil {
@@ -100,9 +86,6 @@ func runCluster(ctx context.Context, size int, run func(context.Context, *Cluste
 		return err
 	}
 	defer c.Close()
-	if _, err := admin.StoreInit.Call(ctx, c, nil, rpc.Peer("n0")); err != nil {
-		return err
-	}
 	return run(ctx, c)
 }
 

@@ -5,21 +5,18 @@ import (
 	"log"
 
 	"github.com/rs/zerolog"
-	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/telemetry"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// This example traces 1% of a node's calls and exports the spans to a collector.
+// This example traces 1% of a node's calls.
 func ExampleNew() {
 	ctx := context.Background()
-	exporter, err := otlptracehttp.New(ctx) // configured by the OTEL_* environment variables
-	if err != nil {
-		log.Fatal(err)
-	}
+	exporter := tracetest.NewInMemoryExporter() // To reach a collector, use an OTLP exporter such as otlptracehttp.
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter))
 	defer provider.Shutdown(ctx) //nolint:errcheck // the last spans may be lost
 

@@ -10,7 +10,6 @@ import (
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
-	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -88,7 +87,7 @@ const (
 // startOptions returns the options common to client and server spans.
 func startOptions(kind trace.SpanKind, method string, m map[string]string) []trace.SpanStartOption {
 	opts := []trace.SpanStartOption{
-		trace.WithSpanKind(kind), trace.WithAttributes(semconv.RPCSystemNameKey.String("meshnode"), semconv.RPCMethod(method)),
+		trace.WithSpanKind(kind), trace.WithAttributes(systemKey.String("meshnode"), methodKey.String(method)),
 	}
 	if by := sender(m); by.IsValid() {
 		opts = append(opts, trace.WithLinks(trace.Link{SpanContext: by}))
@@ -104,7 +103,7 @@ func recordError(span trace.Span, err error, server bool) {
 	}
 	e := rpc.AsError(err)
 	code := e.Code.String()
-	span.SetAttributes(semconv.RPCStatusCodeKey.String(code), semconv.ErrorTypeKey.String(code))
+	span.SetAttributes(statusCodeKey.String(code), errorTypeKey.String(code))
 	switch e.Code {
 	case rpc.Internal, rpc.Unavailable, rpc.DeadlineExceeded, rpc.Unimplemented:
 	default:
@@ -133,3 +132,11 @@ func Slog(ctx context.Context, log *slog.Logger) *slog.Logger {
 	}
 	return log.With("trace_id", span.TraceID().String(), "span_id", span.SpanID().String())
 }
+
+// The attributes of OpenTelemetry's semantic conventions 1.45.0. An import of their package would force its version on all users.
+const (
+	systemKey     = attribute.Key("rpc.system.name")
+	methodKey     = attribute.Key("rpc.method")
+	statusCodeKey = attribute.Key("rpc.status_code")
+	errorTypeKey  = attribute.Key("error.type")
+)

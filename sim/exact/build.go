@@ -13,7 +13,9 @@ import (
 type BuildConfig struct {
 	// Dir is a directory with this module's sources. If it is empty, Build searches for them.
 	Dir string
-	// Package is the main package, relative to the root of the module. Empty means DefaultPackage.
+	// Module is the path of a nested module that has the main package. Empty means the root module.
+	Module string
+	// Package is the main package, relative to the root of its module. Empty means DefaultPackage.
 	Package string
 	// Cache is the directory for built programs. Empty means DefaultCache.
 	Cache string
@@ -35,6 +37,7 @@ func DefaultCache() (string, error) {
 // Build returns the program for cfg: a cached one, or else one built by the go command, which takes
 // up to a minute or so.
 func Build(ctx context.Context, cfg BuildConfig) (*Program, error) {
+	cfg.Module = cmp.Or(cfg.Module, modulePath)
 	cfg.Package = cmp.Or(cfg.Package, DefaultPackage)
 	if cfg.Progress == nil {
 		cfg.Progress = func(string) {}
@@ -46,11 +49,11 @@ func Build(ctx context.Context, cfg BuildConfig) (*Program, error) {
 		}
 		cfg.Cache = dir
 	}
-	root, err := findSource(ctx, cfg.Dir)
+	dir, err := findModule(ctx, cfg.Dir, cfg.Module)
 	if err != nil {
 		return nil, err
 	}
-	src, err := collect(ctx, root, cfg.Package)
+	src, err := collect(ctx, dir, cfg.Module, cfg.Package)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +92,7 @@ func (s *sources) build(ctx context.Context, cache string) (_ *Program, err erro
 	}
 	out := filepath.Join(dir, "program.wasm")
 	args := append([]string{"build", "-o", out}, buildFlags...)
-	if _, err := goCommand(ctx, filepath.Join(dir, "src"), append(args, s.pkg)...); err != nil {
+	if _, err := goCommand(ctx, filepath.Join(dir, "src", s.folder), append(args, s.pkg)...); err != nil {
 		if errors.Is(err, ErrNoGo) || ctx.Err() != nil {
 			return nil, err
 		}

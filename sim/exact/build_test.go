@@ -97,25 +97,25 @@ func TestBuildWithoutGo(t *testing.T) {
 // go list finds them.
 func TestBuildFindsTheSources(t *testing.T) {
 	ctx := t.Context()
-	here, err := findSource(ctx, filepath.Join("..", ".."))
+	here, err := findRootModule(ctx, filepath.Join("..", ".."))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if dir, err := findSource(ctx, ""); err != nil || dir != here {
+	if dir, err := findRootModule(ctx, ""); err != nil || dir != here {
 		t.Errorf("below the module: %q, %v, want %q", dir, err, here)
 	}
 	user := module{t, t.TempDir()}
 	t.Chdir(user.dir)
-	if _, err := findSource(ctx, ""); !errors.Is(err, ErrNoSource) || !strings.Contains(err.Error(), "checkout") {
+	if _, err := findRootModule(ctx, ""); !errors.Is(err, ErrNoSource) || !strings.Contains(err.Error(), "checkout") {
 		t.Errorf("outside of modules: %v, want ErrNoSource and what to do", err)
 	}
 	user.write("go.mod", "module example.com/user\n\ngo 1.26.0\n")
-	if _, err := findSource(ctx, ""); !errors.Is(err, ErrNoSource) {
+	if _, err := findRootModule(ctx, ""); !errors.Is(err, ErrNoSource) {
 		t.Errorf("in a module without ours: %v, want ErrNoSource", err)
 	}
 	ours2 := newModule(t)
 	user.write("go.mod", "module example.com/user\n\ngo 1.26.0\n\nrequire "+modulePath+" v0.0.0\n\nreplace "+modulePath+" => "+ours2.dir+"\n")
-	if dir, err := findSource(ctx, ""); err != nil || dir != ours2.dir {
+	if dir, err := findRootModule(ctx, ""); err != nil || dir != ours2.dir {
 		t.Errorf("in a module that requires ours: %q, %v, want %q", dir, err, ours2.dir)
 	}
 }

@@ -21,6 +21,9 @@
 // the copy, so that the result depends neither on the directory nor on its other files. One
 // dependency of memberlist does not compile for wasip1. Package sockaddr replaces it there.
 //
+// A program may belong to a nested module, such as that of entities. In a checkout, the hash and
+// the copy then cover the sources of both modules.
+//
 // # Concurrency
 //
 // All functions are safe for concurrent use, also by several processes that share a cache. A

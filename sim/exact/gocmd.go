@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -39,11 +40,11 @@ func goCommandWith(ctx context.Context, dir string, env []string, args ...string
 	return nil, fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
 }
 
-// findSource returns the root directory of this module's sources. If dir is not empty, it must be
-// in the module. Otherwise findSource uses the first that applies: the working directory's module
+// findRootModule returns the root directory of this module's sources. If dir is not empty, it must be
+// in the module. Otherwise findRootModule uses the first that applies: the working directory's module
 // if it is this one, or the version that it requires. It never downloads the module by name, which
 // could run somebody else's code.
-func findSource(ctx context.Context, dir string) (string, error) {
+func findRootModule(ctx context.Context, dir string) (string, error) {
 	root, path, err := mainModule(ctx, dir)
 	switch {
 	case errors.Is(err, ErrNoGo) || ctx.Err() != nil:
@@ -54,13 +55,46 @@ func findSource(ctx context.Context, dir string) (string, error) {
 		return "", fmt.Errorf("%w: %s is not a folder of module %s", ErrNoSource, dir, modulePath)
 	}
 	if root != "" {
-		if out, err := goCommand(ctx, root, "list", "-m", "-f", "{{.Dir}}", modulePath); err == nil {
-			if found := strings.TrimSpace(string(out)); found != "" {
-				return found, nil
-			}
+		if found := moduleDir(ctx, root, modulePath); found != "" {
+			return found, nil
 		}
 	}
 	return "", fmt.Errorf("%w: run this in a checkout of %s or in a module that requires it", ErrNoSource, modulePath)
+}
+
+// findModule returns the directory of the root module or a nested one. For a nested one, it tries the version that the
+// working directory's module requires, and then the module's folder in a checkout.
+func findModule(ctx context.Context, dir, module string) (string, error) {
+	if module == modulePath {
+		return findRootModule(ctx, dir)
+	}
+	if dir == "" {
+		if found := moduleDir(ctx, "", module); found != "" {
+			return found, nil
+		}
+	}
+	errMissing := fmt.Errorf("%w: run this in a checkout of %s or in a module that requires %s", ErrNoSource, modulePath, module)
+	root, err := findRootModule(ctx, dir)
+	if dir == "" && errors.Is(err, ErrNoSource) {
+		return "", errMissing
+	}
+	if err != nil {
+		return "", err
+	}
+	nested := filepath.Join(root, folderOf(module))
+	if _, err := os.Stat(filepath.Join(nested, "go.mod")); err != nil {
+		return "", errMissing
+	}
+	return nested, nil
+}
+
+// folderOf returns the folder of one of our modules or packages in a checkout.
+func folderOf(importPath string) string { return "." + strings.TrimPrefix(importPath, modulePath) }
+
+// moduleDir returns the directory of a module as the module of dir sees it, or "" if it has none.
+func moduleDir(ctx context.Context, dir, module string) string {
+	out, _ := goCommand(ctx, dir, "list", "-m", "-f", "{{.Dir}}", module) // It fails if the module is not required.
+	return strings.TrimSpace(string(out))
 }
 
 // mainModule returns the directory and the path of the module that contains dir. root is empty if

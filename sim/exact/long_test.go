@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // replayed is a small scenario with many events.
@@ -47,43 +49,12 @@ func TestReplay(t *testing.T) {
 	t.Logf("%d events, program %s by %s", strings.Count(first.stderr, "\nt "), p.Hash, p.GoVersion)
 	for i := range 2 {
 		if again := simulate(1); again.stderr != first.stderr || again.stdout != first.stdout {
-			t.Fatalf("run %d differs, from this line on: %s", i+2, firstDifference(first.stderr+first.stdout, again.stderr+again.stdout))
+			t.Fatalf("run %d differs, from this line on: %s", i+2, testkit.FirstDifference(first.stderr+first.stdout, again.stderr+again.stdout))
 		}
 	}
 	if other := simulate(2); other.stderr == first.stderr {
 		t.Error("another seed gives the same trace")
 	}
-}
-
-// The built-in store adds Raft's random timeouts, random ids and the simulated disks.
-func TestReplayWithBuiltinStore(t *testing.T) {
-	l := newHarness(t)
-	p := l.program(t, "./sim/exact/testdata/store")
-	simulate := func(seed uint64) string {
-		t.Helper()
-		r := l.run(t.Context(), p, RunConfig{Seed: seed})
-		if commits := strings.Count(r.stdout, "committed"); r.err != nil || commits < 250 {
-			t.Fatalf("%d commits, %v\n%s", commits, r.err, r.stderr)
-		}
-		return r.stdout
-	}
-	first := simulate(1)
-	if again := simulate(1); again != first {
-		t.Fatalf("the second run differs, from this line on: %s", firstDifference(first, again))
-	}
-	if simulate(2) == first {
-		t.Error("another seed gives the same trace")
-	}
-}
-
-func firstDifference(a, b string) string {
-	x, y := strings.Split(a, "\n"), strings.Split(b, "\n")
-	for i := range min(len(x), len(y)) {
-		if x[i] != y[i] {
-			return x[i] + "\nand\n" + y[i]
-		}
-	}
-	return "one is the beginning of the other"
 }
 
 // The same sources in another directory, with another cache, produce the same program. So a trace

@@ -2,6 +2,7 @@ package exact
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -10,7 +11,9 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -33,29 +36,45 @@ func withSockaddr(goMod []byte, dir string) []byte {
 // buildFlags are the flags of go build. They are part of the hash.
 var buildFlags = []string{"-trimpath", "-buildvcs=false", "-ldflags=-s -w"}
 
+// sources are the files that a program consists of, besides the modules whose content go.sum fixes.
 type sources struct {
-	root      string
-	pkg       string   // the main package, as in BuildConfig
-	goVersion string   // version of the go command
-	files     []string // files of this module; slash-separated, relative to root, sorted
+	folder    string            // of the main package's module, in a checkout
+	pkg       string            // the main package, as in BuildConfig
+	goVersion string            // version of the go command
+	files     map[string]string // from a slash-separated name in a checkout to the file's location
 }
 
 // listedPackage holds the fields of `go list -json` that collect needs.
 type listedPackage struct {
-	Dir    string
-	Module *struct{ Main bool }
+	Dir, ImportPath string
+	Module          *listedModule
 	GoFiles, SFiles, HFiles,
 	EmbedFiles []string
 }
 
-// collect finds the source files of all packages of this module that pkg depends on.
-func collect(ctx context.Context, root, pkg string) (*sources, error) {
-	version, err := goCommand(ctx, root, "env", "GOVERSION")
+type listedModule struct {
+	Path, Dir string
+	Main      bool
+	Replace   *struct{ Version string } // empty for a directory
+}
+
+// isEditable reports whether go.sum does not fix m's content: m is the main module, or the root module replaced by a directory.
+func (m *listedModule) isEditable() bool {
+	if m == nil {
+		return false
+	}
+	isDirectory := m.Replace != nil && m.Replace.Version == ""
+	return m.Main || m.Path == modulePath && isDirectory
+}
+
+// collect finds the source files of all editable packages that pkg depends on. dir is the root of module.
+func collect(ctx context.Context, dir, module, pkg string) (*sources, error) {
+	version, err := goCommand(ctx, dir, "env", "GOVERSION")
 	if err != nil {
 		return nil, err
 	}
-	s := &sources{root: root, pkg: pkg, goVersion: strings.TrimSpace(string(version))}
-	list, err := goCommand(ctx, root, "list", "-deps", "-json=Dir,Module,GoFiles,SFiles,HFiles,EmbedFiles", pkg)
+	s := &sources{folder: folderOf(module), pkg: pkg, goVersion: strings.TrimSpace(string(version)), files: map[string]string{}}
+	list, err := goCommand(ctx, dir, "list", "-deps", "-json=Dir,ImportPath,Module,GoFiles,SFiles,HFiles,EmbedFiles", pkg)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBuild, err)
 	}
@@ -66,35 +85,35 @@ func collect(ctx context.Context, root, pkg string) (*sources, error) {
 		} else if err != nil {
 			return nil, fmt.Errorf("%w: go list: %w", ErrBuild, err)
 		}
-		if p.Module == nil || !p.Module.Main {
-			continue
+		if p.Module.isEditable() {
+			s.add(folderOf(p.Module.Path), p.Module.Dir, "go.mod", "go.sum")
+			s.add(folderOf(p.ImportPath), p.Dir, slices.Concat(p.GoFiles, p.SFiles, p.HFiles, p.EmbedFiles)...)
 		}
-		folder, err := filepath.Rel(root, p.Dir)
-		if err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrBuild, err)
-		}
-		for _, name := range slices.Concat(p.GoFiles, p.SFiles, p.HFiles, p.EmbedFiles) {
-			s.files = append(s.files, filepath.ToSlash(filepath.Join(folder, name)))
-		}
+	}
+	root := moduleDir(ctx, dir, modulePath)
+	if root == "" {
+		return nil, cmp.Or(ctx.Err(), fmt.Errorf("%w: %s does not require %s", ErrNoSource, module, modulePath))
 	}
 	stub, err := fs.Glob(os.DirFS(root), sockaddrDir+"/*.go")
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoSource, err)
 	}
-	s.files = append(s.files, stub...)
-	slices.Sort(s.files)
-	s.files = slices.Compact(s.files)
+	s.add(s.folder, root, stub...) // The replace directive is relative to the main module, so the stub goes there.
 	return s, nil
 }
 
-// modFiles returns the names of the module's files outside its packages.
-func modFiles() []string { return []string{"go.mod", "go.sum"} }
+// add records files of dir, which belong into a folder of the copy.
+func (s *sources) add(folder, dir string, names ...string) {
+	for _, name := range names {
+		s.files[path.Join(folder, name)] = filepath.Join(dir, name)
+	}
+}
 
 // hash returns the cache key: a hash of the Go version, the build flags and all source files.
 func (s *sources) hash() (string, error) {
 	sum := sha256.New()
-	fmt.Fprintf(sum, "%q\n%q\n%q\n", s.goVersion, s.pkg, buildFlags)
-	for _, name := range slices.Concat(modFiles(), s.files) {
+	fmt.Fprintf(sum, "%q\n%q\n%q\n%q\n", s.goVersion, s.folder, s.pkg, buildFlags)
+	for _, name := range slices.Sorted(maps.Keys(s.files)) {
 		data, err := s.read(name)
 		if err != nil {
 			return "", err
@@ -108,29 +127,29 @@ func (s *sources) hash() (string, error) {
 // read reads a source file. A missing go.sum counts as empty, because a module without dependencies
 // has none.
 func (s *sources) read(name string) ([]byte, error) {
-	data, err := os.ReadFile(filepath.Join(s.root, filepath.FromSlash(name)))
-	if err != nil && !(name == "go.sum" && errors.Is(err, os.ErrNotExist)) {
+	data, err := os.ReadFile(s.files[name])
+	if err != nil && !(path.Base(name) == "go.sum" && errors.Is(err, os.ErrNotExist)) {
 		return nil, fmt.Errorf("%w: %w", ErrNoSource, err)
 	}
 	return data, nil
 }
 
-// copyTo copies the sources to dir as a module, in which sockaddr replaces the module that does not
-// compile.
+// copyTo copies the sources to dir in the layout of a checkout, so that a nested module's replace directive names the
+// copy. In the main package's module, sockaddr replaces the module that does not compile.
 func (s *sources) copyTo(dir string) error {
-	for _, name := range slices.Concat(modFiles(), s.files) {
+	for name := range s.files {
 		data, err := s.read(name)
 		if err != nil {
 			return err
 		}
-		if name == "go.mod" {
+		if name == path.Join(s.folder, "go.mod") {
 			data = withSockaddr(data, sockaddrDir)
 		}
-		if err := writeFile(filepath.Join(dir, filepath.FromSlash(name)), data); err != nil {
+		if err := writeFile(filepath.Join(dir, name), data); err != nil {
 			return err
 		}
 	}
-	return writeFile(filepath.Join(dir, filepath.FromSlash(sockaddrDir), "go.mod"), []byte(sockaddrMod))
+	return writeFile(filepath.Join(dir, s.folder, sockaddrDir, "go.mod"), []byte(sockaddrMod))
 }
 
 func writeFile(name string, data []byte) error {

@@ -1,152 +1,98 @@
 package runner
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"strconv"
-	"strings"
-	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// journal is the state of an entity: the IDs of the writes that were applied to it.
-type journal struct{ Writes []uint64 }
+// ErrNoEntities means that a scenario needs Options.Entities.
+var ErrNoEntities = errors.New("the scenario has entities, but Options.Entities is nil")
 
-// entities serves the workload with one entity per key, and checks that handoffs or the store keep
-// their state. It is nil in a scenario without entities.
-//
-// Invariant: a write in acked may be missing from its entity only if it is in discarded, or is in
-// memory and was executed no later than lastCrash.
-type entities struct {
-	run         *run
-	durable     bool
-	read, write entity.Method[journal, workRequest, workReply]
-	dump        entity.Method[journal, struct{}, journal]
-
-	mu         sync.Mutex
-	acked      map[string][]uint64  // by key
-	ackedAt    map[uint64]time.Time // by write
-	discarded  map[uint64]bool      // writes that only the losing copy of a conflict or a recovery had
-	wrongStore map[int]int          // by node: the number of active faults that give it another store
-	lastCrash  time.Duration        // when a process last exited without handing off its state; 0: never
+// Entities is a workload of the entity layer, which this module cannot import. The run calls it at these points.
+type Entities interface {
+	// Serve registers the handlers of node i, at each of its starts.
+	Serve(i int, n *node.Node)
+	// AppVersion returns the app version for node i's next start, or "" to use the scenario's.
+	AppVersion(i int) string
+	// Prepare runs once the nodes have joined, before the first fault.
+	Prepare(ctx context.Context)
+	// Acknowledged follows each write of the run's own workload that has succeeded.
+	Acknowledged(*Request)
+	// Apply begins the fault wrong-store, new-disk or lose-majority. undo may be nil.
+	Apply(ev *scenario.Event) (undo func())
+	// BeginOperation begins an event of the shop. The run calls perform in the background.
+	BeginOperation(ev *scenario.Event) (perform func(context.Context))
+	// Crashed is called when the run kills a process.
+	Crashed()
+	// Stopped follows a node's Stop, which began at this time of the run.
+	Stopped(n *node.Node, began time.Duration, err error)
+	// AfterFaults runs when the script has ended, and AfterCalls when the run's own workload has.
+	AfterFaults(ctx context.Context)
+	AfterCalls(ctx context.Context)
+	// Invariants lists the workload's own invariants.
+	Invariants() []scenario.CheckCount
 }
 
-func newEntities(r *run) *entities {
-	e := &entities{run: r, acked: map[string][]uint64{}, discarded: map[uint64]bool{}, ackedAt: map[uint64]time.Time{}, wrongStore: map[int]int{}}
-	opts := []entity.Option{entity.InMemory(), entity.Merge(e.merge)}
-	if e.durable = r.scenario.Workload.Durable; e.durable {
-		opts = []entity.Option{entity.Expire(durableExpiry)}
-	}
-	kind := entity.New[journal](defaultService, opts...)
-	e.read = entity.NewMethod[workRequest, workReply](kind, "Read", rpc.Idempotent())
-	e.write = entity.NewMethod[workRequest, workReply](kind, "Write")
-	e.dump = entity.NewMethod[struct{}, journal](kind, "Dump", rpc.Idempotent())
-	return e
+// NopEntities does nothing. An Entities embeds it for the methods that it does not need.
+type NopEntities struct{}
+
+func (NopEntities) Serve(int, *node.Node)        {}
+func (NopEntities) AppVersion(int) string        { return "" }
+func (NopEntities) Prepare(context.Context)      {}
+func (NopEntities) Acknowledged(*Request)        {}
+func (NopEntities) Apply(*scenario.Event) func() { return nil }
+func (NopEntities) BeginOperation(*scenario.Event) func(context.Context) {
+	return func(context.Context) {}
+}
+func (NopEntities) Crashed()                                 {}
+func (NopEntities) Stopped(*node.Node, time.Duration, error) {}
+func (NopEntities) AfterFaults(context.Context)              {}
+func (NopEntities) AfterCalls(context.Context)               {}
+func (NopEntities) Invariants() []scenario.CheckCount        { return nil }
+
+// Env is what an Entities may use of its run. The cluster exists from the first call of Entities.Serve on.
+type Env struct{ r *run }
+
+// Scenario returns the scenario of the run.
+func (e *Env) Scenario() *scenario.Scenario { return e.r.scenario }
+
+// Cluster returns the simulated nodes.
+func (e *Env) Cluster() *sim.Cluster { return e.r.cluster }
+
+// IsReady reports whether node i runs and is ready.
+func (e *Env) IsReady(i int) bool {
+	ready, _ := e.r.control.Ready(i)
+	return ready
 }
 
-func (e *entities) serve(i int, n *node.Node) {
-	var host *entity.Host
-	if e.durable {
-		host = e.openStore(i, n)
-	} else {
-		host = entity.NewHost(n)
-	}
-	w := e.run.work
-	e.read.Handle(host, func(ctx *entity.Context, _ *journal, req *workRequest) (*workReply, error) {
-		return w.reply(ctx, n, req)
-	})
-	e.write.Handle(host, func(ctx *entity.Context, j *journal, req *workRequest) (*workReply, error) {
-		if !e.durable { // a durable handler may run again; the audit finds a write that was applied twice
-			info, _ := rpc.InfoFrom(ctx)
-			w.checkOnce(n, info, req)
-		}
-		reply, err := w.reply(ctx, n, req)
-		if err == nil {
-			j.Writes = append(j.Writes, req.ID)
-		}
-		return reply, err
-	})
-	e.dump.Handle(host, func(_ *entity.Context, j *journal, _ *struct{}) (*journal, error) { return j, nil })
+// IsClient reports whether node i only makes calls.
+func (e *Env) IsClient(i int) bool { return e.r.isClient(i) }
+
+// Index returns the number of the node with this name.
+func (e *Env) Index(name string) (i int, ok bool) { return e.r.index(name) }
+
+// Now returns the time since the start of the run.
+func (e *Env) Now() time.Duration { return e.r.now() }
+
+// ConvergeTimeout is how long the nodes may disagree after a fault.
+func (e *Env) ConvergeTimeout() time.Duration { return e.r.convergeTimeout() }
+
+// Check counts a check of an invariant, and records a violation unless ok.
+func (e *Env) Check(invariant string, ok bool, format string, args ...any) {
+	e.r.check.check(invariant, ok, format, args...)
 }
 
-// merge keeps the newer copy and records the discarded writes. A conflict without a fault is itself
-// a violation, because it would otherwise mask lost writes.
-func (e *entities) merge(key string, newer, older *journal) *journal {
-	e.run.check.check(invState, e.run.faultSince(0), "%s has a conflict, although nodes only joined and left", key)
-	e.run.check.check(invState, len(newer.Writes) > 0, "a copy of %s that was only read replaces one with %d writes", key, len(older.Writes))
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for _, id := range older.Writes {
-		if !slices.Contains(newer.Writes, id) {
-			e.discarded[id] = true
-		}
-	}
-	return newer
-}
-
-// populate tries one write to every entity, so that they have state before the first fault.
-func (e *entities) populate() {
-	w := e.run.work
-	if e.durable {
-		e.run.initStore()
-	}
-	for k := range uint64(w.spec.Keys.Count) {
-		req := &workRequest{ID: 1<<32 + k, Key: keyName(k)} // above the IDs of the dispatcher
-		if _, n := e.run.caller(w.rnd); n != nil && w.send(n, e.write.RPC(), req) == nil {
-			e.acknowledged(req)
-		}
-	}
-}
-
-func (e *entities) acknowledged(req *workRequest) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.acked[req.Key] = append(e.acked[req.Key], req.ID)
-	e.ackedAt[req.ID] = time.Now()
-}
-
-// crashed records that a process has exited without handing off its state.
-func (e *entities) crashed() {
-	if e == nil {
-		return
-	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.lastCrash = e.run.now()
-}
-
-// stopped checks that a Stop that started at began succeeded, unless a fault or crash was recent. A
-// failed Stop counts as a crash. So does the Stop of a node that knows no other serving member,
-// which drops its state by design.
-func (e *entities) stopped(n *node.Node, began time.Duration, err error) {
-	if e == nil || errors.Is(err, sim.ErrDown) {
-		return
-	}
-	recent := max(began-e.run.convergeTimeout(), 0)
-	e.mu.Lock()
-	disturbed := e.lastCrash > recent
-	e.mu.Unlock()
-	if !disturbed && !e.run.faultSince(recent) {
-		e.run.check.check(invStop, err == nil, "%s failed to stop after the faults were over: %v", n.Name(), err)
-	}
-	if err != nil || n.TableOf(defaultService).Len() == 0 {
-		e.crashed()
-	}
-}
-
-// faultSince reports whether the links are permanently degraded or a fault other than a join, a
+// FaultSince reports whether the links are permanently degraded or a fault other than a join, a
 // leave, a plan or a rollout began or ended after t.
-func (r *run) faultSince(t time.Duration) bool {
+func (e *Env) FaultSince(t time.Duration) bool {
+	r := e.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.truth.degradedLinks || slices.ContainsFunc(r.faults, func(f scenario.FaultRecord) bool {
@@ -154,77 +100,56 @@ func (r *run) faultSince(t time.Duration) bool {
 	})
 }
 
-// audit checks all entities at the end of the run. It allows pending handoffs the convergence
-// timeout to complete.
-func (e *entities) audit(ctx context.Context) {
-	_, n := e.run.caller(e.run.work.rnd)
-	if n == nil || ctx.Err() != nil {
-		return
-	}
-	keys := e.run.work.spec.Keys.Count
-	deadline := time.Now().Add(e.run.convergeTimeout())
-	for {
-		lost, existing := e.lostWrites(n)
-		copies := existing
-		if !e.durable { // any node may cache a durable entity
-			copies = e.copies()
-		}
-		if len(lost) == 0 && copies == existing || time.Now().After(deadline) {
-			e.run.check.check(invState, len(lost) == 0, "%d of %d entities: %s", len(lost), keys, cmp.Or(lost...))
-			e.run.check.check(invCopies, copies == existing, "the nodes hold %d copies of %d entities", copies, existing)
-			return
-		}
-		if !pause.Sleep(ctx, e.run.convergeTimeout()/4) {
-			return
-		}
-	}
+// MarkFaulty makes the checks expect failures of these nodes until end is called. isDown means that their processes stop.
+func (e *Env) MarkFaulty(nodes []int, isDown bool) (end func()) {
+	e.r.truth.begin(nodes, true, isDown, time.Now())
+	return func() { e.r.truth.end(nodes, isDown, time.Now()) }
 }
 
-// lostWrites reads every entity through n and describes those that are missing an acknowledged
-// write that no crash or conflict explains. It returns early if a read fails. An entity whose
-// writes were all lost does not exist, because reading it creates no state.
-func (e *entities) lostWrites(n *node.Node) (lost []string, existing int) {
-	existing = e.run.work.spec.Keys.Count
-	for k := range uint64(e.run.work.spec.Keys.Count) {
-		key := keyName(k)
-		j, err := e.dump.Call(context.Background(), n, key, &struct{}{})
-		if err != nil {
-			return append(lost, fmt.Sprintf("%s does not answer: %v", key, err)), existing
-		}
-		if len(j.Writes) == 0 {
-			existing--
-		}
-		distinct := slices.Compact(slices.Sorted(slices.Values(j.Writes)))
-		e.run.check.check(invOnce, len(distinct) == len(j.Writes), "%s has a write twice: %v", key, j.Writes)
-		if missing := e.missing(key, j); len(missing) > 0 {
-			lost = append(lost, fmt.Sprintf("%s has %d writes and lacks %d, the last %s", key, len(j.Writes), len(missing), missing[len(missing)-1]))
-		}
-	}
-	return lost, existing
+// Inject applies a fault without recording it. undo may be nil.
+func (e *Env) Inject(ev *scenario.Event) (undo func()) { return e.r.injector.Apply(ev) }
+
+// Restart kills node i, calls change, and starts the node again.
+func (e *Env) Restart(i int, change func()) {
+	e.r.injector.Restart(i, func(i int) error {
+		change()
+		return e.r.cluster.Boot(i)
+	})
 }
 
-func (e *entities) missing(key string, j *journal) (writes []string) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for _, id := range e.acked[key] {
-		if x := e.run.work.executionOf(id); !slices.Contains(j.Writes, id) && !e.discarded[id] && (e.durable || x.at > e.lastCrash) {
-			writes = append(writes, fmt.Sprintf("acknowledged by %s at %v", cmp.Or(x.node, "the store"), e.ackedAt[id].Sub(e.run.began)))
-		}
-	}
-	return writes
+// ReplaceMethods makes the run's own workload call these methods. Call it before the run starts.
+func (e *Env) ReplaceMethods(read, write rpc.Method[Request, Reply]) {
+	e.r.work.services[0].read = read
+	e.r.work.services[0].write = write
 }
 
-// copies returns the number of entities in the memory of all nodes. It reads the metric, because
-// Kind.Keys omits entities that a node holds but does not own.
-func (e *entities) copies() (sum int) {
-	for i := range e.run.cluster.Len() {
-		var text strings.Builder
-		if n := e.run.cluster.Node(i); n != nil && n.WriteMetrics(&text) == nil {
-			_, rest, _ := strings.Cut(text.String(), "\nmeshnode_entities{kind=\""+defaultService+"\"} ")
-			value, _, _ := strings.Cut(rest, "\n")
-			count, _ := strconv.ParseFloat(value, 64) // 0 without the metric, which fails the check
-			sum += int(count)
-		}
-	}
-	return sum
+// Keys returns the number of the workload's keys.
+func (e *Env) Keys() int { return e.r.work.spec.Keys.Count }
+
+// Caller picks a node that can make a call, or returns nil. Call it only while the workload makes no calls.
+func (e *Env) Caller() *node.Node {
+	_, n := e.r.caller(e.r.work.rnd)
+	return n
 }
+
+// Send makes a call with the scenario's timeout.
+func (e *Env) Send(n *node.Node, method rpc.Method[Request, Reply], req *Request) error {
+	return e.r.work.send(n, method, req)
+}
+
+// Work takes as long as the scenario's handlers do, and returns their reply.
+func (e *Env) Work(ctx context.Context, n *node.Node, req *Request) (*Reply, error) {
+	return e.r.work.reply(ctx, n, req)
+}
+
+// CheckOnce records the execution of a write, and checks that it is the first.
+func (e *Env) CheckOnce(n *node.Node, info *rpc.Info, req *Request) { e.r.work.checkOnce(n, info, req) }
+
+// ExecutionOf returns what CheckOnce has recorded for a request's ID, or zero values.
+func (e *Env) ExecutionOf(id uint64) (node string, at time.Duration) {
+	x := e.r.work.executionOf(id)
+	return x.node, x.at
+}
+
+// RecordRequest counts a request that the Entities has made itself.
+func (e *Env) RecordRequest(took time.Duration, err error) { e.r.work.recordRequest(took, err) }

@@ -28,7 +28,7 @@ func (r *run) begin(ctx context.Context, ev *scenario.Event) (end func()) {
 	}
 	record := r.record(ev)
 	if scenario.IsShopEvent(ev.Do) {
-		r.shop.begin(ctx, ev, record)
+		r.operate(ctx, ev, record)
 		return nil
 	}
 	if ev.Do == "unreachable" {
@@ -58,21 +58,23 @@ func (r *run) begin(ctx context.Context, ev *scenario.Event) (end func()) {
 	}
 }
 
+// operate starts an operation or a load of the shop, and records its end.
+func (r *run) operate(ctx context.Context, ev *scenario.Event, record int) {
+	perform := r.entities.BeginOperation(ev)
+	r.faultTasks.Go(func() {
+		perform(ctx)
+		r.trace.note("over", ev.Do, "")
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.faults[record].UntilS = r.now().Seconds()
+	})
+}
+
 // apply adds the faults that need the scenario's own workload to Injector.Apply.
 func (r *run) apply(ev *scenario.Event) (undo func()) {
 	switch ev.Do {
-	case "wrong-store", "new-disk":
-		var undos []func()
-		for _, i := range ev.Nodes {
-			undos = append(undos, r.applyMistake(i, ev.Do))
-		}
-		return func() {
-			for _, undo := range undos {
-				undo()
-			}
-		}
-	case "lose-majority":
-		return r.loseMajority(ev)
+	case "wrong-store", "new-disk", "lose-majority":
+		return r.entities.Apply(ev)
 	case "impostor":
 		for _, i := range ev.Nodes {
 			r.startDuplicate(i)

@@ -9,12 +9,12 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// The names of the invariants, as they appear in results.
+// The names of the invariants, as they appear in results. An Entities checks the exported ones.
 const (
 	invAgreement      = "tables-converge"
 	invOwnership      = "only-owners-serve"
 	invFailover       = "failover-needs-a-fault"
-	invOnce           = "at-most-once"
+	AtMostOnce        = "at-most-once"
 	invDeadline       = "calls-meet-deadlines"
 	invAlive          = "live-members-listed"
 	invMoves          = "few-partitions-move"
@@ -26,9 +26,9 @@ const (
 	invBlocked        = "blocked-tcp-reported"
 	invFirstTable     = "no-second-cluster"
 	invServed         = "only-servers-called"
-	invState          = "writes-survive"
-	invCopies         = "one-copy-per-entity"
-	invStop           = "nodes-stop-cleanly"
+	WritesSurvive     = "writes-survive"
+	OneCopy           = "one-copy-per-entity"
+	StopsCleanly      = "nodes-stop-cleanly"
 	invExpect         = "expectations-met"
 )
 
@@ -37,7 +37,7 @@ func invariants() []scenario.CheckCount {
 		{Invariant: invAgreement, Meaning: "after the last fault, all live nodes converge in time on one table that contains exactly them, and on each service's table, plan and rollout"},
 		{Invariant: invOwnership, Meaning: "a node executes calls only for keys that it owns in its own table, except in a failover"},
 		{Invariant: invFailover, Meaning: "a fallback owner serves a key only if the preferred owners were faulty"},
-		{Invariant: invOnce, Meaning: "no call that is not idempotent is executed twice"},
+		{Invariant: AtMostOnce, Meaning: "no call that is not idempotent is executed twice"},
 		{Invariant: invDeadline, Meaning: "every call returns by its deadline"},
 		{Invariant: invAlive, Meaning: "after the convergence timeout, every live node lists every other live node"},
 		{Invariant: invMoves, Meaning: "a membership change moves few more partitions than necessary; a table depends only on its members, plan and rollout"},
@@ -49,9 +49,9 @@ func invariants() []scenario.CheckCount {
 		{Invariant: invBlocked, Meaning: "the member list reports peers to which TCP is blocked"},
 		{Invariant: invFirstTable, Meaning: "if some nodes already serve, a new node's first table has one of them"},
 		{Invariant: invServed, Meaning: "no call reaches a node that does not serve its service"},
-		{Invariant: invState, Meaning: "an entity keeps every acknowledged write, unless a reported conflict, a forced recovery or, in memory, a later crash discarded it"},
-		{Invariant: invCopies, Meaning: "at the end each entity has exactly one copy"},
-		{Invariant: invStop, Meaning: "once the faults are over, a node with entities stops without an error"},
+		{Invariant: WritesSurvive, Meaning: "an entity keeps every acknowledged write, unless a reported conflict, a forced recovery or, in memory, a later crash discarded it"},
+		{Invariant: OneCopy, Meaning: "at the end each entity has exactly one copy"},
+		{Invariant: StopsCleanly, Meaning: "once the faults are over, a node with entities stops without an error"},
 		{Invariant: invExpect, Meaning: "the scenario's own expectations"},
 	}
 }

@@ -40,8 +40,8 @@ func (r *run) assignVersion(i int) string {
 }
 
 func (r *run) versionOf(i int) string {
-	if r.shop != nil {
-		return r.shop.releaseOf(i).Version()
+	if version := r.entities.AppVersion(i); version != "" {
+		return version
 	}
 	if all := r.scenario.Versions; len(all) > 0 {
 		return all[i%len(all)]
@@ -89,7 +89,7 @@ func (r *run) randomPlan(n *node.Node, service string, rnd *rand.Rand) *placemen
 		plan.Weights[anyNode()] = 25 * rnd.IntN(4)
 	}
 	for k := range 1 + rnd.Uint64N(100) {
-		plan.Overrides = append(plan.Overrides, placement.Override{Partition: n.ClusterTable().Partition(keyName(k)), Member: anyNode(), Reason: placement.ReasonLoad})
+		plan.Overrides = append(plan.Overrides, placement.Override{Partition: n.ClusterTable().Partition(KeyName(k)), Member: anyNode(), Reason: placement.ReasonLoad})
 	}
 	known, _ := r.control.Placement(n)
 	counter := known.Get(placement.KindPlan, wire.ServiceID(service)).Counter + 1

@@ -13,7 +13,7 @@ import (
 
 func (r *run) Killing(i int) {
 	r.truth.killed(i, time.Now())
-	r.work.entities.crashed()
+	r.entities.Crashed()
 }
 
 func (r *run) Starting(i int) { r.truth.started(i, time.Now()) }
@@ -27,7 +27,7 @@ func (r *run) Stopping(i int, n *node.Node) (stopped func(error)) {
 	self, _ := n.Members().Find(n.Name()) // zero until it has begun to gossip
 	generation := r.truth.beginLeave(i, self.Boot, r.reachesMajority(i), time.Now())
 	return func(err error) {
-		r.work.entities.stopped(n, began, err)
+		r.entities.Stopped(n, began, err)
 		if r.promises != nil {
 			r.promises.Stopped(n.Name(), r.began.Add(began), err)
 		}

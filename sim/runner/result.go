@@ -11,7 +11,6 @@ import (
 	"github.com/meshnode/meshnode/sim"
 	"github.com/meshnode/meshnode/sim/internal/promises"
 	"github.com/meshnode/meshnode/sim/scenario"
-	"github.com/meshnode/meshnode/sim/shop"
 )
 
 func (r *run) convergeTimeout() time.Duration { return r.scenario.ConvergeTimeout(r.cluster.Len()) }
@@ -83,10 +82,7 @@ func (r *run) result() *scenario.Result {
 	r.mu.Lock()
 	res.Faults = append([]scenario.FaultRecord{}, r.faults...) // [] instead of null in JSON
 	r.mu.Unlock()
-	checked := invariants()
-	if r.shop != nil {
-		checked = append(checked, shop.Invariants()...)
-	}
+	checked := append(invariants(), r.entities.Invariants()...)
 	if r.promises != nil {
 		checked = append(checked, promises.Invariants()...)
 	}

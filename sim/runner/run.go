@@ -33,6 +33,8 @@ type Options struct {
 	Stalled func(err error, stacks []byte)
 	// StopOnViolation aborts the script at the first violated invariant.
 	StopOnViolation bool
+	// Entities returns the workload of a scenario with entities, or with the shop. If it is nil, those fail with ErrNoEntities.
+	Entities func(*Env) Entities
 }
 
 // Run runs a scenario in virtual time. It returns an error only if the scenario could not be run.
@@ -44,6 +46,9 @@ func Run(s *scenario.Scenario, opts Options) (*scenario.Result, error) {
 	plan, err := own.Plan()
 	if err != nil {
 		return nil, err
+	}
+	if own.NeedsEntities() && opts.Entities == nil {
+		return nil, ErrNoEntities
 	}
 	wall := time.Now()
 	var result *scenario.Result
@@ -60,7 +65,6 @@ func Run(s *scenario.Scenario, opts Options) (*scenario.Result, error) {
 }
 
 type run struct {
-	hasStore bool
 	scenario *scenario.Scenario
 	opts     *Options
 	plan     scenario.Plan
@@ -72,7 +76,7 @@ type run struct {
 	check    *checker
 	trace    *trace
 	work     *workload
-	shop     *shopCluster       // nil without Workload.Shop
+	entities Entities
 	promises *promises.Workload // nil without Workload.Mesh
 	tables   *tables
 	splits   *splitKeys
@@ -103,8 +107,9 @@ func execute(s *scenario.Scenario, plan scenario.Plan, opts *Options) (*scenario
 	r.truth = newGroundTruth(r.began, hasDegradedLinks(s))
 	r.versions = map[int]string{}
 	r.work = newWorkload(r)
-	if s.Workload.Shop > 0 {
-		r.shop = newShopCluster(r)
+	r.entities = NopEntities{}
+	if s.NeedsEntities() {
+		r.entities = opts.Entities(&Env{r})
 	}
 	r.tables = &tables{run: r, used: map[nodeService][]usedTable{}, services: map[string]*router.Table{}}
 	cluster, err := sim.New(r.config())
@@ -199,9 +204,7 @@ func (r *run) play(ctx context.Context) error {
 	inject.Play(ctx, r.plan.Events, func(ev *scenario.Event) func() { return r.begin(ctx, ev) })
 	_ = pause.Sleep(ctx, time.Until(r.start.Add(r.scenario.Duration.D())))
 	r.faultTasks.Wait()
-	if r.shop != nil {
-		r.shop.Audit(ctx)
-	}
+	r.entities.AfterFaults(ctx)
 	r.settle(ctx)
 	if r.promises != nil {
 		r.promises.CheckRecovery(ctx)
@@ -212,10 +215,7 @@ func (r *run) play(ctx context.Context) error {
 	if left := r.work.await(); left > 0 {
 		r.check.fail(invDeadline, "%d calls were still running a second after their deadline", left)
 	}
-	if r.work.entities != nil {
-		r.work.entities.audit(ctx)
-	}
-	r.compareReplicas(ctx)
+	r.entities.AfterCalls(ctx)
 	stopSampling()
 	r.virtual = r.now()
 	r.finalChecks()
@@ -224,13 +224,7 @@ func (r *run) play(ctx context.Context) error {
 
 // prepareWorkloads does what must precede the first fault.
 func (r *run) prepareWorkloads(ctx context.Context) {
-	if r.work.entities != nil {
-		r.work.entities.populate()
-	}
-	if r.shop != nil {
-		r.initStore()
-		r.shop.Open(ctx)
-	}
+	r.entities.Prepare(ctx)
 	if r.promises != nil {
 		r.promises.Start(ctx)
 	}

@@ -26,7 +26,7 @@ timeline:
   - {at: 24s, do: unreachable, for: 14s}
 `
 
-// The mutants in internal/checks/mutants use these scripts to show that the invariants can break.
+// The mutants in tests/mutants use these scripts to show that the invariants can break.
 func TestInvariantsHold(t *testing.T) {
 	const small = "name: small\nnodes: 5\nprofile: local"
 	for name, script := range map[string]string{

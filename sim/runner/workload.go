@@ -17,13 +17,14 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-type (
-	workRequest struct {
-		ID  uint64
-		Key string
-	}
-	workReply struct{ Node string }
-)
+// Request is that of the workload's calls.
+type Request struct {
+	ID  uint64
+	Key string
+}
+
+// Reply names the node that has executed a call.
+type Reply struct{ Node string }
 
 type executed struct {
 	node string
@@ -37,7 +38,6 @@ type workload struct {
 	run      *run
 	spec     scenario.Workload
 	services []*service
-	entities *entities  // nil unless spec.Entities is set
 	rnd      *rand.Rand // used only by the dispatcher
 	zipf     []float64  // the cumulative weights of the keys, the hottest first; nil if uniform
 
@@ -65,11 +65,6 @@ func newWorkload(r *run) *workload {
 		writes: map[uint64]executed{}, byCode: map[string]int{}, load: map[string][]int{},
 	}
 	w.services = newServices(r.plan.Services)
-	if w.spec.Entities {
-		w.entities = newEntities(r)
-		w.services[0].read = w.entities.read.RPC()
-		w.services[0].write = w.entities.write.RPC()
-	}
 	w.spec.Timeout = cmp.Or(w.spec.Timeout, scenario.Duration(defaultTimeout))
 	w.spec.Keys.Count = cmp.Or(w.spec.Keys.Count, defaultKeys)
 	w.spec.Keys.Skew = cmp.Or(w.spec.Keys.Skew, defaultSkew)
@@ -88,15 +83,12 @@ func (w *workload) serve(i int, n *node.Node) {
 	if w.run.promises != nil {
 		w.run.promises.Setup(i, n)
 	}
-	if w.entities != nil {
-		w.entities.serve(i, n)
+	w.run.entities.Serve(i, n)
+	if w.spec.Entities { // They have replaced the services.
 		return
 	}
-	if w.run.shop != nil {
-		w.run.shop.serve(i, n)
-	}
-	handle := func(writes bool) func(context.Context, *workRequest) (*workReply, error) {
-		return func(ctx context.Context, req *workRequest) (*workReply, error) {
+	handle := func(writes bool) func(context.Context, *Request) (*Reply, error) {
+		return func(ctx context.Context, req *Request) (*Reply, error) {
 			w.execute(ctx, i, n, req, writes)
 			return w.reply(ctx, n, req)
 		}
@@ -109,12 +101,12 @@ func (w *workload) serve(i int, n *node.Node) {
 	}
 }
 
-func (w *workload) reply(ctx context.Context, n *node.Node, req *workRequest) (*workReply, error) {
+func (w *workload) reply(ctx context.Context, n *node.Node, req *Request) (*Reply, error) {
 	w.countLoad(n.Name())
 	if !w.spec.Work.IsZero() && !sleep(ctx, w.spec.Work.Draw(mix(w.run.scenario.Seed^req.ID))) {
 		return nil, ctx.Err()
 	}
-	return &workReply{Node: n.Name()}, nil
+	return &Reply{Node: n.Name()}, nil
 }
 
 func (w *workload) countLoad(name string) {
@@ -128,7 +120,7 @@ func (w *workload) countLoad(name string) {
 }
 
 // execute checks that node i may execute a call and that a write runs once. It counts failovers.
-func (w *workload) execute(ctx context.Context, i int, n *node.Node, req *workRequest, writes bool) {
+func (w *workload) execute(ctx context.Context, i int, n *node.Node, req *Request, writes bool) {
 	info, _ := rpc.InfoFrom(ctx)
 	w.run.checkOwner(i, n, info, req.Key)
 	w.run.splits.served(i, info)
@@ -143,14 +135,14 @@ func (w *workload) execute(ctx context.Context, i int, n *node.Node, req *workRe
 }
 
 // checkOnce records the execution of a write, and checks that it is the first.
-func (w *workload) checkOnce(n *node.Node, info *rpc.Info, req *workRequest) {
+func (w *workload) checkOnce(n *node.Node, info *rpc.Info, req *Request) {
 	w.mu.Lock()
 	first, twice := w.writes[req.ID]
 	if !twice {
 		w.writes[req.ID] = executed{n.Name(), w.run.now()}
 	}
 	w.mu.Unlock()
-	w.run.check.check(invOnce, !twice, "write %d of key %q ran on %s at %v, and on %s again (attempt %d)",
+	w.run.check.check(AtMostOnce, !twice, "write %d of key %q ran on %s at %v, and on %s again (attempt %d)",
 		req.ID, req.Key, first.node, first.at, n.Name(), info.Attempt)
 }
 
@@ -174,7 +166,7 @@ func (w *workload) dispatch(ctx context.Context) {
 			return
 		}
 		from, n := w.run.caller(w.rnd)
-		key := keyName(w.key())
+		key := KeyName(w.key())
 		writes := w.rnd.Float64() < w.spec.Writes
 		to := w.services[0]
 		if len(w.services) > 1 {
@@ -186,7 +178,7 @@ func (w *workload) dispatch(ctx context.Context) {
 		w.mu.Lock()
 		w.inFlight++
 		w.mu.Unlock()
-		w.begin(idle, func() { w.call(from, n, to, &workRequest{ID: id, Key: key}, writes) })
+		w.begin(idle, func() { w.call(from, n, to, &Request{ID: id, Key: key}, writes) })
 	}
 }
 
@@ -204,7 +196,8 @@ func (w *workload) begin(idle chan func(), call func()) {
 	}
 }
 
-func keyName(k uint64) string { return "key-" + strconv.FormatUint(k, 10) }
+// KeyName returns the workload's key number k.
+func KeyName(k uint64) string { return "key-" + strconv.FormatUint(k, 10) }
 
 func (w *workload) key() uint64 {
 	if w.zipf != nil {
@@ -218,7 +211,7 @@ func (w *workload) key() uint64 {
 }
 
 // call makes one call from n, whose index is from, and checks it unless that node was halted.
-func (w *workload) call(from int, n *node.Node, to *service, req *workRequest, writes bool) {
+func (w *workload) call(from int, n *node.Node, to *service, req *Request, writes bool) {
 	method := to.read
 	if writes {
 		method = to.write
@@ -229,8 +222,8 @@ func (w *workload) call(from int, n *node.Node, to *service, req *workRequest, w
 	code := "OK"
 	if err != nil {
 		code = rpc.AsError(err).Code.String()
-	} else if writes && w.entities != nil {
-		w.entities.acknowledged(req)
+	} else if writes {
+		w.run.entities.Acknowledged(req)
 	}
 	if w.run.truth.stopped(from, took+time.Second, time.Now()) {
 		w.recordAbandoned() // the latency and status at a killed or paused caller are meaningless
@@ -244,7 +237,7 @@ func (w *workload) call(from int, n *node.Node, to *service, req *workRequest, w
 
 // send makes a call with the scenario's timeout. Every fourth call passes it as a context deadline,
 // and the others as the cheaper rpc.Timeout option.
-func (w *workload) send(n *node.Node, method rpc.Method[workRequest, workReply], req *workRequest) (err error) {
+func (w *workload) send(n *node.Node, method rpc.Method[Request, Reply], req *Request) (err error) {
 	if req.ID%4 != 0 {
 		_, err = method.Call(context.Background(), n, req, rpc.Key(req.Key), rpc.Timeout(w.spec.Timeout.D()))
 		return err
@@ -347,25 +340,25 @@ const (
 type service struct {
 	name  string
 	nodes []int // by index, ascending; nil: all serve it
-	read  rpc.Method[workRequest, workReply]
-	write rpc.Method[workRequest, workReply]
+	read  rpc.Method[Request, Reply]
+	write rpc.Method[Request, Reply]
 }
 
 func newService(name string, nodes []int) *service {
 	return &service{
 		name: name, nodes: nodes,
-		read:  rpc.NewMethod[workRequest, workReply](name+".Read", rpc.Idempotent()),
-		write: rpc.NewMethod[workRequest, workReply](name + ".Write"),
+		read:  rpc.NewMethod[Request, Reply](name+".Read", rpc.Idempotent()),
+		write: rpc.NewMethod[Request, Reply](name + ".Write"),
 	}
 }
 
-// defaultService is the service of a scenario that names none.
-const defaultService = "sim"
+// DefaultService is the service of a scenario that names none.
+const DefaultService = "sim"
 
 // newServices returns the services of a plan, sorted by name.
 func newServices(nodes map[string][]int) (all []*service) {
 	if len(nodes) == 0 {
-		return []*service{newService(defaultService, nil)}
+		return []*service{newService(DefaultService, nil)}
 	}
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		all = append(all, newService(name, nodes[name]))

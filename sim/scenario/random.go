@@ -305,3 +305,6 @@ func logUniform(rnd *rand.Rand, low, high time.Duration) Duration {
 	d := float64(low) * math.Pow(float64(high)/float64(low), rnd.Float64())
 	return Duration(time.Duration(d).Round(time.Millisecond))
 }
+
+// NeedsEntities reports whether the scenario's workload needs the entity layer, which only the full build has.
+func (s *Scenario) NeedsEntities() bool { return s.Workload.Entities || s.Workload.Shop > 0 }

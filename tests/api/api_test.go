@@ -17,8 +17,10 @@ import (
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 
+const module = "github.com/meshnode/meshnode"
+
 // change matches a line of apidiff, such as "- ./rpc.(*Spec).Name: removed".
-var change = regexp.MustCompile(`(?m)^- (?:package \S+?meshnode/meshnode|\.)/([\w/]+)(?:\.\(?\*?(\w+)(?:\[.*?\])?\)?)?(?:\.(\w+))?(?:, method set of \S*?(\w+))?: (.*)`)
+var change = regexp.MustCompile(`(?m)^- (?:package \S+?meshnode/meshnode|\.)/([\w/-]+)(?:\.\(?\*?(\w+)(?:\[.*?\])?\)?)?(?:\.(\w+))?(?:, method set of \S*?(\w+))?: (.*)`)
 
 // isStable reports whether a listing like api.txt has a package, or a name in it, or a member of that.
 func isStable(listing, pkg, name, member string) bool {
@@ -28,13 +30,30 @@ func isStable(listing, pkg, name, member string) bool {
 	return regexp.MustCompile(`(?m)^` + pkg + `: \w+ \(?\*?` + name + `\b(\) |\.)?` + member + `\b`).MatchString(listing)
 }
 
-// breaks returns the incompatible changes to the stable names of the module in the directory old.
+// workspace returns a go.work with the published modules of a checkout, so that apidiff loads them as one.
+func workspace(t *testing.T, tree string) string {
+	dir := t.TempDir()
+	args := []string{"GOWORK=" + dir + "/go.work", "go", "work", "init", tree}
+	if hasEntityModule(tree) {
+		args = append(args, tree+"/entity")
+	}
+	fixture.MustExecute(t, "env", args...)
+	return dir + "/go.work"
+}
+
+func hasEntityModule(tree string) bool {
+	_, err := os.Stat(tree + "/entity/go.mod")
+	return err == nil
+}
+
+// breaks returns the incompatible changes to the stable names of the checkout old.
 func breaks(t *testing.T, old, current string) (found []string) {
 	apidiff := strings.TrimSpace(fixture.Execute(t, "go", "-C", fixture.Path("tools"), "tool", "-n", "apidiff").Stdout)
 	export := func(dir string) string {
 		file := filepath.Join(t.TempDir(), "api")
-		cmd := exec.CommandContext(t.Context(), apidiff, "-m", "-w", file, "github.com/meshnode/meshnode")
+		cmd := exec.CommandContext(t.Context(), apidiff, "-m", "-w", file, module)
 		cmd.Dir = dir
+		cmd.Env = append(cmd.Environ(), "GOWORK="+workspace(t, dir))
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
@@ -59,7 +78,7 @@ func breaks(t *testing.T, old, current string) (found []string) {
 }
 
 func TestStableAPIIsCompatible(t *testing.T) {
-	for _, line := range breaks(t, fixture.Checkout(t, fixture.Baseline), fixture.Path(".")) {
+	for _, line := range breaks(t, withCurrentPaths(t, fixture.Checkout(t, fixture.Baseline)), fixture.Path(".")) {
 		t.Error(line)
 	}
 }

@@ -24,8 +24,9 @@ func TestCoverage(t *testing.T) {
 	}
 	private := regexp.MustCompile(`(^|/)(internal|cmd|examples)(/|$)`)
 	// The tests of the packages above these exercise most of their code.
-	leaf := regexp.MustCompile(`^(sim/(exact|shop|simnet|simtime)|transport/(connlimit|mtls|wire)|membership/member)(/|$)`)
+	leaf := regexp.MustCompile(`^(sim/(exact|simnet|simtime)|transport/(connlimit|mtls|wire)|membership/member)(/|$)`)
 	total, covered := map[string]int{}, map[string]int{} // statements by package
+	isCovered := map[string]bool{}                       // by position; with -coverpkg, each test binary reports a block
 	_, blocks, _ := strings.Cut(string(profile), "\n")   // skip the mode line
 	for line := range strings.Lines(blocks) {
 		var position string
@@ -37,8 +38,14 @@ func TestCoverage(t *testing.T) {
 		if private.MatchString(pkg) || leaf.MatchString(pkg) {
 			continue
 		}
-		total[pkg] += statements
-		covered[pkg] += statements * min(hits, 1)
+		wasCovered, seen := isCovered[position]
+		if !seen {
+			total[pkg] += statements
+		}
+		if hits > 0 && !wasCovered {
+			covered[pkg] += statements
+		}
+		isCovered[position] = wasCovered || hits > 0
 	}
 	if len(total) == 0 {
 		t.Fatal("the profile has no public package")

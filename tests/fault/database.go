@@ -41,14 +41,13 @@ func jumpDatabaseClock(t Target) func() {
 }
 
 func killRouter(t Target) func() {
-	routers := t.Store.Shards.Routers
-	server := routers[t.Rand.IntN(len(routers))]
+	server := t.Store.Shards.RandomRouter(t.Rand)
 	server.Kill()
 	return server.Start
 }
 
 func killPrimary(t Target) func() {
-	server := t.Store.Shards.Shards[0].Primary()
+	server := t.Store.Shards.FirstShardPrimary()
 	server.Kill()
 	return server.Start
 }

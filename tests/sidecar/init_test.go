@@ -20,7 +20,7 @@ func TestSidecarReapsZombiesAsPID1(t *testing.T) {
 	t.Parallel()
 	const app = `(sleep 0.01 &); (sleep 0.01 &); sleep 0.1; if mkdir "$0" 2>/dev/null; then exit 7; fi; echo second run; exec sleep 600`
 	cmd := exec.Command("sh", "-c", `sleep 0.3 & exec "$@"`, "sh",
-		fixture.Meshnode(t), "run", "--name", "a", "--bind", fixture.FreeAddr(t), "--bootstrap", "--", "sh", "-c", app, filepath.Join(t.TempDir(), "once"))
+		fixture.Meshnode(t), "run", "--name", "a", "--bind", fixture.FreeAddr(t), "--bootstrap", "--serve", "app.*", "--", "sh", "-c", app, filepath.Join(t.TempDir(), "once"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
 	if os.Getuid() != 0 {
 		cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER

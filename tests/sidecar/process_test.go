@@ -3,7 +3,6 @@
 package sidecar
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -12,7 +11,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/base/freeport"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 
@@ -116,20 +114,10 @@ func TestSidecarIgnoresStaleServer(t *testing.T) {
 	a.pids(t)
 }
 
-// An SDK app may never bind PORT. If another process took it, a restart would wait for the app to release it.
-func TestSidecarKeepsAnUnusedPortReserved(t *testing.T) {
-	t.Parallel()
-	p := fixture.StartNode(t, "a", fixture.FreeAddr(t), "--bootstrap", "--", "sh", "-c", "echo got $PORT.; exec sleep 600")
-	port, _ := strconv.Atoi(fixture.AwaitMatch(t, `got (\d+)\.`, p.Log.String)[1])
-	if lock := fmt.Sprint("127.0.0.1:", port+1); port >= 32768 || freeport.Check(t.Context(), lock) == nil {
-		t.Errorf("port %d is ephemeral, or its lock is not held", port)
-	}
-}
-
 // The app gets SIGUSR1, is killed if it ignores SIGTERM, and dies with its supervisor.
 func TestSidecarSignals(t *testing.T) {
 	t.Parallel()
-	p := fixture.StartNode(t, "a", fixture.FreeAddr(t), "--bootstrap", "--",
+	p := fixture.StartNode(t, "a", fixture.FreeAddr(t), "--bootstrap", "--serve", "app.*", "--",
 		"sh", "-c", `trap '' TERM; trap 'echo got USR$((1))' USR1; echo up $PPID $$; while :; do sleep 0.05; done`)
 	first := fixture.AwaitMatch(t, `up (\d+) (\d+)`, p.Log.String)
 	supervisor, _ := strconv.Atoi(first[1])
@@ -147,7 +135,7 @@ func TestSidecarSignals(t *testing.T) {
 
 func TestSidecarMissingCommandFailsTheNode(t *testing.T) {
 	t.Parallel()
-	p := fixture.StartNode(t, "a", fixture.FreeAddr(t), "--bootstrap", "--", "/no/such/app")
+	p := fixture.StartNode(t, "a", fixture.FreeAddr(t), "--bootstrap", "--serve", "app.*", "--", "/no/such/app")
 	if status := p.Wait(); status == 0 || !strings.Contains(p.Log.String(), "cannot start the app: fork/exec /no/such/app") {
 		t.Errorf("exit status %d", status)
 	}

@@ -17,7 +17,12 @@ import (
 // invariant is violated.
 func runScenario(t *testing.T, name string, flags ...string) (traceHash string) {
 	t.Helper()
-	r := fixture.Execute(t, fixture.Meshnode(t), append([]string{"sim", name, "-o", "json"}, flags...)...)
+	return runScenarioIn(t, fixture.Full, name, flags...)
+}
+
+func runScenarioIn(t *testing.T, build fixture.Build, name string, flags ...string) (traceHash string) {
+	t.Helper()
+	r := fixture.Execute(t, build.Binary(t), append([]string{"sim", name, "-o", "json"}, flags...)...)
 	if r.Status != 0 && r.Stdout == "" {
 		t.Fatalf("exit status %d: %s", r.Status, r.Stderr)
 	}

@@ -11,19 +11,24 @@ import (
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 
-// bugsModule copies testdata/bugs into a module that requires this tree, and returns its directory.
-func bugsModule(t *testing.T) string {
+const rootModule = "github.com/meshnode/meshnode"
+
+// userModule copies a folder of testdata into a module that requires one of ours, with its versions.
+func userModule(t *testing.T, folder, required string) (dir string) {
 	t.Helper()
-	dir := t.TempDir()
-	root, err := filepath.Abs("../..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	fixture.MustExecute(t, "cp", "-r", root+"/tests/sim/testdata/bugs/.", root+"/go.mod", root+"/go.sum", dir)
-	fixture.MustExecute(t, "go", "-C", dir, "mod", "edit", "-module", "bugs",
-		"-require", "github.com/meshnode/meshnode@v0.0.0", "-replace", "github.com/meshnode/meshnode="+root)
+	dir = t.TempDir()
+	ours := fixture.Path(strings.TrimPrefix(required, rootModule))
+	fixture.MustExecute(t, "cp", "-r", "testdata/"+folder+"/.", ours+"/go.mod", ours+"/go.sum", dir)
+	fixture.MustExecute(t, "go", "-C", dir, "mod", "edit", "-module", folder,
+		"-require", required+"@v0.0.0", "-replace", required+"="+ours, "-replace", rootModule+"="+fixture.Path("."))
 	return dir
 }
+
+// bugsModule returns a module that requires only the mesh.
+func bugsModule(t *testing.T) string { return userModule(t, "bugs", rootModule) }
+
+// entitiesModule returns a module that requires both of ours.
+func entitiesModule(t *testing.T) string { return userModule(t, "entities", rootModule+"/entity") }
 
 func addFile(t *testing.T, dir, name, text string) (path string) {
 	t.Helper()
@@ -54,7 +59,7 @@ func TestSimTestRefusesWhatItCannotRun(t *testing.T) {
 func TestSimTestSavesAFailureForGoTest(t *testing.T) {
 	dir := bugsModule(t)
 	addFile(t, dir, "native_wasip1.go", "package bugs\nimport _ \"bugs/missing\"\n")
-	r := fixture.Execute(t, fixture.Meshnode(t), "sim", "test", dir, "--run", "TestShard", "-o", "json")
+	r := fixture.Execute(t, fixture.Standard.Binary(t), "sim", "test", dir, "--run", "TestShard", "-o", "json")
 	found := fixture.DecodeJSON[struct {
 		NotExact string `json:"not_exact"`
 		Failure  struct {
@@ -67,5 +72,13 @@ func TestSimTestSavesAFailureForGoTest(t *testing.T) {
 	}
 	if r := fixture.Execute(t, "go", "-C", dir, "test", "-run", "TestShard"); !strings.Contains(r.Stdout, "--- FAIL: TestShard/seed-") {
 		t.Errorf("go test has not failed on the saved schedule:\n%s%s", r.Stdout, r.Stderr)
+	}
+}
+
+// The entities are in the user's test binary, so the standard build can search it too.
+func TestSimTestRunsEntities(t *testing.T) {
+	out := fixture.MustExecute(t, fixture.Standard.Binary(t), "sim", "test", entitiesModule(t), "--run", "TestDurable", "--runs", "2")
+	if !strings.Contains(out, "PASS: TestDurable, 2 seeds") {
+		t.Errorf("want two passed seeds, got\n%s", out)
 	}
 }

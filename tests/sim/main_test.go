@@ -8,4 +8,5 @@ import (
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 
-func TestMain(m *testing.M) { fixture.Main(m) }
+// The full build also fuzzes entities and the shop. A test names the standard build where that differs.
+func TestMain(m *testing.M) { fixture.Full.Main(m) }

@@ -1,10 +1,12 @@
-// Package tutorials executes the tutorials and the README from their Markdown. It needs Linux,
-// bash, curl, Python, Node.js, the npm and Go registries, and meshnode's default ports:
+// Package tutorials executes the tutorials, the READMEs and the changelog's commands from their
+// Markdown. It needs Linux, bash, curl, Python, Node.js, the npm and Go registries, and meshnode's
+// default ports:
 //
 //	.ci/run tutorials
 //
-// A page starts in the repository's root, with a temporary HOME, and with DIST and the command
-// as docs/how-to/install.md leaves them. Its commands share their variables and working directory.
+// A page starts in the repository's root, with a temporary HOME, and with DIST and the full build
+// as docs/how-to/install.md leaves them. A page that installs the standard build runs that instead.
+// Its commands share their variables and working directory.
 // A word after a fence's language, which readers do not see, selects what the test does:
 //
 //	sh              runs the commands, which must succeed

@@ -40,8 +40,9 @@ func TestPages(t *testing.T) {
 	}
 	for name, page := range map[string]string{
 		"README.md":   read(t, root+"/README.md"),
+		"entity":      "<!-- test: cd entity -->\n" + strings.TrimPrefix(read(t, root+"/entity/README.md"), "# Entities\n"),
 		"entities.md": section(t, "docs/start/entities.md", "State survives kill -9"),
-		"template":    section(t, "docs/how-to/install.md", "The mesh") + read(t, root+"/cmd/meshnode/internal/initcmd/templates/mesh/README.md.tmpl"),
+		"template":    section(t, "docs/how-to/install.md", "The mesh") + read(t, root+"/internal/cmd/initcmd/templates/mesh/README.md.tmpl"),
 	} {
 		t.Run(name, func(t *testing.T) { runPage(ctx, t, env, page) })
 	}
@@ -65,8 +66,8 @@ func environment(t *testing.T) []string {
 		t.Fatalf("set DIST to the output of tools/release: %v", err)
 	}
 	must(t, os.Symlink(binary, bin+"/meshnode"))
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	env := append(os.Environ(),
-		"GOBIN="+t.TempDir(), "PATH="+bin+":"+os.Getenv("PATH"),
 		"XDG_CONFIG_HOME="+cmp.Or(os.Getenv("XDG_CONFIG_HOME"), home+"/.config"),
 		"PYTHONDONTWRITEBYTECODE=1", "NO_COLOR=1", "MESHNODE_SIM_SEED=1",
 		"npm_config_prefer_offline=true", "npm_config_audit=false", "npm_config_update_notifier=false",
@@ -100,6 +101,8 @@ func runPage(ctx context.Context, t *testing.T, env []string, page string) {
 	must(t, poll(ctx, retryTimeout, checkPortsFree))
 	must(t, os.WriteFile(filepath.Join(home, ".curlrc"), []byte(curlrc), 0o600))
 	env = append(env, "HOME="+home, "TMPDIR="+home, "CURL_HOME="+home)
+	gobin := filepath.Join(home, "go", "bin") // a build that the page installs precedes the full one in DIST
+	env = append(env, "GOBIN="+gobin, "PATH="+gobin+":"+os.Getenv("PATH"))
 	sh := &shell{t: t, home: home, dir: dir, env: env, freshEnv: env}
 	for _, s := range steps {
 		began := time.Now()

@@ -1,5 +1,9 @@
 //go:build process && linux
 
+// Package workload has the loads that several folders put on a cluster, and that need no entities. Each runs from its
+// Start function until its method Check, which fails the test unless the cluster has kept its promises.
+//
+// This package is unstable.
 package workload
 
 import (

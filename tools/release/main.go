@@ -3,6 +3,8 @@
 //
 //	go -C tools/release run . [-platforms host] [-out DIR] [-registry]
 //
+// With -proxy DIR, it only writes both Go modules into a module proxy in that directory.
+//
 // All timestamps come from Git, so one commit and one Go release always produce the same bytes.
 package main
 
@@ -26,7 +28,7 @@ const (
 	homepage     = "https://github.com/meshnode/meshnode"
 )
 
-// binary is meshnode, compiled for one platform.
+// binary is the full build of meshnode, compiled for one platform.
 type binary struct {
 	path, os, arch string
 	version        string // without a leading "v"
@@ -45,6 +47,7 @@ func main() {
 	platforms := flag.String("platforms", allPlatforms, "comma-separated `list` of OS/ARCH, or host for this machine")
 	out := flag.String("out", "dist", "empty or new output `directory`, relative to the repository")
 	registry := flag.Bool("registry", false, "make the npm package fetch its binary from the registry, not from the file next to it")
+	proxy := flag.String("proxy", "", "build nothing, but write both Go modules into this `directory`, for GOPROXY=file://DIRECTORY")
 	flag.Parse()
 	if *platforms == "host" {
 		*platforms = runtime.GOOS + "/" + runtime.GOARCH
@@ -53,7 +56,13 @@ func main() {
 	if err := os.Chdir("../.."); err != nil {
 		log.Fatal(err)
 	}
-	if err := release(*out, strings.Split(*platforms, ","), *registry); err != nil {
+	var err error
+	if *proxy != "" {
+		err = writeProxy(*proxy)
+	} else {
+		err = release(*out, strings.Split(*platforms, ","), *registry)
+	}
+	if err != nil {
 		log.Fatal(err)
 	}
 }
@@ -128,7 +137,11 @@ func compile(out, platform, version string, committed time.Time) (binary, error)
 	b.os, b.arch, _ = strings.Cut(platform, "/")
 	b.path = filepath.Join(out, "meshnode-"+b.os+"-"+b.arch+b.suffix())
 	ldflags := "-ldflags=-s -w -X github.com/meshnode/meshnode/internal/base/version.stamped=v" + version
-	cmd := exec.Command("go", "build", "-trimpath", ldflags, "-o", b.path, "./cmd/meshnode")
+	output, err := filepath.Abs(b.path)
+	if err != nil {
+		return b, err
+	}
+	cmd := exec.Command("go", "-C", entityDir, "build", "-trimpath", ldflags, "-o", output, "./cmd/meshnode")
 	cmd.Env = append(os.Environ(), "GOOS="+b.os, "GOARCH="+b.arch,
 		"CGO_ENABLED=0", "GOFLAGS=-buildvcs=true", "GOWORK=off", "GOAMD64=v1", "GOARM64=v8.0")
 	cmd.Stderr = os.Stderr

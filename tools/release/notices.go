@@ -79,7 +79,10 @@ func linkedModules(b binary) ([]dependency, error) {
 	root, err := exec.Command("go", "env", "GOROOT").Output()
 	all := []dependency{{"golang", "stdlib", info.GoVersion, strings.TrimSpace(string(root))}}
 	for _, m := range info.Deps {
-		dir, listErr := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", m.Path).Output()
+		if m.Path == rootModule { // It is no third party, and its directory has the whole clone.
+			continue
+		}
+		dir, listErr := exec.Command("go", "-C", entityDir, "list", "-m", "-f", "{{.Dir}}", m.Path).Output()
 		err = cmp.Or(err, listErr)
 		all = append(all, dependency{"golang", m.Path, m.Version, strings.TrimSpace(string(dir))})
 	}

@@ -10,10 +10,11 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/meshnode/meshnode/entity/examples/internal/entitydemo"
 	"github.com/meshnode/meshnode/internal/demo"
 )
 
-func main() { demo.Main(3, serve, run) }
+func main() { entitydemo.Main(3, serve, run) }
 
 func run(ctx context.Context, c *demo.Cluster) error {
 	graph := randomGraph(3000)

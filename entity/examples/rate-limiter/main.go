@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/examples/internal/entitydemo"
 	"github.com/meshnode/meshnode/entity/examples/rate-limiter/limiter"
 	"github.com/meshnode/meshnode/internal/demo"
 )
@@ -17,7 +18,7 @@ const (
 
 var limit = limiter.Limit{Burst: 5, Interval: 10 * time.Minute}
 
-func main() { demo.Main(3, limiter.Serve, run) }
+func main() { entitydemo.Main(3, limiter.Serve, run) }
 
 func run(ctx context.Context, c *demo.Cluster) error {
 	fmt.Printf("%d users have %d tokens each, and send %d requests per round\n", users, limit.Burst, requests)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 
+	"github.com/meshnode/meshnode/entity/examples/internal/entitydemo"
 	"github.com/meshnode/meshnode/internal/demo"
 )
 
@@ -14,7 +15,7 @@ const batchSize = 100
 
 var pages = []string{"/home", "/docs", "/blog", "/pricing", "/login", "/about"}
 
-func main() { demo.Main(3, serve, run) }
+func main() { entitydemo.Main(3, serve, run) }
 
 func run(ctx context.Context, c *demo.Cluster) error {
 	batches := pageViews()

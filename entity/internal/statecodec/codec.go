@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/entity/internal/kernel/backend"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/entities/kernel/backend"
+	"github.com/meshnode/meshnode/entity/internal/kernel/backend"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -11,6 +11,9 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/entity/internal/storage/agreement"
+	"github.com/meshnode/meshnode/entity/internal/storage/backup"
+	"github.com/meshnode/meshnode/entity/internal/storage/monitor"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/state"
 	"github.com/meshnode/meshnode/internal/base/membudget"
@@ -21,9 +24,6 @@ import (
 	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
-	"github.com/meshnode/meshnode/internal/storage/agreement"
-	"github.com/meshnode/meshnode/internal/storage/backup"
-	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/admin"
 )

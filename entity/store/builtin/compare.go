@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/roster"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/state"
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -11,12 +11,12 @@ import (
 
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/state"
 
+	"github.com/meshnode/meshnode/entity/internal/storage/monitor"
+	"github.com/meshnode/meshnode/entity/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
-	"github.com/meshnode/meshnode/internal/storage/monitor"
-	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -10,12 +10,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/storage/backup"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/kv"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/roster"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/state"
-	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/storage/monitor"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/roster"
-	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/node/admin"
 )
 

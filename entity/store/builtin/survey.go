@@ -9,12 +9,12 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/meshnode/meshnode/entity/internal/storage/agreement"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/roster"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/outbound"
-	"github.com/meshnode/meshnode/internal/storage/agreement"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
 )

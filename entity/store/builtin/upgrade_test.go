@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/builtin"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/kv"
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/disk/faulty"
-	"github.com/meshnode/meshnode/internal/storage/sysrecord"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"

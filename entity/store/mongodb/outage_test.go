@@ -7,9 +7,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/mongotest"
+	"github.com/meshnode/meshnode/entity/internal/checks/outagetest"
 	"github.com/meshnode/meshnode/entity/store"
-	"github.com/meshnode/meshnode/internal/checks/mongotest"
-	"github.com/meshnode/meshnode/internal/checks/outagetest"
 )
 
 func TestGoodputReturnsAfterOutage(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/mongotest"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/storetest"
-	"github.com/meshnode/meshnode/internal/checks/mongotest"
 )
 
 // deployment is shared by tests that run one at a time, each in its own database.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/entity/store"
-	"github.com/meshnode/meshnode/internal/checks/pgtest"
 )
 
 const resetSequences = "ALTER SEQUENCE meshnode.incarnations RESTART; ALTER SEQUENCE meshnode.message_seq RESTART"

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/checks/pgtest"
 )
 
 // reportServerCPU reports the CPU time that a backend uses until the returned function is called.

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/storetest"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/checks/pgtest"
 )
 
 // measured is the URL suffix of a store whose work a test counts. Its one connection must be the only one that tracks counts:

@@ -17,8 +17,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/entity/store"
-	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/entity/store"
-	"github.com/meshnode/meshnode/internal/checks/pgtest"
 )
 
 func both(a, b store.Txn) store.Txn { return store.Txn{Changes: append(a.Changes, b.Changes...)} }

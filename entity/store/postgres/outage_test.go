@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/outagetest"
+	"github.com/meshnode/meshnode/entity/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/entity/store"
-	"github.com/meshnode/meshnode/internal/checks/outagetest"
-	"github.com/meshnode/meshnode/internal/checks/pgtest"
 )
 
 func TestGoodputReturnsAfterOutage(t *testing.T) {

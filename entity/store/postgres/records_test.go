@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/entity/store"
-	"github.com/meshnode/meshnode/internal/checks/pgtest"
 )
 
 func change(key string, version store.Version, op store.Op) store.Txn {

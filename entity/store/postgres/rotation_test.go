@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/meshnode/meshnode/entity/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/entity/store"
-	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 

@@ -11,12 +11,12 @@ import (
 
 	"github.com/google/jsonschema-go/jsonschema"
 
-	"github.com/meshnode/meshnode/entity/queue"
 	"github.com/meshnode/meshnode/gateway/internal/operator"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/rest"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+	"github.com/meshnode/meshnode/internal/entityclient/queuerpc"
 	"github.com/meshnode/meshnode/internal/entityclient/schemacount"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/node/admin"
@@ -33,7 +33,7 @@ func deriveSchemas(t *testing.T) string {
 		"UserList":  admin.UserList{},
 		"Mesh":      overview.Mesh{}, "Rollout": schemacount.Rollout{}, "Problem": problem.Problem{}, "Rates": overview.Rates{},
 		"Ring": adminrpc.RingReply{}, "TableChange": adminrpc.TableChange{},
-		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Message{}, "ShownCall": operator.ShownMessage{},
+		"QueueStatus": queuerpc.Status{}, "QueuePage": queuerpc.Page{}, "QueuedCall": queuerpc.Message{}, "ShownCall": operator.ShownMessage{},
 		"StoreStatus": admin.StoreStatusReply{},
 		"Kind":        entityrpc.Kind{}, "EntityPage": entityrpc.Page{}, "Entity": entityrpc.Printable{}, "HotKeys": operator.HotKeys{},
 		"Matches": entityrpc.Matches{}, "RowPage": entityrpc.PrintableRows{},
@@ -51,7 +51,7 @@ func deriveSchemas(t *testing.T) string {
 	for name, v := range types {
 		others := maps.Clone(known)
 		if name == "ShownCall" { // it embeds the type
-			delete(others, reflect.TypeFor[queue.Message]())
+			delete(others, reflect.TypeFor[queuerpc.Message]())
 		}
 		delete(others, reflect.TypeOf(v))
 		s, err := jsonschema.ForType(reflect.TypeOf(v), &jsonschema.ForOptions{TypeSchemas: others})

@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/meshnode/meshnode/entity/queue"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/gateway/internal/route"
@@ -71,15 +70,15 @@ func (a *api) queueRoutes() []route.Route {
 	}
 }
 
-func (a *api) queueFor(r *route.Request) *queue.Queue { return queue.New(a.callerFor(r)) }
+func (a *api) queueFor(r *route.Request) *queuerpc.Client { return queuerpc.New(a.callerFor(r)) }
 
 func (a *api) getQueue(w http.ResponseWriter, r *route.Request) error {
 	status, err := a.queueFor(r).Status(r.Context())
 	return writeResult(w, status, err)
 }
 
-func filterOf(q url.Values) queue.Query {
-	return queue.Query{State: queue.State(q.Get("state")), Service: q.Get("service"), Key: q.Get("key"), Method: q.Get("method")}
+func filterOf(q url.Values) queuerpc.Query {
+	return queuerpc.Query{State: queuerpc.State(q.Get("state")), Service: q.Get("service"), Key: q.Get("key"), Method: q.Get("method")}
 }
 
 func requiredID(q url.Values) (string, error) {
@@ -108,7 +107,7 @@ func (a *api) listMessages(w http.ResponseWriter, r *route.Request) (err error) 
 
 // ShownMessage is the response of /v1/queue/call.
 type ShownMessage struct {
-	queue.Message
+	queuerpc.Message
 	Request any `json:"request,omitempty"`
 	Reply   any `json:"reply,omitempty"`
 }
@@ -158,14 +157,14 @@ func (a *api) dropMessages(w http.ResponseWriter, r *route.Request) error {
 
 // updateMessages applies update to the message with the id, or to all that match a filter. With onlyCount, a filter
 // changes nothing.
-func updateMessages(w http.ResponseWriter, r *route.Request, messages *queue.Queue, update func(context.Context, string) error, onlyCount bool) error {
+func updateMessages(w http.ResponseWriter, r *route.Request, messages *queuerpc.Client, update func(context.Context, string) error, onlyCount bool) error {
 	for name := range r.Query {
 		if r.Query.Get(name) == "" { // an unset variable must not widen the filter
 			return problem.BadRequest("the query parameter " + name + " is empty")
 		}
 	}
 	filter := filterOf(r.Query)
-	if filter == (queue.Query{}) {
+	if filter == (queuerpc.Query{}) {
 		id, err := requiredID(r.Query)
 		if err != nil {
 			return err

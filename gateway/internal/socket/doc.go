@@ -12,7 +12,7 @@
 //  3. lane.go runs a socket's methods for one entity in order, on a worker pool. invoke/call.go makes each a keyed call
 //     that carries the claims and the connection id.
 //  4. The owner checks the policy again, now with the participants' keys, and scopes the call id to the user. It runs the
-//     kind's Authorize, and charges the stored reply to the user (internal/entities/access).
+//     kind's Authorize, and charges the stored reply to the user (entity/internal/access).
 //  5. problem/redact.go hides the text of errors that are not marked as public, and write.go batches the output. window.go lets
 //     the client set its pace.
 package socket

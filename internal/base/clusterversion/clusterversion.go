@@ -49,3 +49,14 @@ func CheckMember(name string, supported int) error {
 	}
 	return fmt.Errorf("member %s runs a release of meshnode before 0.5, which cannot run beside this one; upgrade all nodes to 0.5 first", name)
 }
+
+// AttributeOffset is the position of the active version in the attributes that a member with a store announces.
+const AttributeOffset = 9
+
+// Announced returns the active version in a member's attributes, or 0 if the member has no store.
+func Announced(attributes string) int {
+	if len(attributes) <= AttributeOffset {
+		return 0
+	}
+	return int(attributes[AttributeOffset])
+}

@@ -1,4 +1,4 @@
-// Package inbound lets this module's handlers declare that they queue or deduplicate calls, and report a call's
+// Package inbound lets this repository's handlers declare that they queue or deduplicate calls, and report a call's
 // progress to the node.
 package inbound
 

@@ -1,4 +1,4 @@
-// Package outbound has the call options that only this module may use: choose a call's id, observe its attempts,
+// Package outbound has the call options that only this repository may use: choose a call's id, observe its attempts,
 // and inspect its outcome.
 package outbound
 

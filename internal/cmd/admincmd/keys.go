@@ -40,7 +40,7 @@ func keysCommand(a *cli.App, op keyring.Op, short, exampleArg string) *cobra.Com
 		cmd.Use += " KEY"
 		cmd.Args = cli.ArgCount(1, 1, "want one key: base64, @FILE or -")
 	}
-	return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
+	return a.ClientCommand(cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
 		if op == keyring.List {
 			reports, err := keyring.Broadcast(ctx, c, &keyring.Request{Op: op})
 			return cmp.Or(printKeys(a, reports), err)

@@ -19,31 +19,18 @@ func Commands(a *cli.App) []*cobra.Command {
 	return []*cobra.Command{newDrain(a), newUncordon(a), newWeight(a), newEvict(a), newUpgrade(a), newRollout(a), newRebalance(a), newKeys(a), newPolicy(a)}
 }
 
-// EntityCommands returns the commands that concern only entities.
-func EntityCommands(a *cli.App) []*cobra.Command {
-	return []*cobra.Command{newUser(a), newPause(a), newResume(a)}
-}
-
 // memberCommand adds the action and common flags to a command whose first argument names a member.
 // result describes that member after change has succeeded.
 func memberCommand(a *cli.App, cmd *cobra.Command, result string, change func(ctx context.Context, c rpc.Caller, args []string) error) *cobra.Command {
 	if cmd.Args == nil {
 		cmd.Args = cli.ArgCount(1, 1, "want the name of one member")
 	}
-	return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
+	return a.ClientCommand(cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
 		if err := change(ctx, c, args); err != nil {
 			return err
 		}
 		return a.Print(map[string]string{"node": args[0], "result": result}, args[0]+" is "+result)
 	})
-}
-
-// clientCommand adds the action and common flags to a command that can use any node.
-func clientCommand(a *cli.App, cmd *cobra.Command, run func(ctx context.Context, c rpc.Caller, args []string) error) *cobra.Command {
-	cmd.RunE = a.WithClient(run)
-	a.AnyAddrFlag(cmd)
-	a.OutputFlag(cmd)
-	return cmd
 }
 
 func newDrain(a *cli.App) *cobra.Command {

@@ -26,7 +26,7 @@ the round expects. A hot partition alone exceeds a member's share, so more membe
 func newRebalance(a *cli.App) *cobra.Command {
 	control := func(action, short, long, result string) *cobra.Command {
 		cmd := &cobra.Command{Use: action, Short: short, Long: long, Example: "  meshnode rebalance " + action, Args: cli.NoArgs}
-		return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, _ []string) error {
+		return a.ClientCommand(cmd, func(ctx context.Context, c rpc.Caller, _ []string) error {
 			if _, err := adminrpc.Rebalance.Call(ctx, c, &action); err != nil {
 				return err
 			}
@@ -43,7 +43,7 @@ func newRebalance(a *cli.App) *cobra.Command {
 'meshnode ring --service NAME' shows the current plan. See docs/how-to/balance-load.md.`,
 		Example: "  meshnode rebalance plan\n  meshnode rebalance pause",
 	},
-		clientCommand(a, &cobra.Command{
+		a.ClientCommand(&cobra.Command{
 			Use: "plan [SERVICE]", Short: "Measure the load, and show what a round would move", Long: planLong,
 			Example: "  meshnode rebalance plan\n  meshnode rebalance plan cart -o json | jq .services.cart.after",
 			Args:    cli.ArgCount(0, 1, "want at most one service"),

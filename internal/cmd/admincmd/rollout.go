@@ -60,7 +60,7 @@ func newRolloutSet(a *cli.App) *cobra.Command {
 	}
 	cli.Flag(cmd, &req.Percent, "percent", "", "", "give the version `N` percent of the keys, from 0 to 100 (required)", cli.ParseCount(0, 100))
 	rolloutFlags(cmd, &req)
-	return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
+	return a.ClientCommand(cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
 		req.Version = args[0]
 		if req.Percent < 0 || req.Version == "" { // an empty version would clear the rollout
 			return cli.Usagef("want a version and --percent, as in 'meshnode rollout set v2 --percent 10'")
@@ -88,7 +88,7 @@ While a rollout holds back a newer schema, and older members still run, this nee
 		Args:    cli.ArgCount(0, 0, "want no argument: 'meshnode rollout clear' ends all rollouts, and '--service NAME' limits it"),
 	}
 	rolloutFlags(cmd, &req)
-	return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, _ []string) error {
+	return a.ClientCommand(cmd, func(ctx context.Context, c rpc.Caller, _ []string) error {
 		if _, err := admin.SetRollout.Call(ctx, c, &req); err != nil {
 			return err
 		}

@@ -27,7 +27,7 @@ Then it counts the entities per schema, for which it reads all their keys.`,
 		Args:    cli.ArgCount(0, 1, "want at most one service"),
 	}
 	cli.Flag(cmd, &timeout, "timeout", "t", schemacount.DefaultTimeout.String(), "wait up to this `duration` for the counts", cli.ParseTimeout)
-	return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
+	return a.ClientCommand(cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
 		service := ""
 		if len(args) > 0 {
 			service = args[0]

@@ -30,7 +30,7 @@ func newUpgrade(a *cli.App) *cobra.Command {
 	command := func(method rpc.Method[struct{}, admin.Upgrade], cmd *cobra.Command) *cobra.Command {
 		cmd.Args = cli.NoArgs
 		cmd.Example = "  meshnode upgrade " + cmd.Use
-		return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, _ []string) error {
+		return a.ClientCommand(cmd, func(ctx context.Context, c rpc.Caller, _ []string) error {
 			u, err := method.Call(ctx, c, nil)
 			if err != nil {
 				return err

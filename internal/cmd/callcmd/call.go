@@ -23,7 +23,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
-	"github.com/meshnode/meshnode/internal/cmd/queuecmd"
 	"github.com/meshnode/meshnode/internal/cmd/render"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
@@ -256,7 +255,7 @@ func send(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) e
 		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), callid.MaxLength)
 	}
 	m := messages.Message{ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire, Delay: f.after}
-	return queuecmd.Send(ctx, a, m, !f.noWait && f.after == 0, f.timeout)
+	return sendMessage(ctx, a, m, !f.noWait && f.after == 0, f.timeout)
 }
 
 // declaredTimeout returns the timeout that the entity method of a keyed request declares. It is 0 if

@@ -18,6 +18,7 @@ import (
 // VersionInfo describes this build. It is the JSON output of the version command.
 type VersionInfo struct {
 	Version  string `json:"version"`            // module version; "(devel)" in a working copy
+	Build    string `json:"build"`              // "standard" or "full"
 	Revision string `json:"revision,omitempty"` // VCS revision, if the build recorded it
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
@@ -30,13 +31,15 @@ func newVersion(a *App) *cobra.Command {
 		Use:   "version",
 		Short: "Print the version",
 		Long: `Prints the versions of meshnode, of the Go toolchain that built it, and of its
-protocol. All nodes of a cluster must use the same protocol version.`,
+protocol. All nodes of a cluster must use the same protocol version. It also names the
+build: only the full one hosts entities, workflows and stores, and exports traces.`,
 		Example: `  meshnode version
   meshnode version -o json | jq -r .version`,
 		Args: NoArgs,
 		RunE: Action(func(context.Context, *cobra.Command, []string) error {
 			v := Version()
-			return a.Print(v, fmt.Sprintf("meshnode %s (%s, %s), protocol %d, cluster versions up to %d", v.Version, v.Go, v.Platform, v.Protocol, v.Supports))
+			return a.Print(v, fmt.Sprintf("meshnode %s (%s build, %s, %s), protocol %d, cluster versions up to %d",
+				v.Version, v.Build, v.Go, v.Platform, v.Protocol, v.Supports))
 		}),
 	}
 	a.OutputFlag(cmd)
@@ -45,7 +48,7 @@ protocol. All nodes of a cluster must use the same protocol version.`,
 
 func Version() VersionInfo {
 	v := VersionInfo{
-		Version: version.String(), Go: runtime.Version(),
+		Version: version.String(), Build: version.Build(), Go: runtime.Version(),
 		Platform: runtime.GOOS + "/" + runtime.GOARCH, Protocol: node.Protocol, Supports: clusterversion.Newest,
 	}
 	info, ok := debug.ReadBuildInfo()

@@ -182,3 +182,11 @@ func dialHint(err error) string {
 	}
 	return "is a node running there? set the address with --addr or " + EnvName("addr")
 }
+
+// ClientCommand adds the action and the common flags to a command that can use any node, and returns that command.
+func (a *App) ClientCommand(cmd *cobra.Command, run func(ctx context.Context, c rpc.Caller, args []string) error) *cobra.Command {
+	cmd.RunE = a.WithClient(run)
+	a.AnyAddrFlag(cmd)
+	a.OutputFlag(cmd)
+	return cmd
+}

@@ -178,6 +178,9 @@ func flagError(err error) error {
 
 // invalidValue returns an error that says why the flag or variable what rejects the value given.
 func invalidValue(what, given string, why error) error {
+	if errors.Is(why, ErrNeedsFullBuild) { // The value may be a secret.
+		return fmt.Errorf("%s %w", what, why)
+	}
 	if strings.Contains(why.Error(), strconv.Quote(given)) { // why already quotes the value
 		return fmt.Errorf("%s: %w", what, why)
 	}

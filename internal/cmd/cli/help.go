@@ -18,7 +18,7 @@ func newHelp(a *App) *cobra.Command {
 		Args:  cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			about, rest, err := cmd.Root().Find(args)
-			if err != nil || len(rest) > 0 {
+			if err != nil || len(rest) > 0 && !about.DisableFlagParsing { // A refused command stands for its subcommands.
 				return fmt.Errorf("unknown command %q", strings.Join(args, " "))
 			}
 			about.InitDefaultHelpFlag()

@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -39,6 +41,24 @@ func With(packages ...func(*cli.App) []*cobra.Command) Program {
 func (p Program) Execute(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	a := &cli.App{Stdin: stdin, Stdout: stdout, Stderr: stderr, Executable: os.Executable}
 	return a.Execute(ctx, p(a), args)
+}
+
+// Extended adapts the Commands of a package that the full build extends to With.
+func Extended[E any](commands func(*cli.App, E) []*cobra.Command, ext E) func(*cli.App) []*cobra.Command {
+	return func(a *cli.App) []*cobra.Command { return commands(a, ext) }
+}
+
+// ServeChildren makes the test binary act as the program when a command starts it as a child process. Call it first in
+// TestMain. In such a child, it does not return.
+func (p Program) ServeChildren() {
+	const childEnv = "ACT_AS_MESHNODE"
+	if os.Getenv(childEnv) != "" {
+		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+		status := p.Execute(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
+		stop()
+		os.Exit(status)
+	}
+	_ = os.Setenv(childEnv, "1")
 }
 
 type Result struct {

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/cmd/cli"
 )
 
 // Setting is one entry of a mapping.
@@ -34,6 +35,9 @@ func (s *Setting) Errorf(format string, args ...any) error {
 
 // Apply sets flag to the values of s.
 func (s *Setting) Apply(flag *pflag.Flag) error {
+	if cli.IsRefused(flag) {
+		return s.Errorf("this setting %w", cli.ErrNeedsFullBuild)
+	}
 	if _, repeatable := flag.Value.(cobra.SliceValue); s.IsList && !repeatable {
 		return s.Errorf("want one value, not a list")
 	}

@@ -168,3 +168,16 @@ func removeIfExists(path string) error {
 	}
 	return nil
 }
+
+// The entries of a node with a store, which other packages own.
+const (
+	StoreIDFile = "store-id"
+	StoreDir    = "store"
+)
+
+// HasStore reports whether the data directory at path belongs to a node with a store of any kind.
+func HasStore(path string) bool {
+	_, idErr := os.Lstat(filepath.Join(path, StoreIDFile))
+	_, dirErr := os.Lstat(filepath.Join(path, StoreDir))
+	return idErr == nil || dirErr == nil
+}

@@ -28,9 +28,9 @@ import (
 )
 
 const devLong = `Runs a local cluster of --nodes processes, named node-1, node-2 and so on, on
-consecutive ports of 127.0.0.1. The first three are the seeds. They share a built-in
-store with three copies, or one if there are fewer nodes. It is deleted at the end,
-unless you give --data-dir.
+consecutive ports of 127.0.0.1. The first three are the seeds. In the full build, they
+share a built-in store with three copies, or one if there are fewer nodes. It is deleted
+at the end, unless you give --data-dir.
 
 If ./meshnode.yaml exists, as after 'meshnode init', dev takes the app's command and policy
 from there, and its own flags from the section "dev:", in lines such as "nodes: 3".
@@ -44,21 +44,23 @@ stop or kill a process by the PID shown, or add a node:
   meshnode run --name node-6 --bind 127.0.0.1:7106 --join 127.0.0.1:7101 --profile local
 
 With --once it runs a check and exits: it waits for the cluster to converge (2 s per node,
-at least 30 s), starts the store, routes 1,000 keys through the nodes round-robin, and
+at least 30 s), starts any store, routes 1,000 keys through the nodes round-robin, and
 verifies that each key reached its owner. The exit status is 1 on failure. Keys that a
 fallback owner served because a probe timed out are counted separately; that is normal
 on a busy machine.
 
-With --app-command each node starts the app. dev shows the app's kinds of entities and
-a command that calls one, or why the app is unhealthy and its last lines of output.
---once fails if an app exits or is not healthy when that wait ends. --watch restarts the
-apps when you save a file. The nodes keep running, so entities keep their state.
+With --app-command each node starts the app. If it is unhealthy, dev shows why, and its
+last lines of output. --once fails if an app exits or is not healthy when that wait ends.
+--watch restarts the apps when you save a file.
+
+In the full build, the app can serve entities; dev shows their kinds and a command that
+calls one. The nodes keep running while the apps restart, so entities keep their state.
 If you have raised a schema, or added or shortened an expire, dev then does what
 'meshnode entity migrate' does, and shows the outcome.
 
-With --faults, every handler and step runs twice, as it may after a crash. An outside
-effect without an idempotency key then happens twice on your machine, and not first in
-production. Caches are dropped, and workflows are replayed after each operation.
+With --faults, in the full build, every handler and step runs twice, as it may after a
+crash. An outside effect without an idempotency key then happens twice on your machine, and
+not first in production. Caches are dropped, and workflows are replayed after each operation.
 
 Pages on localhost can connect as users, who may do what --policy allows. Without
 --jwt-issuer, POST claims such as {"sub":"alice"} to /v1/dev/token to get a token.
@@ -68,8 +70,8 @@ If stdout is not a terminal, or with -o json, it prints one line per change.`
 const devExample = `  meshnode dev
   meshnode dev --once
   meshnode dev --tls
-  meshnode dev --data-dir /tmp/mesh    # keep the store for the next run
-  meshnode dev --app-command 'python3 app.py' --watch .
+  meshnode dev --data-dir /tmp/mesh    # keep the nodes' data for the next run
+  meshnode dev --app-command 'python3 app.py' --watch .    # entities, in the full build
   meshnode dev --app-command 'python3 app.py' --serve 'cart.*'
   meshnode dev --nodes 20 --base-port 0 --verbose
   meshnode dev --once -o json | jq '.agreed_ms, .per_node'`
@@ -80,7 +82,18 @@ const (
 	stopTimeout = 15 * time.Second // for graceful shutdown; the idle nodes of dev drain much faster
 )
 
+// Extensions are what the full build adds to dev. With the zero value, the nodes have no store.
+type Extensions struct {
+	Run     runcmd.Extensions
+	Harness Harness
+}
+
+// Harness runs the node of one test of an SDK, for --harness. It calls configure once it has greeted that SDK.
+type Harness func(ctx context.Context, a *cli.App, configure func() (HarnessConfig, error)) error
+
 type devFlags struct {
+	ext Extensions
+
 	nodes, basePort int
 	memoryLimit     int64 // of each node, in bytes
 	once, verbose   bool
@@ -100,8 +113,8 @@ type devFlags struct {
 	files           *filewatch.Watcher // for the display only: each node restarts its own app; nil: no --watch
 }
 
-func Commands(a *cli.App) []*cobra.Command {
-	f := &devFlags{}
+func Commands(a *cli.App, ext Extensions) []*cobra.Command {
+	f := &devFlags{ext: ext}
 	cmd := &cobra.Command{
 		Use:     "dev",
 		Short:   "Run a local development cluster",
@@ -110,7 +123,7 @@ func Commands(a *cli.App) []*cobra.Command {
 		Args:    cli.NoArgs,
 		RunE: cli.Action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
 			if f.harness != "" {
-				return runHarness(ctx, a, cmd, f)
+				return ext.Harness(ctx, a, func() (HarnessConfig, error) { return f.harnessConfig(a, cmd) })
 			}
 			if err := f.load(a, cmd); err != nil {
 				return err
@@ -121,13 +134,19 @@ func Commands(a *cli.App) []*cobra.Command {
 			return runDev(ctx, a, f)
 		}),
 	}
+	f.add(cmd)
+	a.OutputFlag(cmd)
+	return []*cobra.Command{cmd}
+}
+
+func (f *devFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.project, "project", "", "read flags from this YAML `file` instead of ./"+projectFile)
 	cli.Flag(cmd, &f.nodes, "nodes", "n", "5", "run `n` nodes", cli.ParseCount(1, maxNodes))
 	cli.Flag(cmd, &f.basePort, "base-port", "", "7101", "`port` of the first node; 0 picks free ports", cli.ParseCount(0, 65535))
 	flags.BoolVar(&f.once, "once", false, "verify convergence and routing, then exit")
 	flags.BoolVar(&f.test, "test", false,
-		"to test an app without an SDK: run one node on free ports with a temporary store, print its URL when the app is ready, and exit when stdin closes")
+		"to test an app without an SDK: run one node on free ports with temporary data, print its URL when the app is ready, and exit when stdin closes")
 	flags.StringVar(&f.harness, "harness", "", "run the node of an SDK's Harness, whose clock starts at this `time`")
 	_ = flags.MarkHidden("harness") // it exists
 	flags.BoolVar(&f.faults, "faults", false, "run handlers and steps twice, drop caches and replay workflows, as crashes would")
@@ -138,12 +157,12 @@ func Commands(a *cli.App) []*cobra.Command {
 	flags.StringVar(&f.logDir, "log-dir", "",
 		"keep the nodes' logs in this `directory`; by default they are temporary and kept only after a failure without -o json")
 	flags.StringVar(&f.dataDir, "data-dir", "",
-		"keep the nodes' data, including the store, under this `directory`; by default it is temporary")
+		"keep the nodes' data, including any store, under this `directory`; by default it is temporary")
 	cli.Flag(cmd, &f.memoryLimit, "memory-limit", "", "1GiB", "keep each node, without its app, within this `size`", runcmd.ParseMemoryLimit)
 	cli.ChoiceFlag(cmd, &f.profile, "profile", "", profileAuto,
 		"failure detection `profile`: local, lan or auto (lan if there are many nodes per CPU)",
 		profileAuto, membership.Local.String(), membership.LAN.String())
-	flags.StringVar(&f.appCommand, "app-command", "", "shell `command` that starts each node's app, which uses an SDK or serves HTTP on $PORT")
+	flags.StringVar(&f.appCommand, "app-command", "", "shell `command` that starts each node's app, which serves HTTP on $PORT or, in the full build, uses an SDK")
 	flags.StringVar(&f.program, "program", "",
 		"instead of nodes, run this shell `command`, a Go program that embeds its own; only --watch and --watch-ignore apply")
 	flags.StringVar(&f.policy, "policy", "", "let users call the methods and keys that this YAML `file` allows; it is reloaded on change")
@@ -151,8 +170,9 @@ func Commands(a *cli.App) []*cobra.Command {
 	f.app.AddRouting(cmd)
 	f.watch.Add(cmd)
 	cmd.SetFlagErrorFunc(runcmd.ExplainRemoved)
-	a.OutputFlag(cmd)
-	return []*cobra.Command{cmd}
+	if !f.isFullBuild() {
+		cli.RefuseFlags(cmd, "harness", "faults", "entity", "app-workers")
+	}
 }
 
 const (
@@ -178,6 +198,9 @@ func (f *devFlags) profileOf(cpus int) string {
 func (f *devFlags) checkApp() (err error) {
 	if args := append(f.app.RoutingArgs(), f.watch.Args()...); f.appCommand == "" && len(args) > 0 {
 		return cli.Usagef("%s requires an app, as in --app-command 'python3 app.py'", args[0])
+	}
+	if f.appCommand != "" && f.app.ServesOnlyEntities() && !f.isFullBuild() {
+		return cli.Usagef("for an HTTP app, add --serve or --route; any other app serves entities, which %w", cli.ErrNeedsFullBuild)
 	}
 	f.watch.Exclude(f.dataDir)
 	f.watch.Exclude(f.logDir)
@@ -219,7 +242,7 @@ func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
 	if err := c.start(); err != nil {
 		return errors.Join(err, cleanup())
 	}
-	w := &watcher{tls: tlsConfig, procs: c.all, clients: make([]*client.Client, len(c.all))}
+	w := &watcher{tls: tlsConfig, hasStore: f.isFullBuild(), procs: c.all, clients: make([]*client.Client, len(c.all))}
 	defer func() {
 		w.close()
 		clean := stopAll(a, c, a.JSON() || f.test)
@@ -256,7 +279,8 @@ func newCluster(ctx context.Context, a *cli.App, reserved *freeport.Set, f *devF
 	c := &cluster{executable: executable, all: newProcesses(addrs, web, f.profileOf(runtime.GOMAXPROCS(0)))}
 	for i, p := range c.all {
 		p.proxy = proxies[i]
-		p.args = append(p.args, storeArgs(f.nodes, filepath.Join(f.dataDir, p.name))...)
+		p.args = append(p.args, "--data-dir", filepath.Join(f.dataDir, p.name))
+		p.args = append(p.args, f.storeArgs()...)
 		p.args = append(p.args, f.users.DevArgs()...)
 		p.args = append(p.args, "--memory-limit", strconv.FormatInt(f.memoryLimit, 10))
 		if f.test {

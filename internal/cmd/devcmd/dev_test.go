@@ -2,12 +2,12 @@ package devcmd
 
 import (
 	"bytes"
-	"context"
+	"io"
 	"net/http"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,24 +24,14 @@ import (
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/portmux"
 )
 
-var meshnode = clitest.With(Commands, runcmd.Commands)
-
-// childEnv makes the test binary act as meshnode, so that commands can start it as a child process.
-const childEnv = "ACT_AS_MESHNODE"
+var meshnode = clitest.With(clitest.Extended(Commands, Extensions{}), clitest.Extended(runcmd.Commands, runcmd.Extensions{}))
 
 func TestMain(m *testing.M) {
-	if os.Getenv(childEnv) != "" {
-		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-		status := meshnode.Execute(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
-		stop()
-		os.Exit(status)
-	}
-	_ = os.Setenv(childEnv, "1")
+	meshnode.ServeChildren()
 	os.Exit(testkit.RunAndCheckLeaks(m, 20*time.Second))
 }
 
@@ -131,6 +121,7 @@ func TestDevText(t *testing.T) {
 	t.Parallel()
 	b := meshnode.Start(t, "dev", "--nodes", "2", "--base-port", "0", "--verbose")
 	clitest.WaitFor(t, func() bool { return strings.Contains(b.Stdout.String(), "2 of 2 processes run, all agree on table ") })
+	wantSuggestionToWork(t, b)
 	b.Stop()
 	status := b.Wait(t)
 	errOut := b.Stderr.String()
@@ -138,6 +129,23 @@ func TestDevText(t *testing.T) {
 		if status != cli.ExitOK || !strings.Contains(errOut, want) {
 			t.Errorf("exit status %d; want %q in\n%s", status, want, errOut)
 		}
+	}
+}
+
+// wantSuggestionToWork makes the call that dev suggests, whose reply must name a node.
+func wantSuggestionToWork(t *testing.T, dev *clitest.Process) {
+	t.Helper()
+	clitest.WaitFor(t, func() bool { return strings.Contains(dev.Stdout.String(), "kill that node") })
+	url := regexp.MustCompile(`curl -d '{}' '(.*)'`).FindStringSubmatch(dev.Stdout.String())[1]
+	r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader("{}"))
+	r.Close, r.Header = true, http.Header{"Content-Type": {"application/x-www-form-urlencoded"}} // as curl sends it
+	resp, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if reply, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusOK || !strings.Contains(string(reply), `"node-`) {
+		t.Errorf("%s: %s %s", url, resp.Status, reply)
 	}
 }
 
@@ -314,35 +322,6 @@ func TestPrefixWriter(t *testing.T) {
 	}
 	if got := out.String(); got != "a: one\na: two\na: \n" {
 		t.Errorf("got %q", got)
-	}
-}
-
-// The store is ready when dev first shows a ready node, and --data-dir keeps it for the next run.
-func TestDevKeepsStore(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	for run := range 2 {
-		b := meshnode.Start(t, "dev", "--nodes", "3", "--base-port", "0", "--data-dir", dir, "-o", "json")
-		var last liveJSON
-		clitest.WaitFor(t, func() bool {
-			if lines := strings.Fields(strings.ReplaceAll(b.Stdout.String(), " ", "")); len(lines) > 0 {
-				last = clitest.Decode[liveJSON](t, lines[len(lines)-1])
-			}
-			return last.Agree == 3
-		})
-		c, err := client.Dial(t.Context(), last.Members[2].Addr, client.Config{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if run == 0 {
-			_, err = adminrpc.Echo.Send(t.Context(), c, nil, rpc.Key("k"), rpc.IdempotencyKey("kept"))
-		} else {
-			_, err = adminrpc.Echo.Await(t.Context(), c, "kept")
-		}
-		if c.Close(); err != nil {
-			t.Errorf("run %d: %v", run, err)
-		}
-		b.MustStop(t)
 	}
 }
 

@@ -1,7 +1,6 @@
 package devcmd
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"time"
@@ -9,23 +8,33 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/config"
-	"github.com/meshnode/meshnode/internal/cmd/testnode"
 )
 
-// runHarness runs the node of one test, with the policy and the limits of the nearest project.
-func runHarness(ctx context.Context, a *cli.App, cmd *cobra.Command, f *devFlags) (err error) {
-	testnode.Greet(a.Stdout)
+// HarnessConfig describes the node of one test of an SDK.
+type HarnessConfig struct {
+	Start    time.Time      // of the node's clock
+	Faults   bool           // handlers and steps run twice
+	Policy   *policy.Policy // may be nil
+	Memory   int64          // the node's limit, in bytes
+	UserRate int            // see gateway.Limits
+	Origins  []string       // see gateway.Access
+	Logger   zerolog.Logger
+}
+
+// harnessConfig returns the policy and the limits of the nearest project.
+func (f *devFlags) harnessConfig(a *cli.App, cmd *cobra.Command) (cfg HarnessConfig, err error) {
 	if err := enterProject(); err != nil {
-		return err
+		return cfg, err
 	}
 	if err := f.load(a, cmd); err != nil {
-		return err
+		return cfg, err
 	}
 
 	output := zerolog.ConsoleWriter{Out: a.Stderr, NoColor: true, PartsExclude: []string{zerolog.TimestampFieldName}}
-	cfg := testnode.Config{
+	cfg = HarnessConfig{
 		Faults:   f.faults,
 		Memory:   f.memoryLimit,
 		UserRate: f.users.Rate(),
@@ -33,18 +42,18 @@ func runHarness(ctx context.Context, a *cli.App, cmd *cobra.Command, f *devFlags
 		Logger:   zerolog.New(output),
 	}
 	if cfg.Start, err = time.Parse(time.RFC3339, f.harness); err != nil {
-		return cli.Usagef("--harness: %w", err)
+		return cfg, cli.Usagef("--harness: %w", err)
 	}
 	if f.policy != "" {
 		text, err := os.ReadFile(f.policy)
 		if err != nil {
-			return fmt.Errorf("cannot read the policy: %w", err)
+			return cfg, fmt.Errorf("cannot read the policy: %w", err)
 		}
 		if cfg.Policy, err = config.ParsePolicy(string(text)); err != nil {
-			return fmt.Errorf("%s: %w", f.policy, err)
+			return cfg, fmt.Errorf("%s: %w", f.policy, err)
 		}
 	}
-	return testnode.Run(ctx, cfg, a.Stdin, a.Stdout)
+	return cfg, nil
 }
 
 // enterProject changes to the nearest directory with a project file, if there is one. Its paths are relative to that.

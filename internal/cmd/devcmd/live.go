@@ -45,13 +45,14 @@ func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
 			}
 		}
 		s.kinds = kinds
+		s.meshOnly = !f.isFullBuild() && f.appCommand == ""
 		s.restart = *latest.Load()
 		if f.policy != "" && !f.verbose {
 			s.reloadFailure = reloadFailure(w.procs[0].logTail())
 		}
 		if i := s.firstReady(); i >= 0 && !storeStarted {
 			storeStarted = true
-			if err := startStore(ctx, w.clients[i]); err != nil && ctx.Err() == nil {
+			if err := w.startStore(ctx, w.clients[i]); err != nil && ctx.Err() == nil {
 				fmt.Fprintln(a.Stderr, render.OneLine(err.Error()))
 			}
 		}
@@ -225,8 +226,11 @@ func liveLines(s *snapshot) []render.Line {
 	for _, note := range s.migrations {
 		lines = append(lines, note.lines()...)
 	}
-	if texts := s.entityLines(); texts != nil {
-		lines = append(lines, render.Line{}, render.Line{Text: texts[0]}, render.Line{Text: texts[1]})
+	for i, text := range s.suggestion() {
+		if i == 0 {
+			lines = append(lines, render.Line{})
+		}
+		lines = append(lines, render.Line{Text: text})
 	}
 	first := s.procs[0]
 	if first.proxy != "" {
@@ -239,14 +243,14 @@ func liveLines(s *snapshot) []render.Line {
 
 // lineView prints one line of text for each change in the cluster.
 type lineView struct {
-	app      *cli.App
-	known    map[string]string // the last printed state of each member, by name
-	summary  string
-	entities []string
-	notes    []migrationNote
-	restart  restart
-	reload   string      // the last printed reloadFailure
-	shown    *appFailure // last failure printed; nil once all apps are healthy
+	app     *cli.App
+	known   map[string]string // the last printed state of each member, by name
+	summary string
+	advice  []string // the last printed suggestion
+	notes   []migrationNote
+	restart restart
+	reload  string      // the last printed reloadFailure
+	shown   *appFailure // last failure printed; nil once all apps are healthy
 }
 
 func (v *lineView) show(s *snapshot) error {
@@ -277,8 +281,8 @@ func (v *lineView) show(s *snapshot) error {
 		v.summary = summary
 		lines = append(lines, now+"  "+summary)
 	}
-	if texts := s.entityLines(); !slices.Equal(texts, v.entities) {
-		v.entities = texts
+	if texts := s.suggestion(); !slices.Equal(texts, v.advice) {
+		v.advice = texts
 		lines = append(lines, texts...)
 	}
 	if s.restart != v.restart {

@@ -61,7 +61,7 @@ func runOnce(ctx context.Context, a *cli.App, w *watcher, began time.Time) error
 		Nodes: len(s.procs), Fingerprint: fingerprint, AgreedMS: time.Since(began).Milliseconds(),
 		Keys: onceKeys, Mismatches: []mismatch{}, Failovers: []mismatch{}, PerNode: make(map[string]int), Members: s.members,
 	}
-	if err := startStore(ctx, w.clients[0]); err != nil {
+	if err := w.startStore(ctx, w.clients[0]); err != nil {
 		return err
 	}
 	s.kinds, _ = w.kinds(ctx, s)

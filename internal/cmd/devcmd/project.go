@@ -41,7 +41,7 @@ func (f *devFlags) load(a *cli.App, cmd *cobra.Command) error {
 			fmt.Fprintf(a.Stderr, "not using the project in %s; to get its app and its state, run dev there\n", dir)
 		}
 	}
-	if err := applyProject(cmd.Flags(), path, string(text)); err != nil {
+	if err := f.applyProject(cmd.Flags(), path, string(text)); err != nil {
 		return cli.Usagef("%s: %w", path, err)
 	}
 	if f.test {
@@ -72,7 +72,7 @@ func projectAbove() string {
 
 // applyProject sets the flags that have no value from the command line or the environment. A file without
 // the section dev must have only dev's flags, so that dev does not start on a production node's file.
-func applyProject(flags *pflag.FlagSet, path, text string) error {
+func (f *devFlags) applyProject(flags *pflag.FlagSet, path, text string) error {
 	file, err := config.Parse(text)
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func applyProject(flags *pflag.FlagSet, path, text string) error {
 	file.Expand(path)
 	settings := file.Settings
 	if file.HasDev {
-		if err := runcmd.ValidateConfig(text); err != nil {
+		if err := f.ext.Run.ValidateConfig(text); err != nil {
 			return err
 		}
 		settings = slices.Concat(file.Dev, appSettings(file.Settings)) // the first value counts
@@ -146,7 +146,7 @@ func runFixture(ctx context.Context, a *cli.App, w *watcher) error {
 	if s.app != nil {
 		return appError(a, s.app)
 	}
-	if err := startStore(ctx, w.clients[0]); err != nil {
+	if err := w.startStore(ctx, w.clients[0]); err != nil {
 		return err
 	}
 	if err := a.PrintLines("http://" + w.procs[0].http); err != nil {

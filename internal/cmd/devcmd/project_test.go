@@ -6,16 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/cmd/clitest"
 	"github.com/meshnode/meshnode/internal/disk"
 )
 
 func TestProjectFileSetsFlags(t *testing.T) {
 	t.Chdir(t.TempDir())
-	for _, dir := range []string{"kept/node-3/store", "kept/node-4/store", "locked"} {
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
+	if err := os.Mkdir("locked", 0o700); err != nil {
+		t.Fatal(err)
 	}
 	lock, err := disk.System().Lock("locked/LOCK")
 	if err != nil {
@@ -25,14 +22,12 @@ func TestProjectFileSetsFlags(t *testing.T) {
 	for _, c := range []struct{ file, args, want string }{
 		{"nodes: 2\nbase-port: 65535", "", "2 nodes need ports"},
 		{"nodes: 2\nbase-port: 65535", "--nodes 3", "3 nodes need ports"},
-		{"data-dir: kept\nbase-port: 65535", "--nodes 2", "use --nodes 4"},
-		{"data-dir: kept\nbase-port: 65535", "--nodes 4", "4 nodes need ports"},
 		{"\ufeffnodes: 2\nbase-port: 65535", "", "2 nodes need ports"},
 		{"data-dir: locked\nbase-port: 65535", "", "locked is in use: stop the other dev"},
 		{"nodez: 2", "", "meshnode.yaml: line 1: nodez: dev has no such flag (did you mean nodes?)"},
 		{"store: builtin", "", "if this file is for run"},
 		{"store: builtin", "--base-port 65535 --project " + os.DevNull, "5 nodes need ports"},
-		{"data-dir: locked\nstore: builtin\ndev:\n  nodes: 2\n  base-port: 65535", "", "2 nodes need ports"},
+		{"data-dir: locked\nhttp: 0.0.0.0:80\ndev:\n  nodes: 2\n  base-port: 65535", "", "2 nodes need ports"},
 		{"serve: [cart.*]\ndev:", "--base-port 65535", "--serve requires an app"},
 		{"serve: [cart.*]\ncommand: [app]\ndev:", "--base-port 65535", "5 nodes need ports"},
 		{"polcy: p\ndev:", "--base-port 65535", "did you mean policy?"},
@@ -43,7 +38,7 @@ func TestProjectFileSetsFlags(t *testing.T) {
 		if err := os.WriteFile(projectFile, []byte(c.file), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := clitest.With(Commands).Run(t, "", strings.Fields("dev "+c.args)...); !strings.Contains(got.Stderr, c.want) {
+		if got := meshnode.Run(t, "", strings.Fields("dev "+c.args)...); !strings.Contains(got.Stderr, c.want) {
 			t.Errorf("%+v: got %+v", c, got)
 		}
 	}
@@ -55,7 +50,7 @@ func TestDevInASubfolderNamesTheProject(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Chdir("src/lib")
-	if got := clitest.With(Commands).Run(t, "", "dev", "--base-port", "65535"); !strings.Contains(got.Stderr, "not using the project in ") {
+	if got := meshnode.Run(t, "", "dev", "--base-port", "65535"); !strings.Contains(got.Stderr, "not using the project in ") {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
+	"github.com/meshnode/meshnode/internal/cmd/config"
+	"github.com/meshnode/meshnode/internal/cmd/datadir"
 	"github.com/meshnode/meshnode/internal/disk"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
@@ -17,13 +19,19 @@ import (
 
 const storeTimeout = 15 * time.Second
 
-// storeArgs returns run's arguments for one of the given number of nodes.
-func storeArgs(nodes int, dataDir string) []string {
+// isFullBuild reports whether the nodes get a store, and can host entities.
+func (f *devFlags) isFullBuild() bool { return f.ext.Run.HasEntities() }
+
+// storeArgs returns run's arguments for each node's store.
+func (f *devFlags) storeArgs() []string {
+	if !f.isFullBuild() {
+		return nil
+	}
 	replicas := "3"
-	if nodes < 3 {
+	if f.nodes < 3 {
 		replicas = "1"
 	}
-	return []string{"--data-dir", dataDir, "--store", "builtin", "--store-replicas", replicas, "--store-replace-after", "10s", "--max-downtime", "unlimited"}
+	return []string{"--store", config.BuiltinStore, "--store-replicas", replicas, "--store-replace-after", "10s", "--max-downtime", "unlimited"}
 }
 
 // openDataDir locks --data-dir, or creates a temporary directory that closeDir removes. The nodes' own locks would not keep
@@ -51,12 +59,21 @@ func (f *devFlags) checkKeptNodes() error {
 	if f.dataDir == "" {
 		return nil
 	}
-	hasStore := func(number int) bool {
-		_, err := os.Stat(filepath.Join(f.dataDir, fmt.Sprintf("node-%d", number), "store"))
+	nodeDir := func(number int) string { return filepath.Join(f.dataDir, fmt.Sprintf("node-%d", number)) }
+	if !f.isFullBuild() {
+		for number := 1; number <= maxNodes; number++ {
+			if datadir.HasStore(nodeDir(number)) {
+				return cli.Usagef("%s holds a store, which %w", f.dataDir, cli.ErrNeedsFullBuild)
+			}
+		}
+		return nil
+	}
+	hasReplica := func(number int) bool {
+		_, err := os.Stat(filepath.Join(nodeDir(number), datadir.StoreDir))
 		return err == nil
 	}
 	kept := f.nodes
-	for hasStore(kept + 1) {
+	for hasReplica(kept + 1) {
 		kept++
 	}
 	if kept > f.nodes {
@@ -65,9 +82,12 @@ func (f *devFlags) checkKeptNodes() error {
 	return nil
 }
 
-// startStore creates the store unless it exists, and waits until it accepts writes. c leads to a
+// startStore creates the nodes' store, if they have one and it does not exist yet, and waits until it accepts writes. c leads to a
 // ready node, which therefore knows all of dev's processes and their data directories.
-func startStore(ctx context.Context, c rpc.Caller) error {
+func (w *watcher) startStore(ctx context.Context, c rpc.Caller) error {
+	if !w.hasStore {
+		return nil
+	}
 	deadline := time.Now().Add(storeTimeout)
 	created := false
 	for {

@@ -20,9 +20,10 @@ import (
 
 // watcher polls the dev cluster over one client connection per process.
 type watcher struct {
-	procs   []*process
-	clients []*client.Client // by process; nil: not connected yet
-	tls     *transport.TLS   // nil: no TLS
+	hasStore bool
+	procs    []*process
+	clients  []*client.Client // by process; nil: not connected yet
+	tls      *transport.TLS   // nil: no TLS
 }
 
 func (w *watcher) close() {
@@ -35,11 +36,12 @@ func (w *watcher) close() {
 
 // snapshot is the state of the cluster at one moment.
 type snapshot struct {
-	procs   []processStatus
-	members []admin.MemberInfo // according to the first process that is ready
-	app     *appFailure        // nil: no app is unhealthy
-	kinds   []entityrpc.Kind
-	restart restart
+	procs    []processStatus
+	members  []admin.MemberInfo // according to the first process that is ready
+	app      *appFailure        // nil: no app is unhealthy
+	kinds    []entityrpc.Kind
+	restart  restart
+	meshOnly bool // the nodes have neither a store nor an app
 
 	migrations    []migrationNote
 	reloadFailure string // why the nodes keep an old policy; empty if they do not, or with --verbose, which shows their log

@@ -23,7 +23,8 @@ import (
 //go:embed all:templates
 var templates embed.FS
 
-func Commands(a *cli.App) []*cobra.Command {
+// Commands returns init. entityTemplates has a folder for each template besides mesh, and is nil in the standard build.
+func Commands(a *cli.App, entityTemplates fs.FS) []*cobra.Command {
 	var template string
 	cmd := &cobra.Command{
 		Use:   "init [DIR]",
@@ -33,18 +34,25 @@ exists, installs nothing, and prints the commands to run next.
 
 The template mesh is a keyed Go service with a handoff, and a test under random faults.
 
-The others have an entity, a test, a Dockerfile, and a meshnode.yaml with which 'meshnode dev'
-runs and watches it. react is typescript with a page, sign-in and a policy.`,
+The others need the full build. They have an entity, a test, a Dockerfile, and a
+meshnode.yaml with which 'meshnode dev' runs and watches it.
+react is typescript with a page, sign-in and a policy.`,
 		Example: `  meshnode init visits --template mesh
-  meshnode init --template typescript
-  meshnode init counter --template python`,
+  meshnode init --template typescript        # in the full build
+  meshnode init counter --template python    # in the full build`,
 		Args: cli.ArgCount(0, 1, "want at most one directory"),
 		RunE: cli.Action(func(_ context.Context, _ *cobra.Command, args []string) error {
 			if template == "" {
-				return cli.Usagef("choose --template mesh for a keyed Go service, or for an entity typescript, react, python or go")
+				return cli.Usagef("choose --template mesh for a keyed Go service, or for an entity, in the full build, typescript, react, python or go")
 			}
 			p := &project{Dir: filepath.Clean(filepath.Join(args...))}
-			if err := p.write(template); err != nil {
+			source := entityTemplates
+			if template == "mesh" {
+				source, _ = fs.Sub(templates, "templates") // The path is valid.
+			} else if source == nil {
+				return cli.Usagef("the template %s %w", template, cli.ErrNeedsFullBuild)
+			}
+			if err := p.write(source, template); err != nil {
 				return err
 			}
 			p.Next = p.nextCommands(template)
@@ -67,30 +75,29 @@ type project struct {
 }
 
 // filesOf maps the names of a template's files to their embedded paths. The template react adds to typescript.
-func filesOf(template string) (files map[string]string, err error) {
+func filesOf(source fs.FS, template string) (files map[string]string, err error) {
 	files = map[string]string{}
 	if template == "react" {
-		if files, err = filesOf("typescript"); err != nil {
+		if files, err = filesOf(source, "typescript"); err != nil {
 			return nil, err
 		}
 	}
-	root := "templates/" + template
-	err = fs.WalkDir(templates, root, func(file string, _ fs.DirEntry, err error) error {
+	err = fs.WalkDir(source, template, func(file string, _ fs.DirEntry, err error) error {
 		if name, ok := strings.CutSuffix(file, ".tmpl"); ok {
-			files[strings.TrimPrefix(name, root+"/")] = file
+			files[strings.TrimPrefix(name, template+"/")] = file
 		}
 		return err
 	})
 	return files, err
 }
 
-func (p *project) write(template string) error {
-	files, err := filesOf(template)
+func (p *project) write(source fs.FS, template string) error {
+	files, err := filesOf(source, template)
 	if err != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		switch err := create(filepath.Join(p.Dir, name), files[name]); {
+		switch err := create(filepath.Join(p.Dir, name), source, files[name]); {
 		case errors.Is(err, fs.ErrExist):
 			p.Kept = append(p.Kept, name)
 		case err != nil:
@@ -102,8 +109,8 @@ func (p *project) write(template string) error {
 	return nil
 }
 
-func create(to, from string) error {
-	text, err := templates.ReadFile(from)
+func create(to string, source fs.FS, from string) error {
+	text, err := fs.ReadFile(source, from)
 	if err := errors.Join(err, os.MkdirAll(filepath.Dir(to), 0o755)); err != nil {
 		return err
 	}
@@ -130,7 +137,8 @@ func (p *project) nextCommands(template string) (next []string) {
 	case "mesh":
 		return append(next, useClone, "go mod tidy", "go test", "go run .")
 	case "go":
-		return append(next, useClone, "go mod tidy", "go mod vendor", "go test", "meshnode dev")
+		const useEntity = "go mod edit -replace github.com/meshnode/meshnode/entity=PATH_OF_YOUR_CLONE/entity"
+		return append(next, useClone, useEntity, "go mod tidy", "go mod vendor", "go test", "meshnode dev")
 	}
 	if !p.has("vendor") {
 		next = append(next, "# first install meshnode into this directory, as docs/how-to/install.md shows")

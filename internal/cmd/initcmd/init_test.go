@@ -9,24 +9,12 @@ import (
 	"github.com/meshnode/meshnode/internal/cmd/clitest"
 )
 
-func TestInitOverwritesNothing(t *testing.T) {
-	for _, template := range []string{"typescript", "react", "python", "go"} {
-		dir := t.TempDir()
-		readme := filepath.Join(dir, "README.md")
-		if err := os.WriteFile(readme, []byte("mine"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		p := clitest.Decode[project](t, clitest.With(Commands).MustRun(t, "init", dir, "--template", template, "-o", "json"))
-		if text, err := os.ReadFile(readme); string(text) != "mine" || !slices.Equal(p.Kept, []string{"README.md"}) {
-			t.Errorf("%s: README.md is %q (%v), and init kept %v", template, text, err, p.Kept)
-		}
-		if p.has("page/App.tsx") != (template == "react") {
-			t.Errorf("%s: init created %v", template, p.Created)
-		}
-		for _, name := range []string{"meshnode.yaml", "Dockerfile", ".gitignore", ".dockerignore"} {
-			if !p.has(name) {
-				t.Errorf("%s: %s is missing", template, name)
-			}
-		}
+func TestMeshTemplateNeedsNoOtherAndOverwritesNothing(t *testing.T) {
+	dir := t.TempDir()
+	module := clitest.WriteFile(t, filepath.Join(dir, "go.mod"), "mine")
+	meshnode := clitest.With(clitest.Extended(Commands, nil))
+	p := clitest.Decode[project](t, meshnode.MustRun(t, "init", dir, "--template", "mesh", "-o", "json"))
+	if text, err := os.ReadFile(module); string(text) != "mine" || !slices.Equal(p.Kept, []string{"go.mod"}) || !p.has("main.go") {
+		t.Errorf("go.mod is %q (%v) after %+v", text, err, p)
 	}
 }

@@ -33,6 +33,7 @@ SHARE     the member's fraction of the key space in the queried node's routing t
           If services have other shares, a second table lists those.
 AGE       the member's uptime by its own clock, or - if it is dead or has left.
 VERSION   the member's version of meshnode, and APP its --app-version.
+BUILD     standard, or full if it can host entities; - for a program that embeds its node.
 REACH     the result of a probe from the queried node: ok, "tcp only" (UDP is blocked,
           which slows gossip), "udp only" (calls are relayed through other members) or
           none. It replaces WEIGHT and AGE if any member is not ok.
@@ -78,6 +79,7 @@ func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
 	unreached := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Reach != "" && m.Reach != adminrpc.ReachOK })
 	secured := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Identity != "" })
 	hasVersion := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Version != "" })
+	hasBuild := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Build != "" })
 	hasAppVersion := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.AppVersion != "" })
 	hasLabels := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return len(m.Labels) > 0 })
 	columns := []struct {
@@ -94,6 +96,7 @@ func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
 		{">SHARE", true, func(m *admin.MemberInfo) string { return render.Percent(m.Share) }},
 		{">AGE", wide || !unreached, memberAge},
 		{"VERSION", hasVersion, func(m *admin.MemberInfo) string { return render.Dash(render.OneLine(m.Version)) }},
+		{"BUILD", hasBuild, func(m *admin.MemberInfo) string { return render.Dash(render.OneLine(m.Build)) }},
 		{"APP", hasAppVersion, func(m *admin.MemberInfo) string { return render.Dash(render.OneLine(m.AppVersion)) }},
 		{">INCARNATION", wide, func(m *admin.MemberInfo) string { return strconv.FormatUint(uint64(m.Incarnation), 10) }},
 		{"BOOT", wide, func(m *admin.MemberInfo) string { return m.Boot }},

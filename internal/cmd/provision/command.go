@@ -35,6 +35,9 @@ and another one moves the HTTP port, 7180, by as much. NAME defaults to node-1, 
 Run it again to add hosts, to apply changes of meshnode.yaml, or to renew the certificates
 that expire within 90 days. It remembers the hosts, and never changes secrets/ or a node's data.
 
+A cluster that the full build creates has the built-in store, unless meshnode.yaml names another.
+One that the standard build creates has no store, until meshnode.yaml names one.
+
 Documentation: docs/how-to/three-machines.md`
 
 // Validators check the contents of a node's files, as the node does.
@@ -45,6 +48,8 @@ type Validators struct {
 }
 
 type generator struct {
+	fullBuild bool
+
 	dir      string
 	project  string
 	renew    bool
@@ -62,9 +67,9 @@ type result struct {
 	Warnings    []string  `json:"warnings,omitempty"`
 }
 
-// Command returns the command.
-func Command(a *cli.App, validate Validators) *cobra.Command {
-	g := &generator{validate: validate}
+// Command returns the command. Only the full build configures a store.
+func Command(a *cli.App, validate Validators, fullBuild bool) *cobra.Command {
+	g := &generator{validate: validate, fullBuild: fullBuild}
 	cmd := &cobra.Command{
 		Use:   "generate [[NAME=]HOST[:PORT]...]",
 		Short: "Write each host's configuration, keys and certificates",
@@ -106,6 +111,10 @@ func (g *generator) run(a *cli.App, args []string) error {
 	if err := inv.setName(p.value("cluster")); err != nil {
 		return err
 	}
+	storeIsNew, err := p.chooseStore(inv, g.fullBuild)
+	if err != nil {
+		return err
+	}
 	out := &output{dir: g.dir}
 	out.add(".gitignore", []byte("*\n"))
 	s, err := loadSecrets(out, inv, g.validate)
@@ -121,7 +130,11 @@ func (g *generator) run(a *cli.App, args []string) error {
 	if r.Changed, err = out.write(); err != nil {
 		return err
 	}
-	return a.Print(r, slices.Concat(g.summary(r), g.nextSteps(r, p, inv.isNew))...)
+	var storeNote []string
+	if inv.NoStore {
+		storeNote = []string{`The cluster has no store. If it needs one, add "store: builtin" to the project, and run this with the full build.`}
+	}
+	return a.Print(r, slices.Concat(g.summary(r), storeNote, g.nextSteps(r, p, inv.isNew, storeIsNew))...)
 }
 
 // addFolders adds the folder of each host, and that of the operator.
@@ -220,7 +233,7 @@ func (g *generator) summary(r *result) []string {
 	return lines
 }
 
-func (g *generator) nextSteps(r *result, p *project, isNew bool) []string {
+func (g *generator) nextSteps(r *result, p *project, isNew, storeIsNew bool) []string {
 	if len(r.Changed) == 0 {
 		return []string{"Nothing has changed."}
 	}
@@ -233,10 +246,11 @@ func (g *generator) nextSteps(r *result, p *project, isNew bool) []string {
 		lines = append(lines, "  "+program+" --config "+render.ShellQuote(filepath.Join(g.dir, h.Name, config.FileName)))
 	}
 	credentials := " --credentials " + render.ShellQuote(r.Credentials)
-	if isNew {
-		lines = append(lines, "Then create the store, once:", fmt.Sprintf("  meshnode store init --nodes %d%s", len(r.Hosts), credentials))
-	} else {
+	if !isNew {
 		lines = append(lines, restartLines(r.Restart)...)
+	}
+	if storeIsNew {
+		lines = append(lines, "Then create the store, once:", fmt.Sprintf("  meshnode store init --nodes %d%s", len(r.Hosts), credentials))
 	}
 	return append(lines, "Check the cluster at any time:", "  meshnode doctor"+credentials)
 }

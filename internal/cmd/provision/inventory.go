@@ -38,6 +38,8 @@ type inventory struct {
 	Cluster string `json:"cluster"`
 	Project string `json:"project"` // the path of the project's file
 	Hosts   []host `json:"hosts"`
+	// NoStore is set for a cluster that the standard build has created, until its project names a store.
+	NoStore bool `json:"no_store,omitempty"`
 
 	isNew bool
 }
@@ -79,7 +81,7 @@ func checkUnused(dir string) error {
 }
 
 func (inv *inventory) encode() []byte {
-	text, _ := json.MarshalIndent(inv, "", "  ") // it has only strings
+	text, _ := json.MarshalIndent(inv, "", "  ") // all its fields can be encoded
 	return append(text, '\n')
 }
 

@@ -27,7 +27,8 @@ const header = `# 'meshnode config generate' overwrites this file. Edit the proj
 // project has the settings that all hosts share.
 type project struct {
 	settings   []config.Setting
-	embedsNode bool // it is a Go program, which runs in place of 'meshnode run'
+	store      string // of all hosts, or empty for none; set by chooseStore
+	embedsNode bool   // it is a Go program, which runs in place of 'meshnode run'
 }
 
 func loadProject(file string, validate func(text string) error, devFlags []string) (*project, error) {
@@ -69,9 +70,30 @@ func (p *project) value(name string) string {
 	return ""
 }
 
-func (p *project) store() string { return cmp.Or(p.value("store"), "builtin") }
+func (p *project) has(name string) bool {
+	return slices.ContainsFunc(p.settings, func(s config.Setting) bool { return s.Name == name })
+}
 
-func (p *project) hasBuiltinStore() bool { return p.store() == "builtin" }
+// chooseStore sets p.store and inv.NoStore. It reports whether the store has yet to be created.
+//
+// Invariant: a switch of builds never adds or removes a cluster's store. Only the project's setting adds one.
+func (p *project) chooseStore(inv *inventory, fullBuild bool) (isNew bool, _ error) {
+	hadStore := !inv.isNew && !inv.NoStore
+	switch {
+	case fullBuild && inv.NoStore:
+		p.store = p.value("store")
+	case fullBuild:
+		p.store = cmp.Or(p.value("store"), config.BuiltinStore)
+	case hadStore:
+		return false, cli.Usagef("the cluster %s has a store, which %w", inv.Cluster, cli.ErrNeedsFullBuild)
+	case (p.has("command") || p.has("app")) && !p.has("serve") && !p.has("proxy"):
+		return false, cli.Usagef(`%s: for an HTTP app, set "serve" or "proxy"; any other app serves entities, which %w`, inv.Project, cli.ErrNeedsFullBuild)
+	}
+	inv.NoStore = p.store == ""
+	return !hadStore && !inv.NoStore, nil
+}
+
+func (p *project) hasBuiltinStore() bool { return p.store == config.BuiltinStore }
 
 // replicas raises the project's store-replicas, which is 1 so that the project also runs on a single node.
 func (p *project) replicas(hosts int) (int, error) {
@@ -99,7 +121,9 @@ func (p *project) configOf(inv *inventory, h host) ([]config.Setting, error) {
 		scalar("tls-key", here+nodeKeyFile),
 		scalar("http", h.listenAddr(cmp.Or(portOf(p.value("http")), defaultHTTPPort))),
 		scalar("http-token", "@"+here+tokensFile),
-		scalar("store", p.store()),
+	}
+	if p.store != "" {
+		all = append(all, scalar("store", p.store))
 	}
 	if p.hasBuiltinStore() {
 		replicas, err := p.replicas(len(inv.Hosts))

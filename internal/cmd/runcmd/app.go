@@ -10,8 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/internal/cmd/cli"
-	"github.com/meshnode/meshnode/internal/entities/apps/appconn"
-	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
+	"github.com/meshnode/meshnode/internal/cmd/sidecar"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 )
 
@@ -72,7 +71,7 @@ func (f *AppFlags) addServe(cmd *cobra.Command) {
 	cmd.Flags().Var(&cli.List{Items: &f.services, Check: checkService, Commas: true}, "serve",
 		"`service` that the app serves, such as 'cart.*'; repeatable or comma-separated")
 	cli.Flag(cmd, &f.health, "app-health", "", "", "HTTP `path` that returns 2xx while the app is healthy; by default the app is healthy while its SDK is connected, or its port is open", parsePath)
-	cli.Flag(cmd, &f.workers, "app-workers", "", "1", "run this `number` of processes of an SDK app, which share the node's keys; only the first gets HTTP requests", cli.ParseCount(1, appconn.MaxProcesses))
+	cli.Flag(cmd, &f.workers, "app-workers", "", "1", "run this `number` of processes of an SDK app, which share the node's keys; only the first gets HTTP requests", cli.ParseCount(1, sidecar.MaxWorkers))
 }
 
 func checkService(text string) error {
@@ -82,9 +81,9 @@ func checkService(text string) error {
 	return nil
 }
 
-func kindOf(text string) appproto.Kind {
+func kindOf(text string) sidecar.Kind {
 	name, memory := strings.CutSuffix(text, ":memory")
-	return appproto.Kind{Name: name, Memory: memory}
+	return sidecar.Kind{Name: name, Memory: memory}
 }
 
 func checkKind(text string) error {
@@ -138,6 +137,11 @@ func (f *AppFlags) check() error {
 		return cli.Usagef(needsApp, "--app-health")
 	}
 	return nil
+}
+
+// ServesOnlyEntities reports whether no flag sends plain calls or HTTP requests to the app.
+func (f *AppFlags) ServesOnlyEntities() bool {
+	return len(f.services) == 0 && f.proxy.addr == "" && !f.Routed()
 }
 
 // parseAppSocket accepts only local addresses, because the connection is not encrypted.

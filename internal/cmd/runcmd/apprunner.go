@@ -17,8 +17,6 @@ import (
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/filewatch"
 	"github.com/meshnode/meshnode/internal/cmd/sidecar"
-	"github.com/meshnode/meshnode/internal/entities"
-	"github.com/meshnode/meshnode/internal/entities/apps/app"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/admin"
@@ -41,9 +39,12 @@ type appRunner struct {
 
 // openApp validates the flags and registers the app's services on n, without starting the app. It
 // returns nil if there is no app.
-func openApp(ctx context.Context, f *AppFlags, a *cli.App, n *node.Node, host *entities.Host, cfg *node.Config) (*appRunner, error) {
+func openApp(ctx context.Context, f *AppFlags, a *cli.App, n *node.Node, serveEntities ServeEntities, cfg *node.Config) (*appRunner, error) {
 	if err := f.check(); err != nil || f.url == "" && f.socket == "" && len(f.command) == 0 {
 		return nil, err
+	}
+	if serveEntities == nil && f.ServesOnlyEntities() {
+		return nil, cli.Usagef("for an HTTP app, add --serve or --proxy; any other app serves entities, which %w", cli.ErrNeedsFullBuild)
 	}
 	files, err := f.watch.Open(f.command...)
 	if err != nil {
@@ -58,26 +59,34 @@ func openApp(ctx context.Context, f *AppFlags, a *cli.App, n *node.Node, host *e
 		}
 		s.workers = append(s.workers, w)
 	}
-	entities := sidecar.EntityConfig{Host: app.NewHost(host), ExpectSDK: f.socket != "", AllowBreakpoints: cfg.Profile == membership.Local}
+	err = f.registerHTTP(ctx, s, n, cfg)
+	if err == nil && serveEntities != nil {
+		err = f.registerEntities(ctx, a, s, serveEntities, cfg)
+	}
+	if err != nil {
+		s.close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// registerEntities sets s.listener and s.secret, and makes the node serve the kinds of s.app.
+func (f *AppFlags) registerEntities(ctx context.Context, a *cli.App, s *appRunner, serve ServeEntities, cfg *node.Config) (err error) {
+	entities := sidecar.EntityConfig{ExpectSDK: f.socket != "", AllowBreakpoints: cfg.Profile == membership.Local}
 	for _, text := range f.kinds {
 		entities.Kinds = append(entities.Kinds, kindOf(text))
 	}
 	if f.socket != "" || len(s.workers) > 0 {
 		if s.listener, s.secret, err = f.listen(ctx, a); err != nil {
-			return nil, err
+			return err
 		}
 		entities.Listener = s.listener
 		entities.Secret = s.secret
 	}
-	if err := f.registerHTTP(ctx, s, n, cfg); err != nil {
-		s.close()
-		return nil, err
+	if err := serve(s.app, entities); err != nil {
+		return cli.Usagef("--entity: %w", err)
 	}
-	if err := attachEntities(n, s.app, entities); err != nil {
-		s.close()
-		return nil, cli.Usagef("--entity: %w", err)
-	}
-	return s, nil
+	return nil
 }
 
 // listen opens the socket for SDK apps. The default is TCP, which needs no writable directory and no cleanup.
@@ -167,8 +176,10 @@ func (s *appRunner) environOf(worker int, env map[string]string) []string {
 	if worker == 1 {
 		port = s.port
 	}
-	env["APP_SOCKET"] = s.listener.Addr().String()
-	env["APP_SECRET"] = s.secret
+	if s.listener != nil {
+		env["APP_SOCKET"] = s.listener.Addr().String()
+		env["APP_SECRET"] = s.secret
+	}
 	env["APP_WORKER"] = strconv.Itoa(worker)
 	environ := append(cli.StripEnv(os.Environ()), "PORT="+port)
 	if s.files != nil { // Python's bytecode cache misses an edit that keeps the file's size and its time in seconds

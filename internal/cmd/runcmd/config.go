@@ -54,7 +54,7 @@ func (f *runFlags) load(cmd *cobra.Command) error {
 			return fmt.Errorf("--config: %w", err)
 		}
 		c.text = string(text)
-		if _, err = parseConfig(c.text); err == nil { // also checks the settings that are overridden
+		if _, err = f.ext.parseConfig(c.text); err == nil { // also checks the settings that are overridden
 			err = f.applyConfig(c.text)
 		}
 		if err != nil {
@@ -67,15 +67,15 @@ func (f *runFlags) load(cmd *cobra.Command) error {
 }
 
 // parseConfig returns the defaults, overridden by the text of a configuration file.
-func parseConfig(text string) (*runFlags, error) {
-	f := &runFlags{config: configFile{sources: map[string]string{}}}
+func (e Extensions) parseConfig(text string) (*runFlags, error) {
+	f := &runFlags{ext: e, config: configFile{sources: map[string]string{}}}
 	f.add(new(cobra.Command))
 	return f, f.applyConfig(text)
 }
 
 // ValidateConfig checks the settings of a file one by one, without opening the files that they name.
-func ValidateConfig(text string) error {
-	_, err := parseConfig(text)
+func (e Extensions) ValidateConfig(text string) error {
+	_, err := e.parseConfig(text)
 	return err
 }
 

@@ -12,10 +12,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
+	"github.com/meshnode/meshnode/internal/cmd/config"
 	"github.com/meshnode/meshnode/internal/cmd/provision"
-	"github.com/meshnode/meshnode/internal/entities"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -23,16 +22,16 @@ const configLong = `The file of --config is YAML. Its settings are the flags of 
 dashes, and command, the app's command as a list. Environment variables override the file,
 and flags override both. check and show accept all flags of run.`
 
-func newConfig(a *cli.App) *cobra.Command {
+func newConfig(a *cli.App, ext Extensions) *cobra.Command {
 	return cli.Parent(&cobra.Command{
 		Use: "config", Short: "Generate, check or print the nodes' configuration", Long: configLong,
 		Example: "  meshnode config check --config /etc/meshnode/config.yaml",
-	}, provision.Command(a, validators()), configCommand(a, checkConfig, &cobra.Command{
+	}, provision.Command(a, validators(ext), ext.HasEntities()), configCommand(a, ext, checkConfig, &cobra.Command{
 		Use: "check", Short: "Validate the configuration without starting a node",
 		Long: `Validates the settings, and the keys, certificates, tokens and policy that they name. It does not
 bind the node's ports, open its data directory or read its store.`,
 		Example: "  meshnode config check --config /etc/meshnode/config.yaml",
-	}), configCommand(a, showConfig, &cobra.Command{
+	}), configCommand(a, ext, showConfig, &cobra.Command{
 		Use: "show", Short: "Print the effective configuration",
 		Long: `Prints each setting that has a value, and where the value comes from. It redacts keys, tokens
 and the credentials in URLs. Other arguments of the app's command are printed as they are.`,
@@ -40,9 +39,9 @@ and the credentials in URLs. Other arguments of the app's command are printed as
 	}))
 }
 
-func validators() provision.Validators {
+func validators(ext Extensions) provision.Validators {
 	return provision.Validators{
-		Config: ValidateConfig,
+		Config: ext.ValidateConfig,
 		GossipKey: func(text string) error {
 			_, err := parseGossipKeys(text)
 			return err
@@ -55,8 +54,8 @@ func validators() provision.Validators {
 }
 
 // configCommand gives cmd the flags of run, and passes the effective configuration to body.
-func configCommand(a *cli.App, body func(context.Context, *cli.App, *runFlags) error, cmd *cobra.Command) *cobra.Command {
-	f := new(runFlags)
+func configCommand(a *cli.App, ext Extensions, body func(context.Context, *cli.App, *runFlags) error, cmd *cobra.Command) *cobra.Command {
+	f := &runFlags{ext: ext}
 	f.add(cmd)
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) { flag.Hidden, flag.Annotations = flag.Name != "config", nil })
 	a.OutputFlag(cmd)
@@ -81,20 +80,17 @@ func checkConfig(ctx context.Context, a *cli.App, f *runFlags) error {
 	}
 	n, err := node.New(cfg)
 	if err != nil {
-		return badConfig(err)
+		return BadConfig(err)
 	}
 	defer n.Close()
-	_, appErr := openApp(ctx, &f.app, a, n, entities.HostOf(entity.NewHost(n)), &cfg)
-	_, policyErr := f.openPolicy(n, &cfg)
-	if err := cmp.Or(f.store.check(), f.http.check(ctx, a, cfg.TLS), appErr, policyErr); err != nil {
+	serveEntities, err := f.store.Check(ctx, n, &cfg)
+	if err != nil {
 		return err
 	}
-	if isDatabaseURL(f.store.url) {
-		_, closeStore, err := f.store.openDatabase(ctx, n, cfg.Cluster) // it does not wait for a connection
-		if err != nil {
-			return err
-		}
-		closeStore()
+	_, appErr := openApp(ctx, &f.app, a, n, serveEntities, &cfg)
+	_, policyErr := f.openPolicy(n, &cfg)
+	if err := cmp.Or(f.http.check(ctx, a, cfg.TLS), appErr, policyErr); err != nil {
+		return err
 	}
 	if len(f.app.command) > 0 {
 		if _, err := exec.LookPath(f.app.command[0]); err != nil {
@@ -144,7 +140,7 @@ func redactEach(name string, values []string) []string {
 func redact(name, value string) string {
 	scheme, rest, isURL := strings.Cut(value, "://")
 	switch {
-	case (name == "gossip-key" || name == "http-token" || name == "app-secret") && !strings.HasPrefix(value, "@"), name == "store" && !isDatabaseURL(value) && value != builtinStore:
+	case (name == "gossip-key" || name == "http-token" || name == "app-secret") && !strings.HasPrefix(value, "@"), name == "store" && !config.IsDatabaseURL(value) && value != config.BuiltinStore:
 		return redacted
 	case !isURL:
 		return value

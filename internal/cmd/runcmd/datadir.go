@@ -10,12 +10,9 @@ import (
 
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/datadir"
-	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 )
-
-const storeIDFile = "store-id"
 
 type peerStore struct {
 	dir   *datadir.Dir
@@ -31,9 +28,6 @@ func (s *peerStore) String() string { return s.dir.PeersFile() }
 // openDataDir opens --data-dir and sets the node name, cluster name and peer store in cfg from it.
 // clusterSet reports whether --cluster was given. The caller must close the directory.
 func openDataDir(path string, cfg *node.Config, clusterSet bool) (*datadir.Dir, error) {
-	if err := monitor.CheckIDFile(filepath.Join(path, storeIDFile)); err != nil {
-		return nil, fmt.Errorf("data directory %s: %w", path, err)
-	}
 	want := datadir.Config{Path: path, Name: cfg.Name, DefaultCluster: cfg.Cluster, Check: member.CheckNames}
 	if clusterSet {
 		want.Cluster = cfg.Cluster
@@ -47,7 +41,7 @@ func openDataDir(path string, cfg *node.Config, clusterSet bool) (*datadir.Dir, 
 	}
 	dir, err := datadir.Open(want)
 	if err != nil {
-		return nil, badConfig(err)
+		return nil, BadConfig(err)
 	}
 	store, err := loadPeers(dir, cfg)
 	if err == nil {

@@ -19,7 +19,7 @@ import (
 )
 
 // serveInfo makes n answer nodeinfo.Describe. Any of files may be nil.
-func (f *runFlags) serveInfo(n *node.Node, reloads *reloader, files []*watchedFile) {
+func (f *runFlags) serveInfo(n *node.Node, reloads *Reloader, files []*watchedFile) {
 	nodeinfo.Describe.Handle(n, func(ctx context.Context, _ *struct{}) (*nodeinfo.Info, error) {
 		info := &nodeinfo.Info{Shared: f.sharedSettings(), Bind: f.node.Bind, Listeners: f.http.listeners, Expiries: map[string]time.Time{}}
 		if pending := reloads.pendingNames.Load(); pending != nil {
@@ -31,9 +31,7 @@ func (f *runFlags) serveInfo(n *node.Node, reloads *reloader, files []*watchedFi
 				file.describe(info)
 			}
 		}
-		if f.store.checkPasswordFile() != nil {
-			info.Invalid = append(info.Invalid, f.store.passwordFile)
-		}
+		info.Invalid = append(info.Invalid, f.store.InvalidFiles()...)
 		f.describeTLS(info)
 		f.describeGossipKey(ctx, n, info)
 		return info, nil
@@ -100,16 +98,7 @@ func (f *watchedFile) describe(info *nodeinfo.Info) {
 
 // sharedSettings returns the settings that make an outcome depend on the node, if they differ.
 func (f *runFlags) sharedSettings() map[string]string {
-	names := []string{"profile", "policy", "rebalance"}
-	if f.store.url != "" {
-		names = append(names, "store-retention", "max-downtime", "user-storage", "backup-to")
-	}
-	if f.store.url == builtinStore {
-		names = append(names, "store-replicas", "store-replace-after")
-	}
-	if f.store.backups.to != "" {
-		names = append(names, "backup-schedule", "backup-keep", "backup-encrypt-to")
-	}
+	names := append([]string{"profile", "policy", "rebalance"}, f.store.SharedSettings()...)
 	if f.http.addr != "" {
 		names = append(names, "http-token", "http-origin", "jwt-issuer", "jwt-audience", "user-rate", "trusted-proxies")
 	}

@@ -27,6 +27,8 @@ import (
 
 // runFlags are the flags of run. Those that need no conversion are stored directly in node.
 type runFlags struct {
+	ext Extensions
+
 	node      node.Config
 	advertise string
 	gossipKey string
@@ -40,7 +42,8 @@ type runFlags struct {
 
 	damping    time.Duration
 	clusterSet bool // --cluster was set
-	store      storeFlags
+	store      EntityLayer
+	faults     bool
 	tls        cli.TLSFlags
 	labels     []string // name=value
 	http       httpFlags
@@ -66,7 +69,9 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	f.addCluster(cmd)
 	cli.GroupFlags(cmd, "Cluster")
 
-	f.store.add(cmd)
+	f.store = f.ext.newEntityLayer()
+	f.store.AddFlags(cmd)
+	flags.BoolVar(&f.faults, "dev-faults", false, "how dev passes on --faults")
 	flags.StringVarP(&f.dataDir, "data-dir", "d", "", "persist the node's identity, its known peers and its copy of the built-in store in this `directory`")
 	cli.GroupFlags(cmd, "Storage and messages")
 
@@ -101,6 +106,9 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	cli.GroupFlags(cmd, "Logs")
 	cli.LeadFlags(cmd, "Common flags", "name", "bind", "join", "http", "cluster", "data-dir", "config")
 	hideDevFlags(flags)
+	if !f.ext.HasEntities() {
+		cli.RefuseFlags(cmd, "dev-faults", "entity", "app-socket", "app-secret", "app-workers")
+	}
 	cmd.SetFlagErrorFunc(ExplainRemoved)
 }
 

@@ -130,7 +130,7 @@ func (f *proxyFlags) serve(
 	if err != nil {
 		return nil, closeLog, cli.Failf(rpc.Unavailable, "cannot listen for proxy requests on %s: %w", f.addr, err)
 	}
-	p = newProxy(cfg)
+	p = NewProxy(cfg)
 	p.Start(l)
 	log.Info().Str("url", "http://"+l.Addr().String()).Strs("routes", f.routes).Msg("proxy listening")
 	return p, func() { p.Close(); closeLog() }, nil

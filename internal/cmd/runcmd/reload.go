@@ -49,7 +49,8 @@ func (f *watchedFile) read() (string, error) {
 	return string(text) + "\n" + string(key), err
 }
 
-type reloader struct {
+// Reloader applies the changes of a node's files.
+type Reloader struct {
 	log     zerolog.Logger
 	reloads *prometheus.CounterVec
 	failing *prometheus.GaugeVec
@@ -58,8 +59,9 @@ type reloader struct {
 	pendingNames atomic.Pointer[[]string] // the settings that pending counts
 }
 
-func newReloader(n *node.Node) *reloader {
-	r := &reloader{log: n.Logger()}
+// NewReloader adds the metrics of reloads to n. It is exported for the tests of the entity module.
+func NewReloader(n *node.Node) *Reloader {
+	r := &Reloader{log: n.Logger()}
 	r.reloads = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "meshnode_reloads_total",
 		Help: "Reloads of the files of --config, --policy, --http-token and --http-cert, by result: ok or failed. After a failure, the previous contents are still in use, except for revoked tokens.",
@@ -84,7 +86,7 @@ func newReloader(n *node.Node) *reloader {
 }
 
 // start watches the files that are not nil, until stop is called.
-func (r *reloader) start(files ...*watchedFile) (stop func()) {
+func (r *Reloader) start(files ...*watchedFile) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	for _, f := range files {
@@ -98,7 +100,7 @@ func (r *reloader) start(files ...*watchedFile) (stop func()) {
 	}
 }
 
-func (r *reloader) watch(ctx context.Context, f *watchedFile) {
+func (r *Reloader) watch(ctx context.Context, f *watchedFile) {
 	type snapshot struct{ text, err string }
 	previous := snapshot{text: f.text}
 	handled := snapshot{text: f.text}
@@ -116,7 +118,7 @@ func (r *reloader) watch(ctx context.Context, f *watchedFile) {
 	}
 }
 
-func (r *reloader) reload(f *watchedFile, text string, err error) {
+func (r *Reloader) reload(f *watchedFile, text string, err error) {
 	if err == nil {
 		err = f.apply(text)
 	}
@@ -135,14 +137,14 @@ func (r *reloader) reload(f *watchedFile, text string, err error) {
 
 // watchConfig returns the file of --config, or nil. A reload applies only the settings that have
 // changed in the file, so it keeps a weight that an operator has set.
-func (r *reloader) watchConfig(a *cli.App, n *node.Node, c *configFile) *watchedFile {
+func (r *Reloader) watchConfig(a *cli.App, n *node.Node, ext Extensions, c *configFile) *watchedFile {
 	if c.path == "" {
 		return nil
 	}
-	initial, _ := parseConfig(c.text) // load has checked it
+	initial, _ := ext.parseConfig(c.text) // load has checked it
 	previous := initial
 	return &watchedFile{flag: "config", path: c.path, text: c.text, apply: func(text string) error {
-		next, err := parseConfig(text)
+		next, err := ext.parseConfig(text)
 		if err != nil {
 			return err
 		}
@@ -166,7 +168,7 @@ func (r *reloader) watchConfig(a *cli.App, n *node.Node, c *configFile) *watched
 }
 
 // reportUnapplied logs the settings that have changed in the file without taking effect.
-func (r *reloader) reportUnapplied(c *configFile, initial, next *runFlags) {
+func (r *Reloader) reportUnapplied(c *configFile, initial, next *runFlags) {
 	var pending, overridden []string
 	for _, name := range next.settingNames() {
 		switch {

@@ -49,16 +49,16 @@ in-flight requests. A second signal makes it exit immediately with status 130.
 With --data-dir the node persists its identity and its known peers. After a restart it
 rejoins those peers without --join, and never starts a second cluster.
 
-With --store, the node can serve durable kinds and deliver messages. All nodes that have
-a store must use the same one. With --store builtin, the nodes that have a --data-dir
+With --serve an app in any language serves plain methods, and --proxy shards HTTP requests across
+unmodified apps. Give the app's command after --, and the node runs and restarts it, and passes it
+PORT; or connect it with --app. In the full build, an app can also serve entities, whose state the
+node keeps. An SDK announces its kinds, and can connect to --app-socket; without one, name them with
+--entity. A kind is durable and needs --store, unless it has storage "memory" or the suffix :memory.
+
+With --store, a node of the full build can serve durable kinds and deliver messages. All nodes that
+have a store must use the same one. With --store builtin, the nodes that have a --data-dir
 replicate it. With any store, run 'meshnode store init' once when they are up; only a node
 with no seeds and --store-replicas 1 does that itself. Other calls continue while the store is down.
-
-An app in any language can serve entities, whose state the node keeps. Give its command after --,
-and the node runs and restarts it, and passes it PORT; or connect it with --app-socket or --app.
-An app with an SDK announces its kinds; name those of any other app with --entity. A kind is
-durable and needs --store, unless it has storage "memory" or the suffix :memory. With --serve
-the app serves plain methods instead, and --proxy shards HTTP requests across unmodified apps.
 
 Documentation:
   docs/how-to/three-machines.md     a first cluster with TLS and the built-in store
@@ -71,15 +71,16 @@ Documentation:
 const runExample = `  meshnode run --config production/node-1/meshnode.yaml    # from 'meshnode config generate'
   meshnode run --name a --join 127.0.0.1:7101 --http 127.0.0.1:7180
   meshnode run --name b --bind 127.0.0.1:7102 --join 127.0.0.1:7101 --data-dir /var/lib/meshnode/b
+  meshnode run --join 127.0.0.1:7101 --proxy 127.0.0.1:8080 --route header:X-User -- node app.js
+  MESHNODE_NAME=c MESHNODE_BIND=127.0.0.1:7103 MESHNODE_JOIN=127.0.0.1:7101 meshnode run
+  # In the full build:
   meshnode run --bind 0.0.0.0:7101 --join mesh.internal:7101 --store builtin --data-dir data
   meshnode run --store postgres://mesh@db.internal/mesh --store-password-file db.password
   meshnode run --join 127.0.0.1:7101 --store builtin --data-dir data -- python3 counter.py
-  meshnode run --join 127.0.0.1:7101 --http 127.0.0.1:7180 --entity cart:memory -- ruby cart.rb
-  meshnode run --join 127.0.0.1:7101 --proxy 127.0.0.1:8080 --route header:X-User -- node app.js
-  MESHNODE_NAME=c MESHNODE_BIND=127.0.0.1:7103 MESHNODE_JOIN=127.0.0.1:7101 meshnode run`
+  meshnode run --join 127.0.0.1:7101 --http 127.0.0.1:7180 --entity cart:memory -- ruby cart.rb`
 
-func Commands(a *cli.App) []*cobra.Command {
-	f := &runFlags{}
+func Commands(a *cli.App, ext Extensions) []*cobra.Command {
+	f := &runFlags{ext: ext}
 	cmd := &cobra.Command{
 		Use:        "run [-- COMMAND...]",
 		Short:      "Run a node",
@@ -96,11 +97,11 @@ func Commands(a *cli.App) []*cobra.Command {
 	}
 	f.add(cmd)
 	cli.ShortenHelp(cmd, runSummary)
-	return []*cobra.Command{cmd, newConfig(a)}
+	return []*cobra.Command{cmd, newConfig(a, ext)}
 }
 
 func runNode(ctx context.Context, a *cli.App, f *runFlags) error {
-	if f.store.faults && !f.http.users.access().JWT.Dev {
+	if f.faults && !f.http.users.access().JWT.Dev {
 		return cli.Usagef("--dev-faults repeats outside effects, so it is only for the nodes of 'meshnode dev --faults'")
 	}
 	defer sidecar.ReapZombies()()
@@ -126,23 +127,27 @@ func runConfig(ctx context.Context, a *cli.App, f *runFlags, cfg *node.Config) (
 	defer port.release()
 	cfg.Network = port
 	if f.dataDir != "" {
+		if err := f.store.CheckDataDir(f.dataDir); err != nil {
+			return err
+		}
 		dir, openErr := openDataDir(f.dataDir, cfg, f.clusterSet)
 		if openErr != nil {
 			return openErr
 		}
 		defer func() { err = errors.Join(err, dir.Close()) }()
 	}
-	traces, err := openTracing(ctx, cfg)
+	traces, err := f.ext.openTracing(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	defer traces.close()
-	f.http.traced, f.app.proxy.traced = traces.handler, traces.extractor()
+	defer traces.Close()
+	f.http.traced = traces.Middleware
+	f.app.proxy.traced = traces.Extract
 	memorySource, undoMemoryLimit := limitMemory(cfg)
 	defer undoMemoryLimit()
 	n, err := node.New(*cfg)
 	if err != nil {
-		return badConfig(err)
+		return BadConfig(err)
 	}
 	cfg.Logger.Info().Int64("limit_bytes", cfg.Limits.Memory).Str("source", memorySource).Msg("memory limit chosen")
 	return serveNode(ctx, a, f, n, cfg, port.listening)
@@ -168,14 +173,14 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 		n.Close()
 		return err
 	}
-	host, closeStore, err := f.store.open(ctx, n, cfg, f.dataDir)
+	serveEntities, closeStore, err := f.store.Open(ctx, n, EntityLayerConfig{Node: cfg, DataDir: f.dataDir, Faults: f.faults})
 	if err != nil {
 		n.Close()
 		return err
 	}
 	defer closeStore()
 	f.app.watch.Exclude(f.dataDir)
-	runner, err := openApp(ctx, &f.app, a, n, host, cfg)
+	runner, err := openApp(ctx, &f.app, a, n, serveEntities, cfg)
 	if err != nil {
 		n.Close()
 		return err
@@ -188,8 +193,8 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 		return err
 	}
 	defer shutdown()
-	reloads := newReloader(n)
-	files := []*watchedFile{reloads.watchConfig(a, n, &f.config), policy, f.http.tokenFile, f.http.certFile}
+	reloads := NewReloader(n)
+	files := []*watchedFile{reloads.watchConfig(a, n, f.ext, &f.config), policy, f.http.tokenFile, f.http.certFile}
 	f.serveInfo(n, reloads, files)
 	defer reloads.start(files...)()
 	if socket := os.Getenv("NOTIFY_SOCKET"); socket != "" {
@@ -199,7 +204,7 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 	defer stop(nil)
 	runner.start(ctx, n, listening, env, stop)
 	defer runner.close()
-	if err := badConfig(n.Run(ctx)); err != nil {
+	if err := BadConfig(n.Run(ctx)); err != nil {
 		return withFlagHint(err)
 	}
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
@@ -247,9 +252,9 @@ func withFlagHint(err error) error {
 	return err
 }
 
-// badConfig converts configuration errors from node.New or Node.Run to usage errors. It returns
+// BadConfig converts configuration errors from node.New or Node.Run to usage errors. It returns
 // other errors, and nil, unchanged.
-func badConfig(err error) error {
+func BadConfig(err error) error {
 	for _, known := range []error{node.ErrConfig, membership.ErrConfig, member.ErrMetaTooLarge} {
 		if errors.Is(err, known) {
 			return cli.Usagef("%w", err)

@@ -20,7 +20,7 @@ import (
 	"github.com/meshnode/meshnode/node/admin"
 )
 
-var meshnode = clitest.With(Commands, inspectcmd.Commands, certcmd.Commands)
+var meshnode = clitest.With(clitest.Extended(Commands, Extensions{}), inspectcmd.Commands, certcmd.Commands)
 
 func TestMain(m *testing.M) {
 	sidecar.RunSupervisor()

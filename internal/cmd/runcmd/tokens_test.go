@@ -68,7 +68,7 @@ func TestTokenFileReload(t *testing.T) {
 		}
 		defer n.Close()
 		writeFile(t, path, "first")
-		defer newReloader(n).start(newTokenFile(path, "first", nil, func(tokens []gateway.Token) {
+		defer NewReloader(n).start(newTokenFile(path, "first", nil, func(tokens []gateway.Token) {
 			if len(tokens) > 0 {
 				applied <- tokens[0].Name
 			}
@@ -137,7 +137,7 @@ func TestHTTPCertReload(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer newReloader(n).start(f.certFile)()
+		defer NewReloader(n).start(f.certFile)()
 		first, _ := config.GetCertificate(nil)
 		for _, name := range []string{"a.crt", "a.key"} {
 			if err := os.Rename(filepath.Join(renewed, name), filepath.Join(dir, name)); err != nil {
@@ -173,9 +173,9 @@ func TestAppCredential(t *testing.T) {
 	dir := issueCerts(t)
 	tokens := filepath.Join(dir, "tokens")
 	token := []string{"--http-token", "@" + tokens}
-	app := []string{"--", "sh", "-c", `echo "$MESHNODE_HTTP $MESHNODE_APP_TOKEN"; exec sleep 600`}
+	app := []string{"--serve", "shop.*", "--", "sh", "-c", `echo "$MESHNODE_HTTP $MESHNODE_APP_TOKEN"; exec sleep 600`}
 	if runtime.GOOS == "windows" {
-		app = []string{"--", "cmd", "/c", "echo %MESHNODE_HTTP% %MESHNODE_APP_TOKEN%"}
+		app = []string{"--serve", "shop.*", "--", "cmd", "/c", "echo %MESHNODE_HTTP% %MESHNODE_APP_TOKEN%"}
 	}
 	for name, flags := range map[string][]string{
 		"token":     token,

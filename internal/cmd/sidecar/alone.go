@@ -14,7 +14,7 @@ func (c *Child) RunAlone(ctx context.Context) error {
 			return err
 		}
 		p := process{tree, make(chan string, 1)}
-		go func() { p.exited <- tree.wait() }()
+		go func() { p.exited <- tree.Wait() }()
 		select {
 		case exit := <-p.exited:
 			fmt.Fprintf(c.Err, "the program %s; save a file to restart it\n", exit)
@@ -40,7 +40,7 @@ func (c *Child) RunUntilExit(ctx context.Context) error {
 		return fmt.Errorf("cannot start the app: %w", err)
 	}
 	p := process{tree, make(chan string, 1)}
-	go func() { p.exited <- tree.wait() }()
+	go func() { p.exited <- tree.Wait() }()
 	select {
 	case exit := <-p.exited:
 		return fmt.Errorf("the app %s", exit)

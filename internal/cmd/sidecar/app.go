@@ -23,7 +23,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/entities/kernel/message"
+	"github.com/meshnode/meshnode/internal/entityclient/queuerpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -52,8 +52,8 @@ type App struct {
 	responses atomic.Uint64 // counts those to HTTP requests, except health checks
 	changed   chan struct{} // triggers a health check
 
-	entities *entities // nil unless the app may serve some
-	workers  []*Child  // empty unless the node starts the app; set by Run
+	entities Entities
+	workers  []*Child // empty unless the node starts the app; set by Run
 }
 
 // idleTimeout is how long an idle connection to the app is kept. Many servers close idle
@@ -65,8 +65,10 @@ const maxReply = 64 << 20
 
 // New returns a client for the app at cfg.URL, which need not be running yet.
 func New(cfg Config) (*App, error) {
+	a := &App{cfg: cfg, changed: make(chan struct{}, 1)}
+	a.entities = noEntities{a}
 	if cfg.URL == "" {
-		return &App{cfg: cfg, changed: make(chan struct{}, 1)}, nil
+		return a, nil
 	}
 	u, err := url.Parse(cfg.URL)
 	if err != nil || u.Scheme != "http" && u.Scheme != "h2c" || u.Host == "" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
@@ -76,11 +78,11 @@ func New(cfg Config) (*App, error) {
 		u.Host = net.JoinHostPort(u.Hostname(), "80")
 	}
 	if cfg.Network == nil {
-		cfg.Network = transport.System()
+		a.cfg.Network = transport.System()
 	}
-	a := &App{cfg: cfg, host: u.Host, changed: make(chan struct{}, 1)}
+	a.host = u.Host
 	a.cfg.URL = "http://" + u.Host
-	a.dialer = newDialer(cfg.Network, a.active.Load)
+	a.dialer = newDialer(a.cfg.Network, a.active.Load)
 	if cfg.Health != "" && u.Scheme == "http" {
 		a.dialer.harmless.Store(new(a.cfg.URL + cfg.Health))
 	}
@@ -119,6 +121,9 @@ func (a *App) Register(n *node.Node, epochsOf func(service string) Epochs) error
 	}
 	return nil
 }
+
+// CloseIdleConnections closes the HTTP connections that no request uses. The tests of the entity module need it.
+func (a *App) CloseIdleConnections() { a.client.CloseIdleConnections() }
 
 func (a *App) H2C() bool { return a.h2c }
 
@@ -181,7 +186,7 @@ func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, err
 	case len(reply) > maxReply:
 		return nil, rpc.Errorf(rpc.ResourceExhausted, "the app that serves %s answers with more than %d bytes", method, maxReply).After(rpc.NeverRetry)
 	case resp.StatusCode < 200 || resp.StatusCode > 299:
-		return nil, statusError(resp, reply)
+		return nil, StatusError(resp, reply)
 	case strings.HasPrefix(resp.Header.Get("Content-Type"), mediaMsgpack):
 		if err := wire.Scan(reply, wire.MaxDepth); err != nil {
 			return nil, rpc.Errorf(rpc.Internal, "the app that serves %s does not answer with one msgpack value: %v", method, err)
@@ -220,9 +225,9 @@ func setInfoHeaders(ctx context.Context, h http.Header) {
 		h.Set("Mesh-Caller", Escaped(info.Caller.Name))
 		h.Set("Mesh-Caller-Verified", strconv.FormatBool(info.Caller.Verified))
 	}
-	if receipt, _ := message.ReceiptOf(info.Metadata); receipt != nil {
-		h.Set("Mesh-Durable", Escaped(receipt.ID))
-		h.Set("Mesh-Call-Id", receipt.CallID())
+	if delivery, ok := queuerpc.DeliveryOf(info.Metadata); ok {
+		h.Set("Mesh-Durable", Escaped(delivery.ID))
+		h.Set("Mesh-Call-Id", delivery.CallID())
 	}
 	for key, value := range info.Metadata {
 		switch name := "Mesh-Meta-" + key; {
@@ -316,9 +321,9 @@ const (
 	maxErrorBody = 64 << 10
 )
 
-// statusError converts a non-2xx response to an RPC error. Its detail is the body, or only the
+// StatusError converts a non-2xx response to an RPC error. Its detail is the body, or only the
 // "data" member of an RFC 9457 problem or of an object with just "detail" and "data".
-func statusError(resp *http.Response, body []byte) error {
+func StatusError(resp *http.Response, body []byte) error {
 	e := httpstatus.Errorf(resp.StatusCode, "%s", http.StatusText(resp.StatusCode))
 	kind := resp.Header.Get("Content-Type")
 	if strings.HasPrefix(kind, mediaMsgpack) && wire.Scan(body, wire.MaxDepth) == nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/control/extension"
-	"github.com/meshnode/meshnode/internal/entities/kernel/message"
+	"github.com/meshnode/meshnode/internal/entityclient/queuerpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -243,7 +243,7 @@ func TestErrorBodiesReachTheCaller(t *testing.T) {
 		{"text/html", "sold out", "Conflict", `"sold out"`},
 		{"text/plain", "404", "404", `404`},
 	} {
-		e := rpc.AsError(statusError(&http.Response{StatusCode: 409, Header: http.Header{"Content-Type": {c.kind}}}, []byte(c.body)))
+		e := rpc.AsError(StatusError(&http.Response{StatusCode: 409, Header: http.Header{"Content-Type": {c.kind}}}, []byte(c.body)))
 		if detail, _ := jsonpack.ToJSON(e.Detail); e.Message != c.message || strings.TrimSpace(string(detail)) != c.detail {
 			t.Errorf("%q: message %q and detail %s; want %q and %s", c.body, e.Message, detail, c.message, c.detail)
 		}
@@ -293,8 +293,12 @@ func TestMessageHasItsIDAndNoInternalMetadata(t *testing.T) {
 	t.Parallel()
 	got := make(chan http.Header, 1)
 	n, _, _ := startWithApp(t, func(_ http.ResponseWriter, r *http.Request) { got <- r.Header })
-	receipt := message.Receipt{ID: "order-17"}
-	if _, err := add.Call(t.Context(), n, nil, rpc.Key("k"), rpc.Timeout(testTimeout), rpc.WithMetadata(messages.ReceiptKey, receipt.Encode())); err != nil {
+	receipt := queuerpc.Delivery{ID: "order-17"}
+	encoded, err := rpc.Encode(nil, &receipt)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := add.Call(t.Context(), n, nil, rpc.Key("k"), rpc.Timeout(testTimeout), rpc.WithMetadata(messages.ReceiptKey, string(encoded))); err != nil {
 		t.Fatal(err)
 	}
 	if h := <-got; h.Get("Mesh-Durable") != receipt.ID || h.Get("Mesh-Meta-"+messages.ReceiptKey) != "" {

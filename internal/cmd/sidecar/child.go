@@ -39,13 +39,14 @@ type Child struct {
 	Worker   int  // from 1
 	App      *App // must dial through the Gate of the first worker
 	Logger   zerolog.Logger
+	// Start, if set, replaces the start of Command.
+	Start func(*Child) (ProcessTree, error)
 
 	state    atomic.Pointer[childState]
 	replaced sync.WaitGroup // the earlier runs that are finishing their calls
 	once     sync.Once
-	restarts chan restart                      // pending; use restartRequests
-	network  transport.Network                 // without the gate; nil unless this worker has the port
-	start    func(*Child) (processTree, error) // nil: start Command
+	restarts chan restart      // pending; use restartRequests
+	network  transport.Network // without the gate; nil unless this worker has the port
 }
 
 // childState is an immutable snapshot of a Child.
@@ -59,13 +60,13 @@ type childState struct {
 	reason    string // why the app is not running, or why it last was not
 }
 
-// processTree is one run of the app: its main process and all descendants. They are killed when the
+// ProcessTree is one run of the app: its main process and all descendants. They are killed when the
 // main process exits unexpectedly, and when the node's process exits for any reason.
-type processTree interface {
-	pid() int
-	signal(syscall.Signal)
-	// wait blocks until all processes have exited, and describes the exit of the main one.
-	wait() string
+type ProcessTree interface {
+	PID() int
+	Signal(syscall.Signal)
+	// Wait blocks until all processes have exited, and describes the exit of the main one.
+	Wait() string
 }
 
 // snapshot returns the current state. An app without a Child always counts as running.
@@ -132,8 +133,8 @@ const Starting = "the app is starting"
 // restarted. An error means that the command cannot be executed.
 func (c *Child) run(ctx context.Context, n *node.Node) error {
 	signals := make(chan os.Signal, 8)
-	if c.start == nil {
-		c.start = startTree
+	if c.Start == nil {
+		c.Start = startTree
 		for _, s := range forwardedSignals() {
 			signal.Notify(signals, s)
 		}
@@ -142,9 +143,9 @@ func (c *Child) run(ctx context.Context, n *node.Node) error {
 	defer c.replaced.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for failures := 0; ctx.Err() == nil && !stopping(n); {
+	for failures := 0; ctx.Err() == nil && !IsStopping(n); {
 		s := c.snapshot()
-		if c.App.usesPort() && c.portInUse(ctx) {
+		if c.App.entities.UsesPort() && c.portInUse(ctx) {
 			s.running, s.reason = false, fmt.Sprintf("port %s is in use by another process, so the app was not started", c.App.port())
 			c.Logger.Error().Str("port", c.App.port()).Dur("retry_in_ms", c.backoff(failures)).Msg("the app's port is in use by another process; not starting the app")
 		} else {
@@ -160,11 +161,11 @@ func (c *Child) run(ctx context.Context, n *node.Node) error {
 			if replaced {
 				continue
 			}
-			s.crashLoop = s.crashed && !stable && !c.blamesCall(failures)
+			s.crashLoop = s.crashed && !stable && !c.App.entities.BlamesCall(failures)
 			s.running = false
 			s.reloading = false
 			s.reason = "the app " + exit
-			if stopping(n) {
+			if IsStopping(n) {
 				c.Logger.Info().Str("status", exit).Msg("the app exited during shutdown; not restarting it")
 			} else {
 				s.exits++
@@ -187,19 +188,14 @@ func (c *Child) run(ctx context.Context, n *node.Node) error {
 
 // backoff returns the delay before a start that follows this many failed ones.
 func (c *Child) backoff(failures int) time.Duration {
-	if c.blamesCall(failures) {
+	if c.App.entities.BlamesCall(failures) {
 		return firstBackoff
 	}
 	return backoff.Delay(failures, firstBackoff, maxBackoff)
 }
 
-// blamesCall reports whether the latest crash may be part of the search for a call that causes it. Other calls
-// wait for that search, and the app itself may be sound.
-func (c *Child) blamesCall(failures int) bool {
-	return c.App.entities != nil && failures < maxCrashes && c.App.entities.suspects.searching()
-}
-
-func stopping(n *node.Node) bool {
+// IsStopping reports whether n has begun to shut down.
+func IsStopping(n *node.Node) bool {
 	select {
 	case <-n.Stopping():
 		return true
@@ -219,17 +215,17 @@ func (c *Child) portInUse(ctx context.Context) bool {
 // runOnce starts the app. It returns when the app has exited, has been replaced on request, or has been stopped
 // because ctx is done.
 func (c *Child) runOnce(ctx context.Context, signals <-chan os.Signal) (exit string, replaced bool, err error) {
-	tree, err := c.start(c)
+	tree, err := c.Start(c)
 	if err != nil {
 		return "", false, err
 	}
-	c.Logger.Info().Int("pid", tree.pid()).Str("command", strings.Join(c.Command, " ")).Msg("started the app")
+	c.Logger.Info().Int("pid", tree.PID()).Str("command", strings.Join(c.Command, " ")).Msg("started the app")
 	s := c.snapshot()
 	s.running = true
 	s.started = time.Now()
 	c.publish(s)
 	p := process{tree, make(chan string, 1)}
-	go func() { p.exited <- tree.wait() }()
+	go func() { p.exited <- tree.Wait() }()
 	for {
 		select {
 		case exit := <-p.exited:
@@ -239,7 +235,7 @@ func (c *Child) runOnce(ctx context.Context, signals <-chan os.Signal) (exit str
 			c.replace(ctx, p, r.reload)
 			return "", true, nil
 		case s := <-signals:
-			tree.signal(s.(syscall.Signal))
+			tree.Signal(s.(syscall.Signal))
 		case <-ctx.Done():
 			c.terminate(p, stopTimeout)
 			return "", false, nil

@@ -32,15 +32,15 @@ type fakeTree struct {
 	ignoreTerm bool      // only SIGKILL stops it
 }
 
-func (f *fakeTree) pid() int { return 1 }
+func (f *fakeTree) PID() int { return 1 }
 
-func (f *fakeTree) signal(s syscall.Signal) {
+func (f *fakeTree) Signal(s syscall.Signal) {
 	if s == syscall.SIGKILL || !f.ignoreTerm {
 		f.exit <- "exited on a signal"
 	}
 }
 
-func (f *fakeTree) wait() string {
+func (f *fakeTree) Wait() string {
 	exit := <-f.exit
 	if f.port != nil {
 		_ = f.port.Close()
@@ -91,7 +91,7 @@ func (c *childTest) listen() net.Listener {
 
 // run runs a Child. behave sets up each run of the app, counted from 1.
 func (c *childTest) run(behave func(run int32, f *fakeTree)) {
-	child := &Child{Logger: zerolog.New(&c.log), start: func(*Child) (processTree, error) {
+	child := &Child{Logger: zerolog.New(&c.log), Start: func(*Child) (ProcessTree, error) {
 		f := &fakeTree{exit: make(chan string, 2)}
 		behave(c.starts.Add(1), f)
 		return f, nil

@@ -112,7 +112,7 @@ func (d *dialer) awaitAccepted(ctx context.Context, conn net.Conn) bool {
 		return false
 	}
 
-	in := bufio.NewReader(io.LimitReader(conn, 2*maxManifest))
+	in := bufio.NewReader(io.LimitReader(conn, 2*maxGetBody))
 	response, err := http.ReadResponse(in, request)
 	if err != nil {
 		return false

@@ -10,7 +10,7 @@
 // Run checks the app's health. While the app is unhealthy, the node is not ready and other nodes
 // own the keys of its services.
 //
-// An app serves entities over HTTP too, until it connects with an SDK; see package appconn.
+// In the full build, an app also serves entities; see Entities.
 //
 // A Child is a worker of an app that the node starts itself. On Unix it runs under a supervisor process, which
 // re-executes this binary, so main must call RunSupervisor first.

@@ -1,247 +1,125 @@
 package sidecar
 
 import (
+	"bytes"
 	"context"
-	"fmt"
+	"errors"
 	"net"
 	"net/http"
-	"reflect"
-	"slices"
-	"sync/atomic"
-	"time"
-
-	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/call/visibility"
-	"github.com/meshnode/meshnode/internal/entities/apps/appconn"
-	"github.com/meshnode/meshnode/internal/entities/apps/appproto"
-	"github.com/meshnode/meshnode/internal/observability/metrics"
-	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/rpc"
+	"net/url"
 )
 
-// EntityConfig configures ServeEntities.
+// MaxWorkers limits the processes of an app that share a node's keys.
+const MaxWorkers = 256
+
+// EntityConfig says how an app serves entities.
 type EntityConfig struct {
-	Host  appproto.Host
-	Kinds []appproto.Kind // served even if the app has no manifest
+	Kinds []Kind // served even if the app has no manifest
 	// Listener accepts SDK apps that present Secret, until App.Run returns. It may be nil.
 	Listener net.Listener
 	Secret   string
 	// ExpectSDK makes the app unhealthy until it connects. It is required if the app has no URL.
 	ExpectSDK bool
-	// AllowBreakpoints is that of appconn.Config.
+	// AllowBreakpoints lets a debugger hold a process of the app.
 	AllowBreakpoints bool
 }
 
-const (
-	// restartGrace is how long an unreachable app keeps its entities. Their calls wait meanwhile. A
-	// restart therefore moves no state, and a call that crashes one app does not reach the others.
-	restartGrace = 2 * time.Second
-	// minHang is how long an app with a manifest may be unresponsive before its node restarts it.
-	minHang     = 10 * time.Second
-	maxManifest = 1 << 20
-
-	mediaNDJSON = "application/x-ndjson"
-)
-
-// entities serves kinds through an App. It implements appproto.App.
-//
-// Invariant: the node announces exactly the kinds in declared as up, and only while serving is set.
-type entities struct {
-	app      *App
-	node     *node.Node
-	cfg      EntityConfig
-	pool     *appconn.Pool
-	suspects suspects
-	rejected atomic.Bool // the latest declaration has failed, so the app gets no calls
-
-	lock     chan struct{} // guards the fields below; not a mutex, because announcing waits for a timer
-	declared []appproto.Kind
-	serving  bool
-	// plain means that the running app has no manifest, so it is not asked again.
-	plain     bool
-	downSince time.Time // of the first failed health check in a row; zero if the last one passed
+// Kind is a kind of entity that an operator has named.
+type Kind struct {
+	Name   string
+	Memory bool
 }
 
-// ServeEntities makes n serve the app's kinds once it is healthy: those of cfg, and those that its
-// manifest announces. Call it before Run. Even the kinds of cfg wait for the app,
-// because its manifest may declare their storage.
-func (a *App) ServeEntities(n *node.Node, registry *metrics.Registry, cfg EntityConfig) error {
-	e := &entities{app: a, node: n, cfg: cfg, lock: make(chan struct{}, 1)}
-	e.suspects = suspects{awaitApp: e.awaitApp, all: map[callKey]suspect{}}
-	e.pool = appconn.NewPool(appconn.Config{
-		Node: n.Name(), Secret: cfg.Secret, Logger: a.cfg.Logger, AllowBreakpoints: cfg.AllowBreakpoints,
-		Declare: e.declare, Changed: func() { pause.Wake(a.changed) }, Replace: e.replaceWorker,
-	})
-	registry.Add(e.pool.Collect)
-	a.entities = e
-	return e.checkNames(cfg.Kinds)
+// Entities is the part of an App that serves entities, which only the full build has. It decides what a healthy app is,
+// because an app with an SDK needs no port. Its methods are safe for concurrent use.
+type Entities interface {
+	// Accept serves the connections of SDKs until ctx is done. It returns at once if there can be none.
+	Accept(ctx context.Context)
+	// UsesPort reports whether the node sends HTTP requests to the app. Otherwise any process may take its port.
+	UsesPort() bool
+	// Probe runs one health check, and counts the connected processes. Its error is the reason that operators see.
+	Probe(ctx context.Context) (processes int, _ error)
+	// Observe receives the result of each health check.
+	Observe(HealthResult)
+	// BlamesCall reports whether one call, rather than the app, may have caused the latest crash. failures counts the
+	// preceding crashes in a row.
+	BlamesCall(failures int) bool
+	// BeginReplacing returns a worker's connections, or nil. They take calls only until their successor connects, and no
+	// process of that worker joins until admit is called.
+	BeginReplacing(worker int) (_ Connections, admit func())
 }
 
-func (e *entities) checkNames(kinds []appproto.Kind) error {
-	for _, k := range kinds {
-		if slices.Contains(e.app.cfg.Services, k.Name) || k.Name == e.app.cfg.Proxied {
-			return fmt.Errorf("%s cannot be both a kind and a plain service", k.Name)
-		}
+// HealthResult is the outcome of a health check.
+type HealthResult struct {
+	Passed   bool
+	TimedOut bool
+	// Healthy is the app's status, which also considers earlier checks and crash loops.
+	Healthy bool
+	// Reloading means that new code replaces a working app, and has not passed a check yet.
+	Reloading bool
+}
+
+// Connections are the SDK connections of one worker process.
+type Connections interface {
+	// Retire assigns no more calls to them.
+	Retire()
+	Retired() bool
+	// AwaitCalls waits for the calls that they run now, or until ctx is done.
+	AwaitCalls(ctx context.Context)
+}
+
+// SetEntities makes the app serve entities. Call it before Run.
+func (a *App) SetEntities(e Entities) { a.entities = e }
+
+// Config returns the app's configuration.
+func (a *App) Config() Config { return a.cfg }
+
+// SetProbePath names a path that the node may get at any time, to see whether the app has accepted a connection.
+func (a *App) SetProbePath(path string) {
+	if !a.h2c {
+		a.dialer.harmless.Store(new(a.cfg.URL + path))
 	}
-	return nil
 }
 
-func (e *entities) acquire() (release func()) {
-	e.lock <- struct{}{}
-	return func() { <-e.lock }
-}
-
-// declare serves the kinds of a manifest and of the configuration, and withdraws all others.
-func (e *entities) declare(kinds []appproto.Kind) (err error) {
-	defer e.acquire()()
-	defer func() { e.rejected.Store(err != nil) }()
-	for _, k := range e.cfg.Kinds {
-		if i := slices.Index(namesOf(kinds), k.Name); i < 0 {
-			kinds = append(kinds, k)
-		} else if k.Memory && !kinds[i].Memory {
-			return fmt.Errorf(`the app declares %s durable, but the node has --entity %[1]s:memory; remove the suffix, or declare storage "memory"`, k.Name)
-		}
-	}
-	if !e.rejected.Load() && reflect.DeepEqual(kinds, e.declared) {
-		return nil
-	}
-	if err := e.checkNames(kinds); err != nil {
+// Post sends the JSON of a call, and passes the response to read. It returns ErrNotRunning if the connection is refused,
+// ErrNoResponse after any other failure of the connection, or else the error of read.
+func (a *App) Post(ctx context.Context, method string, body []byte, read func(*http.Response) error) error {
+	defer a.Track()()
+	requestCtx, done := a.dialer.forCall(ctx)
+	defer done()
+	r, err := http.NewRequestWithContext(requestCtx, http.MethodPost, a.cfg.URL+"/"+url.PathEscape(method), bytes.NewReader(body))
+	if err != nil {
 		return err
 	}
-	for _, k := range kinds {
-		if !hasKind(e.declared, k.Name) {
-			e.announce(k.Name, false)
-		}
-		if err := e.cfg.Host.Serve(k, e); err != nil {
-			return fmt.Errorf("cannot serve the kind %s: %w", k.Name, err)
-		}
+	r.Header.Set("Content-Type", mediaJSON)
+	setInfoHeaders(ctx, r.Header)
+	resp, err := a.client.Transport.RoundTrip(r)
+	if err != nil && a.refused(err) {
+		return ErrNotRunning
+	} else if err != nil {
+		return ErrNoResponse
 	}
-	for _, k := range slices.Concat(e.declared, kinds) {
-		e.announce(k.Name, e.serving && hasKind(kinds, k.Name))
-	}
-	e.declared = kinds
-	e.app.cfg.Logger.Info().Strs("kinds", namesOf(kinds)).Msg("serving entities through the app")
-	return nil
+	defer resp.Body.Close()
+	a.Responded()
+	return read(resp)
 }
 
-func namesOf(kinds []appproto.Kind) (names []string) {
-	for _, k := range kinds {
-		names = append(names, k.Name)
-	}
-	return names
+// ErrNoResponse means that a request may have reached the app.
+var ErrNoResponse = errors.New("the app has not responded")
+
+// noEntities is the Entities of an app that serves only plain methods, or proxied requests.
+type noEntities struct{ app *App }
+
+func (noEntities) Accept(context.Context) {}
+
+func (noEntities) UsesPort() bool { return true }
+
+func (n noEntities) Probe(ctx context.Context) (int, error) {
+	return 0, n.app.ProbeHTTP(ctx, n.app.CheckHealth)
 }
 
-func hasKind(kinds []appproto.Kind, name string) bool { return slices.Contains(namesOf(kinds), name) }
+func (noEntities) Observe(HealthResult) {}
 
-func (e *entities) announce(kind string, up bool) { e.app.announce(e.node, kind, up) }
+func (noEntities) BlamesCall(int) bool { return false }
 
-// observe updates the announcement after a health check. reachable is the result of that check, and
-// healthy is the app's status, which also considers earlier checks and crash loops. An unreachable app
-// keeps its kinds for grace.
-func (e *entities) observe(reachable, healthy bool, grace time.Duration) {
-	defer e.acquire()()
-	if reachable {
-		e.downSince = time.Time{}
-	} else if e.plain = false; e.downSince.IsZero() {
-		e.downSince = time.Now()
-	}
-	serving := healthy || e.serving && (reachable || time.Since(e.downSince) < grace)
-	if serving != e.serving {
-		e.serving = serving
-		for _, k := range e.declared {
-			e.announce(k.Name, serving)
-		}
-	}
-}
-
-// hung reports whether the app has failed its health checks for longer than any of its calls may
-// take. It then starts counting anew.
-func (e *entities) hung() bool {
-	defer e.acquire()()
-	limit := minHang
-	for _, k := range e.declared {
-		for _, m := range k.Methods {
-			limit = max(limit, m.Timeout)
-		}
-	}
-	if len(e.declared) == 0 || e.downSince.IsZero() || time.Since(e.downSince) < limit {
-		return false
-	}
-	e.downSince = time.Now().Add(-restartGrace)
-	return true
-}
-
-// overConnection reports whether the app serves its kinds over the app connection, rather than HTTP.
-func (e *entities) overConnection() bool { return e.pool.Used() || e.cfg.ExpectSDK }
-
-// connectionsOf returns the app connections of a worker, if any.
-func (a *App) connectionsOf(worker int) appconn.Conns {
-	if a.entities == nil {
-		return nil
-	}
-	return a.entities.pool.OfWorker(worker)
-}
-
-func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (resp *appproto.Response, err error) {
-	if req.Step != "" { // it may call the gateway, which must stay open while the node leaves
-		defer e.app.Track()()
-	}
-	switch {
-	case req.Process != nil: // a crash counts against its transaction
-		resp, err = req.Process(ctx, req)
-	case e.rejected.Load():
-		err = appproto.ErrRetry
-	default:
-		err = e.suspects.invoke(ctx, callKey{req.Method, req.Key, req.Step}, req.CallID, func() (err error) {
-			if e.overConnection() {
-				resp, err = e.pool.Invoke(ctx, req)
-			} else {
-				resp, err = e.post(ctx, req)
-			}
-			req.Crashed = err == appproto.ErrBroken
-			if req.Step != "" && err == nil && len(resp.Reply) == 0 { // it has not run, so it stays a suspect
-				return appproto.ErrRetry
-			}
-			return err
-		})
-	}
-	if p, ok := err.(*appproto.Problem); ok {
-		err = statusError(&http.Response{StatusCode: p.Status, Header: http.Header{"Content-Type": {"application/problem+json"}}}, p.Body)
-		if p.Permanent {
-			err = rpc.AsError(err).After(rpc.NeverRetry)
-		}
-		if p.Hidden {
-			err = visibility.Hide(err)
-		}
-	}
-	return resp, err
-}
-
-// awaitApp reports whether the app answers within restartGrace.
-func (e *entities) awaitApp() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), restartGrace)
-	defer cancel()
-	for !e.answers(ctx) {
-		if !pause.Sleep(ctx, 10*time.Millisecond) || stopping(e.node) {
-			return false
-		}
-	}
-	return true
-}
-
-func (e *entities) answers(ctx context.Context) bool {
-	if e.overConnection() {
-		processes, _ := e.pool.Check()
-		return processes > 0
-	}
-	_, err := e.app.get(ctx, appproto.ManifestPath) // a dying process may still accept connections
-	return err == nil || len(e.cfg.Kinds) > 0 && e.app.checkHealth(ctx) == nil
-}
-
-// ProcessOf implements appproto.App.
-func (e *entities) ProcessOf(key string) uint64 {
-	if e.overConnection() {
-		return e.pool.ProcessOf(key)
-	}
-	return 0
-}
+func (noEntities) BeginReplacing(int) (Connections, func()) { return nil, func() {} }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/entities/apps/appconn"
 )
 
 const (
@@ -19,26 +18,22 @@ const (
 	longCallGrace = 30 * time.Second
 )
 
-// process is a started processTree.
+// process is a started ProcessTree.
 type process struct {
-	processTree
-	exited chan string // receives the result of wait
+	ProcessTree
+	exited chan string // receives the result of Wait
 }
 
 // replace makes way for the next run of the app. An SDK app that does not hold the port keeps serving until its
 // successor connects, and then finishes its calls. Any other app exits first.
 func (c *Child) replace(ctx context.Context, old process, reload bool) {
-	if c.App.entities != nil {
-		admit := c.App.entities.pool.Exclude(c.Worker)
-		defer admit()
-	}
-	conns := c.App.connectionsOf(c.Worker)
+	conns, admit := c.App.entities.BeginReplacing(c.Worker)
+	defer admit()
 	exits := c.snapshot().exits
 	if !reload {
 		exits++
 	}
-	conns.Outdate()
-	if len(conns) > 0 && !c.portInUse(ctx) {
+	if conns != nil && !c.portInUse(ctx) {
 		c.publish(childState{running: true, exits: exits, reason: Starting, reloading: reload})
 		c.replaced.Go(func() {
 			c.awaitSuccessor(ctx, conns, exits)
@@ -48,29 +43,35 @@ func (c *Child) replace(ctx context.Context, old process, reload bool) {
 		})
 		return
 	}
-	if len(conns) > 0 {
+	if conns != nil {
 		c.Logger.Info().Str("port", c.App.port()).Msg("the app's port is in use; stopping the app before starting its successor")
-	}
-	long, cancel := context.WithTimeout(ctx, longCallGrace)
-	defer cancel()
-	// Find a moment without a long call before Retire, or all other calls would wait behind it.
-	for quiet := false; !quiet; {
-		began := time.Now()
-		conns.AwaitCalls(long)
-		quiet = time.Since(began) < restartTimeout/2
+		awaitLongCalls(ctx, conns)
 	}
 	short, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
 	c.App.AwaitIdle(short)
-	conns.Retire()
-	conns.AwaitCalls(short)
+	if conns != nil {
+		conns.Retire()
+		conns.AwaitCalls(short)
+	}
 	c.terminate(old, restartTimeout)
 	c.publish(childState{exits: exits, reason: Starting, reloading: reload})
 }
 
+// awaitLongCalls finds a moment without a long call. After Retire, all other calls would wait behind one.
+func awaitLongCalls(ctx context.Context, conns Connections) {
+	ctx, cancel := context.WithTimeout(ctx, longCallGrace)
+	defer cancel()
+	for quiet := false; !quiet; {
+		began := time.Now()
+		conns.AwaitCalls(ctx)
+		quiet = time.Since(began) < restartTimeout/2
+	}
+}
+
 // awaitSuccessor waits until the next run has connected, has crashed, or has taken too long. It may have
 // crashed because the old run holds a port or a lock.
-func (c *Child) awaitSuccessor(ctx context.Context, old appconn.Conns, exits uint64) {
+func (c *Child) awaitSuccessor(ctx context.Context, old Connections, exits uint64) {
 	ctx, cancel := context.WithTimeout(ctx, ReloadGrace)
 	defer cancel()
 	for !old.Retired() && c.snapshot().exits == exits && pause.Sleep(ctx, 10*time.Millisecond) {
@@ -79,12 +80,12 @@ func (c *Child) awaitSuccessor(ctx context.Context, old appconn.Conns, exits uin
 
 // terminate returns when p has exited. It kills p after the timeout.
 func (c *Child) terminate(p process, timeout time.Duration) {
-	p.signal(syscall.SIGTERM)
+	p.Signal(syscall.SIGTERM)
 	select {
 	case <-p.exited:
 	case <-time.After(timeout):
-		c.Logger.Warn().Int("pid", p.pid()).Msg("the app did not exit after SIGTERM; killing it")
-		p.signal(syscall.SIGKILL)
+		c.Logger.Warn().Int("pid", p.PID()).Msg("the app did not exit after SIGTERM; killing it")
+		p.Signal(syscall.SIGKILL)
 		<-p.exited
 	}
 }

@@ -33,7 +33,7 @@ type supervisedTree struct {
 	leader     int            // pid of the app's main process, and id of its process group
 }
 
-func startTree(c *Child) (processTree, error) {
+func startTree(c *Child) (ProcessTree, error) {
 	self, err := executable()
 	if err != nil {
 		return nil, err
@@ -62,12 +62,12 @@ func startTree(c *Child) (processTree, error) {
 	return t, nil
 }
 
-func (t *supervisedTree) pid() int { return t.leader }
+func (t *supervisedTree) PID() int { return t.leader }
 
 // signal can fail only if the supervisor has exited, which wait handles.
-func (t *supervisedTree) signal(s syscall.Signal) { _, _ = t.control.Write([]byte{byte(s)}) }
+func (t *supervisedTree) Signal(s syscall.Signal) { _, _ = t.control.Write([]byte{byte(s)}) }
 
-func (t *supervisedTree) wait() string {
+func (t *supervisedTree) Wait() string {
 	defer t.release()
 	if t.lines.Scan() {
 		return t.lines.Text()

@@ -29,7 +29,7 @@ type jobTree struct {
 	closeJob func() error
 }
 
-func startTree(c *Child) (processTree, error) {
+func startTree(c *Child) (ProcessTree, error) {
 	job, err := windows.CreateJobObject(nil, nil)
 	if err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ func startTree(c *Child) (processTree, error) {
 	if err := t.cmd.Start(); err != nil {
 		return nil, errors.Join(err, t.closeJob())
 	}
-	if err := assign(job, t.pid()); err != nil {
+	if err := assign(job, t.PID()); err != nil {
 		c.Logger.Warn().Err(err).Msg("cannot put the app into a job object; its processes may outlive the node")
 	}
 	return t, nil
@@ -59,15 +59,15 @@ func assign(job windows.Handle, pid int) error {
 	return errors.Join(windows.AssignProcessToJobObject(job, process), windows.CloseHandle(process))
 }
 
-func (t *jobTree) pid() int { return t.cmd.Process.Pid }
+func (t *jobTree) PID() int { return t.cmd.Process.Pid }
 
 // signal kills the app, because Windows has no signals.
-func (t *jobTree) signal(syscall.Signal) {
+func (t *jobTree) Signal(syscall.Signal) {
 	_ = t.closeJob()
 	_ = t.cmd.Process.Kill()
 }
 
-func (t *jobTree) wait() string {
+func (t *jobTree) Wait() string {
 	_ = t.cmd.Wait() // ProcessState has the result
 	_ = t.closeJob()
 	return fmt.Sprintf("exited with status %d", t.cmd.ProcessState.ExitCode())

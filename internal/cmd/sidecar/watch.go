@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/base/sockerr"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/admin"
@@ -21,8 +22,8 @@ import (
 )
 
 const (
-	healthyInterval   = time.Second            // between health checks
-	unhealthyInterval = 100 * time.Millisecond // between health checks after a failed one
+	HealthyInterval   = time.Second            // between health checks
+	UnhealthyInterval = 100 * time.Millisecond // between health checks after a failed one
 	probeTimeout      = time.Second
 	maxFailures       = 3 // consecutive failed checks that make a healthy app unhealthy
 
@@ -35,13 +36,12 @@ const (
 // Withdraw before n starts.
 func (a *App) Run(ctx context.Context, n *node.Node, workers ...*Child) error {
 	a.workers = workers
-	if e := a.entities; e != nil && e.cfg.Listener != nil {
-		var accepting sync.WaitGroup
-		defer accepting.Wait()
-		ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // the workers drain first
-		defer cancel()
-		accepting.Go(func() { e.pool.Serve(ctx, e.cfg.Listener) })
-	}
+	var accepting sync.WaitGroup
+	defer accepting.Wait()
+	acceptCtx, stopAccepting := context.WithCancel(context.WithoutCancel(ctx)) // the workers drain first
+	defer stopAccepting()
+	accepting.Go(func() { a.entities.Accept(acceptCtx) })
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var running sync.WaitGroup
@@ -65,26 +65,17 @@ func (a *App) Withdraw(n *node.Node) { a.set(n, false) }
 func (a *App) set(n *node.Node, healthy bool) {
 	for _, service := range append(slices.Clip(a.cfg.Services), a.cfg.Proxied) {
 		if service != "" {
-			a.announce(n, service, healthy)
+			a.Announce(n, service, healthy)
 		}
 	}
 }
 
-func (a *App) announce(n *node.Node, service string, up bool) {
+// Announce tells the cluster whether n serves one of the app's services or kinds.
+func (a *App) Announce(n *node.Node, service string, up bool) {
 	if err := n.SetServiceServing(service, up); err != nil {
 		a.cfg.Logger.Error().Err(err).Str("service", service).Msg("cannot announce the health of a service")
 	}
 }
-
-// manifestOnly reports whether no flag describes the app, so that its manifest or connection is the health check.
-// An SDK app has no port, even if --entity names its kinds.
-func (a *App) manifestOnly() bool {
-	return a.entities != nil && len(a.cfg.Services) == 0 && a.cfg.Proxied == "" && a.cfg.Health == "" &&
-		(len(a.entities.cfg.Kinds) == 0 || a.entities.overConnection())
-}
-
-// usesPort reports whether the node sends HTTP requests to the app. Otherwise any process may take its port.
-func (a *App) usesPort() bool { return !a.manifestOnly() || !a.entities.overConnection() }
 
 // monitor checks the health of an app and reports it to the node.
 //
@@ -108,11 +99,11 @@ func (m *monitor) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		m.observeEntities(status.Healthy)
+		m.app.entities.Observe(m.outcome(status))
 		m.report(status)
-		interval := healthyInterval
+		interval := HealthyInterval
 		if !status.Healthy || m.failures > 0 {
-			interval = unhealthyInterval
+			interval = UnhealthyInterval
 		}
 		select {
 		case <-time.After(interval):
@@ -129,7 +120,7 @@ func (m *monitor) check(ctx context.Context) admin.AppStatus {
 	worker := m.app.representative()
 	before := worker.snapshot()
 	responses := m.app.responses.Load()
-	processes, err := m.app.probe(ctx)
+	processes, err := m.app.entities.Probe(ctx)
 	if busy := errors.Is(err, errProbeTimeout) && m.app.responses.Load() != responses; busy {
 		err = nil // The check has only waited behind other requests.
 	}
@@ -169,7 +160,7 @@ func (m *monitor) report(status admin.AppStatus) {
 		m.node.SetAppStatus(status)
 	}
 	switch {
-	case stopping(m.node): // the app is expected to disconnect
+	case IsStopping(m.node): // the app is expected to disconnect
 	case status.Healthy && changed:
 		m.log.Info().Msg("the app is healthy")
 	case !status.Healthy && (changed || !time.Now().Before(m.warnAt)):
@@ -186,69 +177,40 @@ func (a *App) representative() *Child {
 	}
 	well := slices.IndexFunc(a.workers, func(w *Child) bool {
 		s := w.snapshot()
-		return !a.usesPort() && s.running && (!s.crashLoop || time.Since(s.started) >= stableAfter)
+		return !a.entities.UsesPort() && s.running && (!s.crashLoop || time.Since(s.started) >= stableAfter)
 	})
 	return a.workers[max(well, 0)]
 }
 
-// observeEntities announces the app's kinds, and restarts an HTTP app that a handler has blocked.
-func (m *monitor) observeEntities(healthy bool) {
-	e := m.app.entities
-	grace := restartGrace
-	if e == nil {
-		return
-	}
-	// All nodes of dev reload at once, so no other could take the keys.
-	if s := m.app.representative().snapshot(); s.reloading && (s.started.IsZero() || s.started.After(m.passed)) {
-		grace = ReloadGrace
-	}
-	e.observe(m.failures == 0, healthy, grace)
-	if m.timedOut && !e.pool.Used() && e.hung() {
-		e.replaceWorker(1, "it is unresponsive")
+func (m *monitor) outcome(status admin.AppStatus) HealthResult {
+	s := m.app.representative().snapshot()
+	return HealthResult{
+		Passed:    m.failures == 0,
+		TimedOut:  m.timedOut,
+		Healthy:   status.Healthy,
+		Reloading: s.reloading && (s.started.IsZero() || s.started.After(m.passed)),
 	}
 }
 
-// replaceWorker restarts a worker, if the node has started one with that number.
-func (e *entities) replaceWorker(worker int, reason string) {
-	if workers := e.app.workers; worker >= 1 && worker <= len(workers) && !stopping(e.node) {
-		workers[worker-1].request(restart{reason: reason})
+// ReplaceWorker restarts a worker, if the node has started one with that number. That counts as a crash.
+func (a *App) ReplaceWorker(worker int, reason string) {
+	if worker >= 1 && worker <= len(a.workers) {
+		a.workers[worker-1].request(restart{reason: reason})
 	}
 }
+
+// CheckSoon triggers a health check.
+func (a *App) CheckSoon() { pause.Wake(a.changed) }
 
 var errProbeTimeout = fmt.Errorf("the app's health check timed out after %v", probeTimeout)
 
-// probe runs one health check. Its error is the reason that operators see.
-func (a *App) probe(ctx context.Context) (processes int, err error) {
-	if a.entities == nil {
-		return 0, a.probeHTTP(ctx)
-	}
-	if a.host != "" {
-		err = a.probeHTTP(ctx)
-	}
-	processes, unconnected := a.entities.pool.Check()
-	switch {
-	case !a.usesPort():
-		return processes, unconnected
-	case a.entities.overConnection():
-		return processes, cmp.Or(err, unconnected)
-	case err != nil && a.manifestOnly() && a.entities.cfg.Listener != nil: // it may be either kind of app
-		return 0, fmt.Errorf("%w (and %v)", err, unconnected)
-	}
-	return 0, err
-}
-
-func (a *App) probeHTTP(ctx context.Context) (err error) {
+// ProbeHTTP runs a health check that uses the app's port. Its error is the reason that operators see.
+func (a *App) ProbeHTTP(ctx context.Context, check func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	if !a.manifestOnly() {
-		err = a.checkHealth(ctx)
-	}
-	if err == nil && a.entities != nil {
-		err = a.entities.discover(ctx)
-	}
-	switch {
-	case err == nil, err == errNoKinds:
-		return err
+	switch err := check(ctx); {
+	case err == nil:
+		return nil
 	case sockerr.IsRefused(err):
 		return fmt.Errorf("nothing listens on port %s", a.port())
 	case ctx.Err() != nil:
@@ -272,33 +234,38 @@ func connect(ctx context.Context, network transport.Network, addr string) error 
 	return conn.Close()
 }
 
-func (a *App) checkHealth(ctx context.Context) error {
+// CheckHealth gets Config.Health, or else connects to the app's port.
+func (a *App) CheckHealth(ctx context.Context) error {
 	if a.cfg.Health == "" {
 		return connect(ctx, a.cfg.Network, a.host)
 	}
-	resp, err := a.get(ctx, a.cfg.Health)
-	if err == nil && (resp.status < 200 || resp.status > 299) {
-		return fmt.Errorf("%s returned status %d", a.cfg.Health, resp.status)
+	resp, err := a.Get(ctx, a.cfg.Health)
+	if err == nil && (resp.Status < 200 || resp.Status > 299) {
+		return fmt.Errorf("%s returned status %d", a.cfg.Health, resp.Status)
 	}
 	return err
 }
 
-// response is the result of App.get. Its body is cut off at maxManifest bytes, or at a read error.
-type response struct {
-	status int
-	body   []byte
+// maxGetBody is the size in bytes at which Get cuts off a body.
+const maxGetBody = 1 << 20
+
+// Response is the result of App.Get. Its Body also ends at a read error.
+type Response struct {
+	Status int
+	Body   []byte
 }
 
-func (a *App) get(ctx context.Context, path string) (response, error) {
+// Get requests a path of the app.
+func (a *App) Get(ctx context.Context, path string) (Response, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, a.cfg.URL+path, nil)
 	if err != nil {
-		return response{}, err
+		return Response{}, err
 	}
 	resp, err := a.client.Do(r)
 	if err != nil {
-		return response{}, err
+		return Response{}, err
 	}
 	defer resp.Body.Close()
-	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxManifest))
-	return response{resp.StatusCode, body}, nil
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxGetBody))
+	return Response{resp.StatusCode, body}, nil
 }

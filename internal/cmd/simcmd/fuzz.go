@@ -28,10 +28,13 @@ writes, epochs, handoffs, quorums, shard groups and followed streams, while link
 and servers and callers stall or crash. Each seed also draws the options of methods, calls,
 services and nodes. With -o json, "options" counts how often each pair of those has passed.
 
-Every tenth scenario, or each with --shop, runs a shop that uses all features at once:
-transactions, indexes, messages, timers, workflows, live queries and end users. Its faults
+In the full build, every tenth scenario, or each with --shop, runs a shop that uses all features
+at once: transactions, indexes, messages, timers, workflows, live queries and end users. Its faults
 overlap with deploys, restores and spikes of load. With -o json, "overlaps" counts how often
 each pair of those has met.
+
+The standard build has no entities. In place of the scenarios that need them, it runs
+further ones of plain keyed calls.
 
 A scenario can fail intermittently, because the order of simultaneous events varies. The
 search keeps such a scenario but continues to look for one that fails every time.
@@ -43,6 +46,7 @@ The exit status is 1 if an invariant broke.`
 
 type fuzzFlags struct {
 	searchFlags
+	ext  Extensions
 	out  string
 	set  []string
 	shop bool
@@ -53,7 +57,7 @@ func (f *fuzzFlags) generate(seed uint64) (*scenario.Scenario, error) {
 	s := scenario.Random(seed)
 	if f.shop {
 		s = scenario.RandomShop(seed)
-	} else if f.mesh {
+	} else if f.mesh || f.ext.check(s) != nil {
 		s = scenario.RandomMesh(seed)
 	}
 	if len(f.set) == 0 {
@@ -67,18 +71,18 @@ func (f *fuzzFlags) generate(seed uint64) (*scenario.Scenario, error) {
 	if err != nil {
 		return nil, cli.Usagef("%w", err)
 	}
-	return s, nil
+	return s, f.ext.check(s)
 }
 
-func newSimFuzz(a *cli.App) *cobra.Command {
-	f := fuzzFlags{}
+func newSimFuzz(a *cli.App, ext Extensions) *cobra.Command {
+	f := fuzzFlags{ext: ext}
 	cmd := &cobra.Command{
 		Use:   "fuzz",
 		Short: "Search for scenarios that break an invariant",
 		Long:  simFuzzLong,
 		Example: `  meshnode sim fuzz --runs 1000 --minutes 5
   meshnode sim fuzz --seed 20000 --out found.yaml
-  meshnode sim fuzz --shop --runs 300 --minutes 20
+  meshnode sim fuzz --shop --runs 300 --minutes 20    # in the full build
   meshnode sim fuzz --set workload.rate=0`,
 		Args: cli.NoArgs,
 		RunE: cli.Action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return runFuzz(ctx, a, &f) }),
@@ -90,6 +94,9 @@ func newSimFuzz(a *cli.App) *cobra.Command {
 	flags.BoolVar(&f.shop, "shop", false, "run only scenarios of the shop, which uses all features at once")
 	flags.BoolVar(&f.mesh, "mesh", false, "run only scenarios of plain keyed calls under lasting faults")
 	cmd.MarkFlagsMutuallyExclusive("shop", "mesh")
+	if ext.Entities == nil {
+		cli.RefuseFlags(cmd, "shop")
+	}
 	a.OutputFlag(cmd)
 	return cmd
 }

@@ -26,7 +26,7 @@ import (
 )
 
 func runSim(ctx context.Context, a *cli.App, s *scenario.Scenario, name string, f *simFlags) (err error) {
-	opts := runner.Options{Stalled: exitOnStall(a), Progress: simProgress(a)}
+	opts := runner.Options{Stalled: exitOnStall(a), Progress: simProgress(a), Entities: f.ext.Entities}
 	if f.log != "" && f.exact {
 		return cli.Usagef("--logs cannot be used with --exact")
 	}
@@ -48,7 +48,7 @@ func runSim(ctx context.Context, a *cli.App, s *scenario.Scenario, name string, 
 	}
 	var r *scenario.Result
 	if f.exact {
-		r, err = runExact(ctx, a, s, opts)
+		r, err = runExact(ctx, a, f.ext.simulatorFor(s), s, opts)
 	} else {
 		defer tuneGC()()
 		if s.Nodes < parallelNodes && os.Getenv("GOMAXPROCS") == "" {
@@ -201,9 +201,10 @@ func parseFile[T any](path string, parse func(io.Reader) (*T, error)) (*T, error
 }
 
 // runExact runs a scenario deterministically in the WebAssembly simulator.
-func runExact(ctx context.Context, a *cli.App, s *scenario.Scenario, opts runner.Options) (*scenario.Result, error) {
+func runExact(ctx context.Context, a *cli.App, simulator exact.BuildConfig, s *scenario.Scenario, opts runner.Options) (*scenario.Result, error) {
 	began := time.Now()
-	program, err := exact.Build(ctx, exact.BuildConfig{Progress: func(step string) { render.Progress(a.Stderr, step) }})
+	simulator.Progress = func(step string) { render.Progress(a.Stderr, step) }
+	program, err := exact.Build(ctx, simulator)
 	if err != nil {
 		return nil, err
 	}

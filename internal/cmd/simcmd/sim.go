@@ -13,6 +13,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/render"
+	"github.com/meshnode/meshnode/sim/exact"
+	"github.com/meshnode/meshnode/sim/runner"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
@@ -30,7 +32,8 @@ By default, two runs with the same seed can order simultaneous events differentl
 --exact the scenario runs in WebAssembly with a deterministic clock and random source,
 so the same seed gives a byte-identical trace. This is about ten times slower. It builds
 the simulator from source, so it needs the go command, and you must run it in a checkout
-of meshnode, or in a module that requires it.`
+of meshnode, or in a module that requires it. For a scenario with entities, that module
+must require meshnode/entity.`
 
 const simExample = `  meshnode sim split-brain
   meshnode sim crash-one --nodes 100 --seed 7 --html report.html
@@ -39,7 +42,34 @@ const simExample = `  meshnode sim split-brain
   meshnode sim test . --run TestVisits
   meshnode sim fuzz --runs 100`
 
+// Extensions are what the full build adds to sim. With the zero value, it refuses scenarios with entities.
+type Extensions struct {
+	// Entities returns the workload of a scenario with entities or the shop.
+	Entities func(*runner.Env) runner.Entities
+	// Simulator names the program for --exact that has those entities.
+	Simulator exact.BuildConfig
+}
+
+// simulatorFor returns the program for an exact run. Without entities, both builds use the same one, so they give the
+// same trace, and need only the sources of the mesh.
+func (e Extensions) simulatorFor(s *scenario.Scenario) exact.BuildConfig {
+	if s.NeedsEntities() {
+		return e.Simulator
+	}
+	return exact.BuildConfig{}
+}
+
+// check fails if this build cannot run a scenario.
+func (e Extensions) check(s *scenario.Scenario) error {
+	if s.NeedsEntities() && e.Entities == nil {
+		return cli.Usagef("a scenario with entities or the shop %w", cli.ErrNeedsFullBuild)
+	}
+	return nil
+}
+
 type simFlags struct {
+	ext Extensions
+
 	nodes    int
 	seed     uint64
 	duration string
@@ -50,8 +80,8 @@ type simFlags struct {
 	exact    bool
 }
 
-func Commands(a *cli.App) []*cobra.Command {
-	var f simFlags
+func Commands(a *cli.App, ext Extensions) []*cobra.Command {
+	f := simFlags{ext: ext}
 	cmd := &cobra.Command{
 		Use:       "sim SCENARIO",
 		Short:     "Simulate a cluster with faults and check invariants",
@@ -62,6 +92,9 @@ func Commands(a *cli.App) []*cobra.Command {
 		RunE: cli.Action(func(ctx context.Context, _ *cobra.Command, args []string) error {
 			s, err := loadScenario(args[0], &f)
 			if err != nil {
+				return err
+			}
+			if err := ext.check(s); err != nil {
 				return err
 			}
 			return runSim(ctx, a, s, args[0], &f)
@@ -77,7 +110,7 @@ func Commands(a *cli.App) []*cobra.Command {
 	flags.StringVar(&f.log, "logs", "", "write all nodes' logs to `file`, with virtual timestamps; incompatible with --exact")
 	flags.BoolVar(&f.exact, "exact", false, "run deterministically: the same seed gives a byte-identical trace; needs Go and a checkout of meshnode")
 	a.OutputFlag(cmd)
-	cmd.AddCommand(newSimTest(a), newSimList(a), newSimInit(a), newSimFuzz(a), newSimCompare(a), newSimWorker(a))
+	cmd.AddCommand(newSimTest(a), newSimList(a), newSimInit(a), newSimFuzz(a, ext), newSimCompare(a), newSimWorker(a, ext))
 	return []*cobra.Command{cmd}
 }
 

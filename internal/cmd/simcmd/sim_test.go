@@ -1,12 +1,9 @@
 package simcmd
 
 import (
-	"context"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -16,19 +13,10 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-var meshnode = clitest.With(Commands)
-
-// childEnv makes the test binary act as meshnode, so that commands can start it as a child process.
-const childEnv = "ACT_AS_MESHNODE"
+var meshnode = clitest.With(clitest.Extended(Commands, Extensions{}))
 
 func TestMain(m *testing.M) {
-	if os.Getenv(childEnv) != "" {
-		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-		status := meshnode.Execute(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
-		stop()
-		os.Exit(status)
-	}
-	_ = os.Setenv(childEnv, "1")
+	meshnode.ServeChildren()
 	goleak.VerifyTestMain(m)
 }
 

@@ -97,14 +97,14 @@ func (p *workerPool) close() {
 
 // newSimWorker returns the hidden command that fuzz runs in its worker processes. It reads one
 // JSON-quoted scenario per line and writes one workerReply per line.
-func newSimWorker(a *cli.App) *cobra.Command {
+func newSimWorker(a *cli.App, ext Extensions) *cobra.Command {
 	return &cobra.Command{
 		Use:    "worker",
 		Short:  "Run scenarios for fuzz",
 		Hidden: true,
 		Args:   cli.NoArgs,
 		RunE: cli.Action(func(context.Context, *cobra.Command, []string) error {
-			return runWorker(a)
+			return runWorker(a, ext)
 		}),
 	}
 }
@@ -114,7 +114,7 @@ type workerReply struct {
 	Error  string           `json:"error,omitempty"`
 }
 
-func runWorker(a *cli.App) error {
+func runWorker(a *cli.App, ext Extensions) error {
 	defer tuneGC()()
 	in := json.NewDecoder(a.Stdin)
 	out := json.NewEncoder(a.Stdout)
@@ -128,7 +128,7 @@ func runWorker(a *cli.App) error {
 		var reply workerReply
 		s, err := scenario.Parse(strings.NewReader(text))
 		if err == nil {
-			reply.Result, err = runner.Run(s, runner.Options{Stalled: exitOnStall(a), StopOnViolation: true})
+			reply.Result, err = runner.Run(s, runner.Options{Stalled: exitOnStall(a), StopOnViolation: true, Entities: ext.Entities})
 		}
 		if err != nil {
 			reply.Error = err.Error()

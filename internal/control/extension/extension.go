@@ -1,4 +1,4 @@
-// Package extension declares the extension points of a node that only this module may use.
+// Package extension declares the extension points of a node that only this repository may use.
 //
 // Only the constructors that attach something to a node may import it; .golangci.yml lists their
 // files. They pass on what the packages below them need, as arguments.

@@ -4,18 +4,19 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/meshnode/meshnode/entity/store"
 )
 
 // maxAnchor limits the bytes of an anchor's prefix, and so the lookups for one entry.
 const maxAnchor = 64
 
+// Range has the values from From up to, but not including, To.
+type Range struct{ From, To string }
+
 // Selection is the part of an index on which a page depends.
 type Selection struct {
 	Index     string
 	KeyPrefix string
-	Values    []store.Range // as stored
+	Values    []Range // as stored
 }
 
 // Topic is hinted by any owner of an entity that gains or loses an entry in s.
@@ -24,7 +25,7 @@ func (s *Selection) Topic(kind string) Topic {
 }
 
 func (s *Selection) has(index, key, value string) bool {
-	return s.Index == index && strings.HasPrefix(key, s.KeyPrefix) && slices.ContainsFunc(s.Values, func(r store.Range) bool { return r.Contains(value) })
+	return s.Index == index && strings.HasPrefix(key, s.KeyPrefix) && slices.ContainsFunc(s.Values, func(r Range) bool { return r.From <= value && value < r.To })
 }
 
 // anchors returns prefixes that cover s: the key or the value of each selected entry starts with one of them.

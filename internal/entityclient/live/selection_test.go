@@ -6,8 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-
-	"github.com/meshnode/meshnode/entity/store"
 )
 
 func TestSelectionsMatchExactlyTheirEntries(t *testing.T) {
@@ -18,11 +16,12 @@ func TestSelectionsMatchExactlyTheirEntries(t *testing.T) {
 	all := selections{map[Topic]*Selection{}, map[string]topicSet{}}
 	for range 2000 {
 		all.remove(Topic(r.IntN(100)))
-		all.add(Topic(r.IntN(100)), &Selection{Index: fmt.Sprint(r.IntN(2)), KeyPrefix: word(), Values: []store.Range{{From: word(), To: word()}}})
+		all.add(Topic(r.IntN(100)), &Selection{Index: fmt.Sprint(r.IntN(2)), KeyPrefix: word(), Values: []Range{{From: word(), To: word()}}})
 		key, value, found := word(), word(), map[Topic]bool{}
 		all.match("0", key, value, func(topic Topic) { found[topic] = true })
 		for topic, s := range all.byTopic {
-			if want := s.Index == "0" && strings.HasPrefix(key, s.KeyPrefix) && s.Values[0].Contains(value); found[topic] != want {
+			inRange := s.Values[0].From <= value && value < s.Values[0].To
+			if want := s.Index == "0" && strings.HasPrefix(key, s.KeyPrefix) && inRange; found[topic] != want {
 				t.Fatalf("%+v with the key %q and the value %q: want %v", s, key, value, want)
 			}
 		}

@@ -1,4 +1,5 @@
-// Package queuerpc declares the methods that packages rpc and queue call and package delivery serves.
+// Package queuerpc is the client of the service that stores messages. Package queue is its public form, and package
+// delivery serves it.
 package queuerpc
 
 import (
@@ -13,7 +14,7 @@ import (
 // Service is served by the nodes that have a store.
 const Service = messages.Service
 
-// UpdateAll applies update, such as queue.Queue.Drop, to each id in order. It skips messages that have changed
+// UpdateAll applies update, such as Client.Drop, to each id in order. It skips messages that have changed
 // meanwhile, and returns the number of the others.
 func UpdateAll(ctx context.Context, ids []string, update func(context.Context, string) error) (n int, err error) {
 	for _, id := range ids {
@@ -26,29 +27,16 @@ func UpdateAll(ctx context.Context, ids []string, update func(context.Context, s
 	return n, nil
 }
 
-// Methods holds the methods of Service. The type parameters are the types of package queue with
-// the same names, which this package cannot import.
-type Methods[Message, Query, Page, Status any] struct {
-	Add                       rpc.Method[messages.Message, struct{}]
-	Show, Cancel, Retry, Drop rpc.Method[messages.Ref, Message]
-	List                      rpc.Method[Query, Page]
-	Status                    rpc.Method[struct{}, Status]
-}
-
-// Declare returns the methods of Service.
-func Declare[Message, Query, Page, Status any]() Methods[Message, Query, Page, Status] {
-	read := rpc.Requires(rpc.RoleRead)
-	admin := rpc.Requires(rpc.RoleAdmin)
-	return Methods[Message, Query, Page, Status]{
-		Add:    rpc.NewMethod[messages.Message, struct{}](Service+".Add", rpc.Idempotent()),
-		Show:   rpc.NewMethod[messages.Ref, Message](Service+".Show", rpc.Idempotent(), read),
-		List:   rpc.NewMethod[Query, Page](Service+".List", rpc.Strict(), rpc.Idempotent(), read),
-		Status: rpc.NewMethod[struct{}, Status](Service+".Status", rpc.Idempotent(), read),
-		Cancel: rpc.NewMethod[messages.Ref, Message](Service+".Cancel", rpc.Strict(), admin),
-		Retry:  rpc.NewMethod[messages.Ref, Message](Service+".Retry", rpc.Strict(), admin),
-		Drop:   rpc.NewMethod[messages.Ref, Message](Service+".Drop", rpc.Strict(), admin),
-	}
-}
+// The methods of Service.
+var (
+	AddMethod    = rpc.NewMethod[messages.Message, struct{}](Service+".Add", rpc.Idempotent())
+	ShowMethod   = rpc.NewMethod[messages.Ref, Message](Service+".Show", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	ListMethod   = rpc.NewMethod[Query, Page](Service+".List", rpc.Strict(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	StatusMethod = rpc.NewMethod[struct{}, Status](Service+".Status", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	CancelMethod = rpc.NewMethod[messages.Ref, Message](Service+".Cancel", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
+	RetryMethod  = rpc.NewMethod[messages.Ref, Message](Service+".Retry", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
+	DropMethod   = rpc.NewMethod[messages.Ref, Message](Service+".Drop", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
+)
 
 // Send is rpc.Method.Send for a method that is known only by name.
 func Send(ctx context.Context, c rpc.Caller, m messages.Message) (id string, err error) {
@@ -73,5 +61,5 @@ func Await(ctx context.Context, c rpc.Caller, id string) (*[]byte, error) {
 	return rpc.NewMethod[[]byte, []byte]("message").Await(ctx, c, id)
 }
 
-// MaxDone is the count at which queue.Status.Done saturates.
+// MaxDone is the count at which Status.Done saturates.
 const MaxDone = 1000

@@ -19,7 +19,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/shard"
-	"github.com/meshnode/meshnode/tests/internal/workerflags"
+	"github.com/meshnode/meshnode/tests/fixture/workerflags"
 )
 
 func main() {

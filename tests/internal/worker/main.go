@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/tests/internal/workerflags"
+	"github.com/meshnode/meshnode/tests/fixture/workerflags"
 )
 
 // The messages of the test service.

@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/meshnode/meshnode => ../../../..
 
 require (
-	github.com/meshnode/meshnode v0.0.0-00010101000000-000000000000
+	github.com/meshnode/meshnode v0.6.0
 	github.com/redis/rueidis v1.0.80
 )
 
@@ -25,6 +25,7 @@ require (
 	github.com/klauspost/compress v1.20.4 // indirect
 	github.com/mattn/go-colorable v0.1.15 // indirect
 	github.com/mattn/go-isatty v0.0.22 // indirect
+	github.com/meshnode/meshnode/entity v0.6.0
 	github.com/miekg/dns v1.1.73 // indirect
 	github.com/netresearch/go-cron v0.15.1 // indirect
 	github.com/rs/zerolog v1.35.1 // indirect
@@ -39,3 +40,5 @@ require (
 	golang.org/x/time v0.16.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )
+
+replace github.com/meshnode/meshnode/entity => ../../..

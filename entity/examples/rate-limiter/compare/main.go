@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/examples/internal/entitydemo"
 	"github.com/meshnode/meshnode/entity/examples/rate-limiter/limiter"
 	"github.com/meshnode/meshnode/internal/demo"
 )
@@ -27,7 +28,7 @@ type decider func(key string, limit limiter.Limit) (allowed bool, err error)
 
 func main() {
 	flag.Parse()
-	demo.Main(1, limiter.Serve, func(ctx context.Context, c *demo.Cluster) error {
+	entitydemo.Main(1, limiter.Serve, func(ctx context.Context, c *demo.Cluster) error {
 		if err := compare(ctx, c, "in memory", limiter.InMemory); err != nil {
 			return err
 		}

@@ -69,7 +69,8 @@ export async function serve(
     const name = socket ? "MESHNODE_APP_SECRET" : "MESHNODE_APP_SOCKET";
     throw new Error(
       `${name} is not set: start this app with \`meshnode dev --app-command\` or ` +
-        "`meshnode run --`, or set it for both the node and the app",
+        "`meshnode run --`, or set it for both the node and the app. " +
+        "The node must be the full build; see `meshnode version`",
     );
   }
   const app = new App(entities, interceptors);

@@ -1,6 +1,7 @@
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { Spark } from "./chart";
 import { EventList } from "./events";
+import { FirstSteps } from "./first";
 import { age, byName, count, list, millis, percent, rate } from "./format";
 import { MemberDialog } from "./member";
 import { isLive, lookOf, processesOf, standingOf } from "./members";
@@ -51,6 +52,7 @@ export function Cluster({ mesh, events, points }: State & { mesh: Mesh }) {
         </div>
         <div class="main">
           {members}
+          <FirstSteps mesh={mesh} />
           {few && news}
         </div>
       </div>

@@ -118,7 +118,8 @@ class _Dialer:
             name = "MESHNODE_APP_SECRET" if self._socket else "MESHNODE_APP_SOCKET"
             raise RuntimeError(
                 f"{name} is not set: start this app with `meshnode dev --app-command` or "
-                "`meshnode run --`, or set it for both the node and the app"
+                "`meshnode run --`, or set it for both the node and the app. "
+                "The node must be the full build; see `meshnode version`"
             )
         if "/" not in self._socket and not self._socket.rpartition(":")[2].isdecimal():
             raise ValueError(

@@ -17,11 +17,11 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/meshnode/meshnode/entity/internal/pace"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/kv"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/redo"
 	"github.com/meshnode/meshnode/entity/store/builtin/internal/state"
 	"github.com/meshnode/meshnode/internal/base/membudget"
-	"github.com/meshnode/meshnode/internal/base/pace"
 	"github.com/meshnode/meshnode/internal/disk"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 )

@@ -1,0 +1,12 @@
+// Package simtest tests entities, workflows and the built-in store in clusters of package sim.
+package simtest
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+)
+
+func TestMain(m *testing.M) { os.Exit(testkit.RunSimulations(m, 5*time.Second)) }

@@ -1,0 +1,3 @@
+package queue
+
+import _ "github.com/meshnode/meshnode/entity/internal/sameversion" // rejects another version of the root module

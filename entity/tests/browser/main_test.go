@@ -1,0 +1,11 @@
+//go:build process && linux
+
+package browser
+
+import (
+	"testing"
+
+	"github.com/meshnode/meshnode/entity/tests/entityfixture"
+)
+
+func TestMain(m *testing.M) { entityfixture.Main(m) }

@@ -1,0 +1,11 @@
+//go:build process && linux
+
+package mistakes
+
+import (
+	"testing"
+
+	"github.com/meshnode/meshnode/entity/tests/entityfixture"
+)
+
+func TestMain(m *testing.M) { entityfixture.Main(m) }

@@ -1,0 +1,105 @@
+//go:build process && linux
+
+package rolling
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/meshnode/meshnode/entity/tests/entityfixture"
+	"github.com/meshnode/meshnode/entity/tests/workload"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/tests/fixture"
+)
+
+func TestEmbeddedReleasesHandOverTheirState(t *testing.T) {
+	old, next := fixture.WorkerAt(t, fixture.Baseline, "entityworker"), entityfixture.Worker(t, "entityworker")
+	c := fixture.StartCluster(t, 2, fixture.Config{Worker: []string{old}})
+	for round, program := range []string{next, next, old, old, old} {
+		for i := range 200 {
+			count, err := workload.Bump.Call(t.Context(), c.Node(0).Client(), new(1), rpc.Key(workload.CounterKey(i)))
+			if fixture.Must(t, err); *count != round+1 {
+				t.Fatalf("in round %d, a counter is at %d", round, *count)
+			}
+		}
+		c.Worker = []string{program}
+		c.Add()
+		c.AwaitConverged()
+		c.Node(0).Await("upgrade finalize", 0, "no store")
+		c.Node(0).Terminate()
+		c.Remove(c.Node(0))
+	}
+}
+
+// A worker exits with an error if it starts a key that still runs.
+func TestReleasesRunNoShardKeyTwice(t *testing.T) {
+	old, next := fixture.WorkerAt(t, fixture.Baseline, "shardworker"), fixture.Worker(t, "shardworker")
+	running := t.TempDir()
+	c := fixture.StartCluster(t, 1, fixture.Config{Worker: []string{old}, Flags: []string{"-profile", "lan", "-running", running, "-keys", strconv.Itoa(shardKeys)}})
+	c.Add()
+	c.Add()
+	c.AwaitConverged()
+	for _, program := range []string{next, next, old, next, next, next, old, old} {
+		c.Worker = []string{program}
+		c.Add()
+		c.Node(0).Terminate()
+		c.Remove(c.Node(0))
+		c.AwaitConverged()
+		awaitShardKeys(t, running)
+	}
+}
+
+// Each worker checks its own calls. Two observers, one of each release, check their values throughout.
+func TestEmbeddedMeshUpgradesAndRollsBack(t *testing.T) {
+	old, next := fixture.WorkerAt(t, fixture.Baseline, "shardworker"), fixture.Worker(t, "shardworker")
+	running := t.TempDir()
+	flags := []string{"-profile", "lan", "-running", running, "-keys", strconv.Itoa(shardKeys), "-group", "jobs"}
+	c := fixture.StartCluster(t, 4, fixture.Config{Worker: []string{old}, Flags: flags})
+	servers := c.Nodes()
+	for _, program := range []string{old, next} {
+		c.AddWith(func(n *fixture.Node) {
+			n.Worker = []string{program, "-observer", "-load"}
+			n.Observer = true
+		})
+	}
+	awaitLoad(t, c.Nodes()[len(servers):])
+
+	for _, program := range []string{old, next, old, next} { // The first round gives the servers their load.
+		for _, n := range servers {
+			n.Terminate()
+			n.Worker = []string{program, "-load"}
+			n.Start()
+			n.Await("health --ready", 0)
+		}
+		awaitShardKeys(t, running)
+		awaitLoad(t, c.Nodes())
+	}
+	c.Node(0).Await("upgrade finalize", 0, "no store")
+	for _, n := range c.Nodes() {
+		n.Signal(syscall.SIGSTOP) // Otherwise its load would fail while the test's cleanup kills the others.
+	}
+}
+
+const shardKeys = 300
+
+func awaitShardKeys(t *testing.T, running string) {
+	t.Helper()
+	testkit.Eventually(t, testkit.Timeout, "the workers run all keys", func() bool {
+		keys, _ := os.ReadDir(running)
+		return len(keys) == shardKeys
+	})
+}
+
+// awaitLoad waits until each worker has checked all its values again.
+func awaitLoad(t *testing.T, workers []*fixture.Node) {
+	t.Helper()
+	for _, n := range workers {
+		const line = "checked all values in round "
+		n.AwaitLog(fmt.Sprint(line, strings.Count(n.Log.String(), line)+2, "\n"))
+	}
+}

@@ -1,0 +1,188 @@
+package archtest
+
+import (
+	"cmp"
+	"fmt"
+	"go/ast"
+	"go/constant"
+	"go/importer"
+	"go/token"
+	"go/types"
+	"io"
+	"maps"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
+)
+
+// releasedVersion is the newest cluster version of fixture.Baseline. Only a release raises it.
+const releasedVersion = 3
+
+// storesRecords matches the packages in which whatever is decoded counts as stored.
+var storesRecords = regexp.MustCompile(`/(store/(builtin|mongodb)|entity/internal/(storage|kernel|messages|workflows|maintenance/(job|transfer))|` +
+	`entityclient/(queuerpc|txntrace|workflowrpc)|internal/disk|node/internal|autobackup|datadir)\b`)
+
+// otherFormats are the types that a handwritten codec or a helper decodes.
+var otherFormats = map[string][]string{
+	"entity/store/builtin/internal/state": {"Request", "Reply"},
+	"internal/cmd/datadir":                {"identityFile", "peersFile", "keyringFile"},
+}
+
+// testdata/formats-N.txt lists the methods, fields and constants that cluster version N has added.
+func TestFormatsChangeOnlyWithAClusterVersion(t *testing.T) {
+	added := formatFacts(t)
+	fileOf := func(version int) string {
+		return fmt.Sprintf("tests/archtest/testdata/formats-%d.txt", version)
+	}
+	for version := clusterversion.Oldest; version <= releasedVersion; version++ {
+		pinned := repositoryFile(t, fileOf(version))
+		if lost := linesOnlyIn(pinned, added, ""); strings.TrimSpace(lost) != "" {
+			t.Errorf("cluster version %d has these, so undo their change:\n%s", version, lost)
+		}
+		added = linesOnlyIn(added, pinned, "")
+	}
+	if clusterversion.Newest > releasedVersion {
+		checkGenerated(t, fileOf(clusterversion.Newest), func(string) string { return added })
+	} else if strings.TrimSpace(added) != "" {
+		t.Errorf("these need a new cluster version; see CONTRIBUTING.md:\n%s", added)
+	}
+}
+
+// formats collects the facts. If you rename a stored type or a constant, rename it in the files too.
+type formats struct {
+	types.Info
+	facts map[string]bool
+}
+
+func formatFacts(t *testing.T) string {
+	exports := map[string]string{}
+	for _, p := range goList(t, entityModule, "-export", "-deps", "./cmd/meshnode", "./workflow", module+"node/shard") {
+		exports[p.ImportPath] = p.Export
+	}
+	fset := token.NewFileSet()
+	cfg := types.Config{Importer: importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })}
+	f := &formats{facts: map[string]bool{}}
+	for _, p := range productPackages(t) {
+		stores := storesRecords.MatchString(p.ImportPath)
+		isTool := regexp.MustCompile(`/(sim|simworkload|shop|testnode|callcmd|devcmd)\b`).MatchString(p.ImportPath)
+		if exports[p.ImportPath] == "" || isTool || !stores && !slices.Contains(p.Imports, module+"rpc") {
+			continue
+		}
+		p.IgnoredGoFiles = nil
+		files := p.parse(t, fset)
+		f.Info = types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
+		checked, err := cfg.Check(p.ImportPath, fset, files, &f.Info)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range otherFormats[strings.TrimPrefix(p.ImportPath, module)] {
+			f.addStored(checked.Scope().Lookup(name).Type())
+		}
+		for _, file := range files {
+			for node := range ast.Preorder(file) {
+				if call, ok := node.(*ast.CallExpr); ok {
+					f.addCall(call, stores)
+				}
+			}
+		}
+	}
+	return strings.Join(slices.Sorted(maps.Keys(f.facts)), "\n") + "\n"
+}
+
+func (f *formats) addCall(call *ast.CallExpr, stores bool) {
+	function, _, _ := strings.Cut(types.ExprString(call.Fun), "[")
+	switch generic := call.Fun.(type) {
+	case *ast.IndexListExpr: // rpc.NewMethod, rpc.NewStream, or a helper around them
+		result := f.TypeOf(call).String()
+		if len(call.Args) > 0 && regexp.MustCompile(`\.\w*(Method|Stream|Large)\w*\[`).MatchString(result) {
+			name := map[bool]string{false: "method ", true: "stream "}[strings.Contains(function, "Stream")] + f.nameOf(call.Args[0])
+			f.describe(name+" request", f.TypeOf(generic.Indices[0]), nil)
+			f.describe(name+" reply", f.TypeOf(generic.Indices[1]), nil)
+		}
+	case *ast.IndexExpr:
+		if function == "record.Decoder" {
+			f.addStored(f.TypeOf(generic.Index))
+		}
+	case *ast.SelectorExpr:
+		if name := generic.Sel.Name; stores && len(call.Args) > 0 && (name == "Decode" || name == "Unmarshal") {
+			f.addStored(f.TypeOf(call.Args[len(call.Args)-1]))
+		}
+	}
+}
+
+// nameOf writes * for the parts of a name that are not constant.
+func (f *formats) nameOf(e ast.Expr) string {
+	if value := f.Types[e].Value; value != nil && value.Kind() == constant.String {
+		return constant.StringVal(value)
+	}
+	if sum, ok := e.(*ast.BinaryExpr); ok {
+		return f.nameOf(sum.X) + f.nameOf(sum.Y)
+	}
+	return "*"
+}
+
+func (f *formats) addStored(t types.Type) {
+	if container, ok := t.(interface{ Elem() types.Type }); ok {
+		f.addStored(container.Elem())
+	} else if named, ok := t.(*types.Named); ok {
+		f.describe("stored "+named.Obj().Pkg().Name()+"."+named.Obj().Name(), t, nil)
+	}
+}
+
+// describe adds a fact for each value in t. outer has the types that contain it.
+func (f *formats) describe(path string, t types.Type, outer []types.Type) {
+	if _, isUsers := t.(*types.TypeParam); isUsers {
+		return
+	}
+	named, _ := types.Unalias(t).(*types.Named)
+	if named != nil && (slices.Contains(outer, t) || !strings.HasPrefix(t.String(), module)) {
+		f.facts[path+" "+named.Obj().Name()] = true
+		return
+	}
+	switch u := t.Underlying().(type) {
+	case *types.Pointer:
+		f.describe(path, u.Elem(), append(outer, t))
+	case *types.Map:
+		f.describe(path+"["+u.Key().Underlying().String()+"]", u.Elem(), append(outer, t))
+	case interface{ Elem() types.Type }:
+		f.describe(path+"[]", u.Elem(), append(outer, t))
+	case *types.Struct:
+		f.describeStruct(path, u, append(outer, t))
+	default:
+		f.facts[path+" "+u.String()] = true
+		f.addConstants(named)
+	}
+}
+
+func (f *formats) describeStruct(path string, s *types.Struct, outer []types.Type) {
+	if len(outer) == 1 {
+		f.facts[path+" struct"] = true
+	}
+	for i := range s.NumFields() {
+		field, tag := s.Field(i), reflect.StructTag(s.Tag(i))
+		switch name, _, _ := strings.Cut(cmp.Or(tag.Get("msgpack"), tag.Get("json"), tag.Get("bson")), ","); {
+		case field.Embedded() && name == "":
+			f.describe(path, field.Type(), outer)
+		case field.Exported() && name != "-":
+			f.describe(path+"."+cmp.Or(name, field.Name()), field.Type(), outer)
+		}
+	}
+}
+
+// addConstants pins the values of an enumeration. t may be nil.
+func (f *formats) addConstants(t *types.Named) {
+	if t == nil {
+		return
+	}
+	scope := t.Obj().Pkg().Scope()
+	for _, name := range scope.Names() {
+		if c, ok := scope.Lookup(name).(*types.Const); ok && types.Identical(c.Type(), t) {
+			f.facts[fmt.Sprintf("constant %s.%s %s", c.Pkg().Name(), name, c.Val())] = true
+		}
+	}
+}
