@@ -15,6 +15,7 @@ step sdk                1     yes  'node python postgres nginx openssl curl' 'bo
 step harness            1     yes  'node python'                        'tests on the harness in Vitest and pytest, and the samples of the guide'
 step embedding          idle  no   ''                                   'an application keeps its old grpc, OpenTelemetry and pgx when it imports the mesh'
 step sim                1     yes  ''                                   'shipped and random scenarios of the simulator'
+step sim-bugs           -     yes  ''                                   'sim test finds ten planted bugs, and replays them after an edit'
 step mesh               2     yes  wamerican                            'joins, leaves, crashes, data directories and TLS'
 step chaos              2     yes  network                              'kills, freezes, restarts and partitions under plain calls'
 step sidecar            2     no   'node ruby'                          'apps without an SDK, and their supervision'
@@ -188,6 +189,8 @@ run_newest() {
 run_soak() { go_test -v -run '^TestSoak$' ./transport/mux -soak "${SOAK:-20s}"; }
 run_samples() { in_entity process_test -run '^TestSamples' ./cmd/meshnode; }
 run_shop() { test_subject shop -parallel 1 -timeout "$((4 * ${SHOP_SECONDS:-0} + 1800))s"; }
+run_sim() { test_subject sim -skip '^TestSimTestFindsPlantedBugs$'; }
+run_sim-bugs() { test_subject sim -v -tags process,long -run '^TestSimTestFindsPlantedBugs$'; }
 run_mesh() { test_subject mesh -count "$(size 1 10)"; }
 run_chaos() { test_subject chaos -count "$(size 1 2)"; }
 run_linearizable() { test_subject linearizable -parallel "$(size 2 1)"; }

@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -61,7 +62,7 @@ func (h *harness) fundedKeys(t *testing.T, owner *node.Node, count int) (keys []
 func TestIdleKeepsActiveEntities(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, entity.Idle(time.Second))
-	sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
 		key := h.fundedKeys(t, c.Node(0), 1)[0]
 		for range 10 {
 			time.Sleep(900 * time.Millisecond)
@@ -84,7 +85,7 @@ func TestTimerThatPanics(t *testing.T) {
 		_ = h.add.SetTimer(ctx, h.add.Name(), entity.After(24*time.Hour), nil)
 		return "", h.do.SetTimer(ctx, h.do.Name(), entity.After(time.Second), new("ring"))
 	}
-	sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
 		h.act(t, c.Node(0), "x", "after")
 		time.Sleep(time.Minute)
 		if h.wantBalance(t, c.Node(0), "x", 0); rings.Load() != 1 {
@@ -103,7 +104,7 @@ func TestInterceptorRunsHandlerTwice(t *testing.T) {
 			return next(ctx, req)
 		}}
 	}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) { h.wantBalance(t, c.Node(0), h.fundedKeys(t, c.Node(0), 1)[0], 10) })
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) { h.wantBalance(t, c.Node(0), h.fundedKeys(t, c.Node(0), 1)[0], 10) })
 }
 
 // An entity moves even if draining its mailbox would take too long. Queued calls follow it.
@@ -119,7 +120,7 @@ func TestQueuedCallsFollowHandoff(t *testing.T) {
 			return "", nil
 		}
 	}
-	sim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
 		key := h.fundedKeys(t, c.Node(1), 1)[0]
 		var calls sync.WaitGroup
 		var done atomic.Int64
@@ -146,7 +147,7 @@ func TestStuckHandlersDoNotBlockHandoff(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.actions["stuck"] = func(_ *entity.Context, n *node.Node, _ *Account) (string, error) { <-n.Done(); return "", nil }
-	sim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
 		keys := h.fundedKeys(t, c.Node(1), 100)
 		for _, key := range keys[:50] {
 			if err := h.do.Notify(t.Context(), c.Node(0), key, new("stuck")); err != nil {
@@ -185,7 +186,7 @@ func TestTakeoverStateExpires(t *testing.T) {
 				a.Balance++
 				return fmt.Sprint(isFailover(ctx)), h.add.SetTimer(ctx, h.add.Name(), entity.After(time.Hour), nil)
 			}
-			sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 				key := h.fundedKeys(t, c.Node(2), 1)[0]
 				c.Isolate(2)
 				h.awaitTakeover(t, c, key)
@@ -214,7 +215,7 @@ func TestFallbackOwnerCrashesAfterWriting(t *testing.T) {
 		a.Balance = 100
 		return n.Name(), nil
 	}
-	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 		keys := h.fundedKeys(t, c.Node(2), 2)
 		key := keys[0]
 		c.Isolate(2)
@@ -239,7 +240,7 @@ func TestFallbackOwnerCrashesAfterWriting(t *testing.T) {
 func TestResumedOwnerReloads(t *testing.T) {
 	t.Parallel()
 	h := newDurableHarness(t)
-	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 		key := h.fundedKeys(t, c.Node(2), 1)[0]
 		c.Pause(2)
 		time.Sleep(40 * time.Second)

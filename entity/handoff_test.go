@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -80,7 +81,7 @@ func TestHandoffAfterFalseDeath(t *testing.T) {
 			h := newHarness(t, noConflicts(t))
 			cfg := h.simulation(3)
 			cfg.Profile = membership.Local
-			sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 				keys := h.fundedKeys(t, c.Node(2), 200)
 				freezeUntilDead(t, c, func() { h.wantBalances(t, c.Node(0), keys[:reads], 0) })
 				time.Sleep(5 * time.Second)
@@ -109,7 +110,7 @@ func TestHandoffMergesWritesDuringFalseDeath(t *testing.T) {
 	}))
 	cfg := h.simulation(3)
 	cfg.Profile = membership.Local
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		keys := h.fundedKeys(t, c.Node(2), 200)
 		written, untouched := keys[:100], keys[100:]
 		freezeUntilDead(t, c, func() {
@@ -139,7 +140,7 @@ func TestHandoffMergesWritesDuringFalseDeath(t *testing.T) {
 func TestHandoffWaitsForPausedOwner(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, noConflicts(t))
-	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 		var keys []string
 		for i := range 3 {
 			keys = append(keys, h.fundedKeys(t, c.Node(i), 200)...)
@@ -196,7 +197,7 @@ func TestHandoffWaitsForHandlerThatIgnoresContext(t *testing.T) {
 				a.Balance++
 				return "", nil
 			}
-			sim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
 				keys := h.fundedKeys(t, c.Node(1), 30)
 				errs := make([]error, len(keys))
 				var calls sync.WaitGroup
@@ -230,7 +231,7 @@ func withLargeState(t *testing.T, drainTimeout time.Duration, f func(t *testing.
 	}
 	cfg := h.simulation(2)
 	cfg.Node = func(_ int, cfg *node.Config) { cfg.Limits.DrainTimeout = drainTimeout }
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		keys := h.fundedKeys(t, c.Node(1), 96)
 		for _, key := range keys {
 			h.act(t, c.Node(1), key, "grow")

@@ -17,6 +17,7 @@ import (
 	"github.com/meshnode/meshnode/entity/internal/checks/linearize/transactions"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -126,7 +127,7 @@ func simulate(t *testing.T, seed uint64, newStores func(*simulation) simulatedSt
 	var journals map[string]*journal
 	var problems []string
 	var unhealthy error
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		s.cluster = c
 		defer func() { s.cluster, s.clients, s.stores, s.backend = nil, nil, nil, nil }() // sim.Test checks for leaks
 		for i := range simulatedClients {

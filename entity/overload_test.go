@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -52,7 +53,7 @@ func TestGoodputUnderOverload(t *testing.T) {
 				cfg := h.simulation(1 + tc.from)
 				cfg.Link.Latency = sim.Constant(tc.latency)
 				cfg.Node = func(_ int, cfg *node.Config) { cfg.Limits.ProbeTimeout = time.Second }
-				sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+				testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 					key := h.fundedKeys(t, c.Node(0), 1)[0]
 					goodput, failed := h.offer(t, c.Node(tc.from), key, load, tc.timeout, time.Second+time.Duration(float64(10*tc.timeout)/load))
 					if goodput < 0.8 {
@@ -81,7 +82,7 @@ func TestBurstWithinDeadlineIsServed(t *testing.T) {
 		return "", nil
 	}
 	h.actions["work"] = func(*entity.Context, *node.Node, *Account) (string, error) { <-time.After(handlerTime); return "", nil }
-	sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
 		for _, act := range []string{"work", "stall"} {
 			if err := h.do.Notify(t.Context(), c.Node(0), "x", &act); err != nil {
 				t.Fatal(err)
@@ -105,7 +106,7 @@ func TestHotKeyDoesNotStarveOthers(t *testing.T) {
 		h := newHarness(t)
 		h.pause = handlerTime
 		cfg := h.simulation(2)
-		sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 			keys := h.fundedKeys(t, c.Node(0), 41)
 			var hot sync.WaitGroup
 			defer hot.Wait()

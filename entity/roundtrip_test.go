@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -118,7 +119,7 @@ func TestStateThatWouldNotSurviveFailsItsCall(t *testing.T) {
 func TestDeleteUndecodableStoredState(t *testing.T) {
 	t.Parallel()
 	h := newDurableHarness(t)
-	sim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
 		client, err := c.Client(t.Context(), 0)
 		if err != nil {
 			t.Fatal(err)

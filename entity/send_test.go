@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -55,7 +56,7 @@ func TestOneWayCallsKeepTheirOrder(t *testing.T) {
 	cfg := newHarness(t).simulation(2)
 	cfg.Setup = func(_ int, n *node.Node) { serve(n) }
 	cfg.Node = func(_ int, cfg *node.Config) { cfg.Interceptors.Server = []rpc.ServerInterceptor{delayEven} }
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		for i := range 6 { // both nodes own some of the keys
 			wantOrder(t, m, c.Node(0), fmt.Sprint("node", i), 20)
 			client, err := c.Client(t.Context(), 0) // a new client does not know the owner yet
@@ -79,7 +80,7 @@ func TestOneWayCallsKeepTheirOrderAtTheGate(t *testing.T) {
 	for i := range 30 {
 		h.actions[fmt.Sprint(i)] = func(*entity.Context, *node.Node, *Account) (string, error) { order = append(order, i); return "", nil }
 	}
-	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 		key := h.fundedKeys(t, c.Node(2), 1)[0]
 		if err := h.do.Notify(t.Context(), c.Node(2), key, new("slow")); err != nil {
 			t.Fatal(err)
@@ -181,7 +182,7 @@ func TestDroppedSendsAreCounted(t *testing.T) {
 				if tc.config != nil {
 					cfg.Node = func(_ int, cfg *node.Config) { tc.config(cfg) }
 				}
-				sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+				testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 					owner, other, key := c.Node(0), c.Node(1), h.fundedKeys(t, c.Node(0), 1)[0]
 					for range 100 {
 						if err := h.do.Notify(t.Context(), c.Node(from), key, new("work")); err != nil {
@@ -210,7 +211,7 @@ func TestDroppedSendsAreCounted(t *testing.T) {
 func TestOneWayCallToPreviousOwnerIsCounted(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
-	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 		key := h.fundedKeys(t, c.Node(0), 1)[0]
 		h.wantBalance(t, c.Node(1), key, 5)
 		c.OneWay(1, 0).Latency(sim.Constant(300 * time.Millisecond))

@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/entity/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -233,7 +234,7 @@ func TestClientStreams(t *testing.T) {
 		h := create(t)
 		runs, cfg := h.withStream(), h.simulation(2)
 		cfg.Setup = func(_ int, n *node.Node) { h.Setup(n); h.host = nil }
-		sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 			h.t = t
 			client, err := c.Client(t.Context(), 0)
 			if err != nil {

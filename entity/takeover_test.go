@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -28,7 +29,7 @@ func TestTakeovers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			hs := newHarness(t, opts...)
 			cfg := sim.Config{Nodes: 3, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.Local, Setup: func(_ int, n *node.Node) { hs.serve(n) }}
-			sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 				key, amount := "0", 5
 				for i := 1; !ownedBy(c.Node(2), key); i++ {
 					key = fmt.Sprint(i)
@@ -69,7 +70,7 @@ func TestTimerOfUnknownMethodExpires(t *testing.T) {
 		Nodes: 1, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.Local, Logger: zerolog.New(&hs.log),
 		Setup: func(_ int, n *node.Node) { hs.serve(n) },
 	}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		what := "after"
 		if _, err := hs.do.Call(t.Context(), c.Node(0), "x", &what); err != nil {
 			t.Fatal(err)
@@ -92,7 +93,7 @@ func TestOwnerSeesTakeovers(t *testing.T) {
 	hs := newDurableHarness(t)
 	hs.actions["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }
 	cfg := sim.Config{Nodes: 3, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.LAN, Setup: func(_ int, n *node.Node) { hs.serve(n) }}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		key, amount, read := "0", 5, "read"
 		for i := 1; !ownedBy(c.Node(2), key); i++ {
 			key = fmt.Sprint(i)
@@ -125,7 +126,7 @@ func TestInMemoryEntitiesCrossACutLink(t *testing.T) {
 	t.Parallel()
 	hs := newHarness(t)
 	cfg := sim.Config{Nodes: 5, Table: router.Params{Partitions: 1 << 8}, Setup: func(_ int, n *node.Node) { hs.serve(n) }}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		addToAll := func(want int) {
 			for key := range 100 {
 				if got, err := hs.add.Call(t.Context(), c.Node(0), fmt.Sprint(key), new(1)); err != nil || got.Balance != want {

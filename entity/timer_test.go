@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -25,7 +26,7 @@ func TestTimerWithLongRequest(t *testing.T) {
 	}
 	cfg := h.simulation(1)
 	cfg.Node = func(_ int, cfg *node.Config) { cfg.Limits.Transport.MaxBody = limit }
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		if got := h.act(t, c.Node(0), "x", "after"); got != rpc.ResourceExhausted.String() {
 			t.Errorf("After with one byte too many: %s", got)
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -51,7 +52,7 @@ func states(t *testing.T, c *sim.Cluster, i int, within time.Duration, over func
 func TestSeedlessFirstNodeRejoins(t *testing.T) {
 	for name, away := range map[string]time.Duration{"at once": 0, "suspected": 4 * time.Second, "found dead": time.Minute} {
 		t.Run(name, func(t *testing.T) {
-			sim.Test(t, withSeedlessFirstNode(sim.Config{Nodes: 5, Table: testTable, Setup: serveWhere}), func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, withSeedlessFirstNode(sim.Config{Nodes: 5, Table: testTable, Setup: serveWhere}), func(t *testing.T, c *sim.Cluster) {
 				c.Crash(0)
 				time.Sleep(away)
 				began := time.Now()
@@ -85,7 +86,7 @@ func TestIsolatedBootstrapperRejoins(t *testing.T) {
 			})
 		}
 	}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		told = make(chan node.OwnershipChange, 100)
 		c.Crash(0)
 		c.Isolate(0)

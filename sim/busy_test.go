@@ -25,7 +25,7 @@ func keepSending(ctx context.Context, c *sim.Cluster, i int) (stop func()) {
 // A saturated node gets to its input late, from one moment to the next, but keeps producing output.
 func TestBusyOwnerIsNotTakenOver(t *testing.T) {
 	const busy = 1
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: testsim.ServeMeshCalls}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: testsim.ServeMeshCalls}, func(t *testing.T, c *sim.Cluster) {
 		defer keepSending(t.Context(), c, busy)()
 		time.AfterFunc(5*time.Second, func() {
 			c.Change(nil, []int{busy}, func(l *sim.Link) { l.Latency = sim.Uniform(200*time.Millisecond, 400*time.Millisecond) })
@@ -45,7 +45,7 @@ func TestBusyOwnerIsNotTakenOver(t *testing.T) {
 // Signs of life delay a takeover, but do not prevent it.
 func TestOwnerThatOnlySendsIsTakenOver(t *testing.T) {
 	const sendOnly = 1
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: testsim.ServeMeshCalls}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: testsim.ServeMeshCalls}, func(t *testing.T, c *sim.Cluster) {
 		defer keepSending(t.Context(), c, sendOnly)()
 		key := ownedBy(c, 1, sendOnly, 2)[0]
 		time.Sleep(5 * time.Second)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/admin"
@@ -115,7 +116,7 @@ func TestCertificateExpires(t *testing.T) {
 	cfg := secureConfig()
 	valid := testkit.Size(30*time.Second, 2*time.Minute)
 	c := withTLS(t, &cfg, map[string]time.Duration{"n001": valid + max(valid/2, 30*time.Second), "n002": valid})
-	sim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
 		time.Sleep(valid / 2)
 		c.issue("n001", 24*time.Hour) // before the old one expires
 		time.Sleep(valid/2 - 10*time.Second)
@@ -155,7 +156,7 @@ func TestCertificateExpires(t *testing.T) {
 func TestUntrustedCALosesPartitions(t *testing.T) {
 	cfg := secureConfig()
 	c := withTLS(t, &cfg, nil)
-	sim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
 		c.mu.Lock()
 		c.renewCALocked()
 		c.mu.Unlock()
@@ -182,7 +183,7 @@ func TestJoinWithUnreachableMember(t *testing.T) {
 	cfg := secureConfig()
 	cfg.Nodes = 4
 	withTLS(t, &cfg, nil)
-	sim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
 		if err := mesh.Stop(3); err != nil {
 			t.Fatal(err)
 		}

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim/internal/inject"
 	"github.com/meshnode/meshnode/sim/internal/record"
@@ -29,7 +28,7 @@ const (
 	FaultJoin Fault = scenario.Join
 	// FaultLeave stops one node gracefully; see Cluster.Stop.
 	FaultLeave Fault = scenario.Leave
-	// FaultRestart is a rolling restart: a graceful leave of each initial node, one after another.
+	// FaultRestart is a rolling restart: a graceful leave of each node, one after another.
 	FaultRestart Fault = scenario.RollingRestart
 	// FaultCrash kills a node's process; see Cluster.Crash. Several nodes can be down at once.
 	FaultCrash Fault = scenario.Crash
@@ -37,7 +36,7 @@ const (
 	FaultPowerLoss Fault = scenario.PowerLoss
 	// FaultPause freezes a node, sometimes until it is declared dead; see Cluster.Pause.
 	FaultPause Fault = scenario.Pause
-	// FaultPartition splits the nodes into two sides. A node that joins meanwhile reaches both.
+	// FaultPartition splits the nodes into any two sides. A node that joins meanwhile reaches both.
 	FaultPartition Fault = scenario.Partition
 	// FaultCut blocks the link between two nodes, in one direction or in both.
 	FaultCut Fault = scenario.Cut
@@ -45,14 +44,17 @@ const (
 	FaultLoss Fault = scenario.Loss
 	// FaultLatency delays the traffic between one node and the others, by up to a second each way.
 	FaultLatency Fault = scenario.Latency
+	// FaultOutage makes one of Config.Dependencies fail or hang for some nodes; see Cluster.Outage.
+	FaultOutage Fault = scenario.Outage
 )
 
 // ChaosConfig configures [Cluster.Chaos]. The zero value is one minute with all kinds of faults.
 type ChaosConfig struct {
 	// Duration is the virtual time in which the faults begin, from 5 s to 24 h. The operations go on for that long, and
-	// until the last fault has ended. 0: one minute.
+	// until the last fault has ended. A fault lasts at most half of Duration, or the time to detect a failure
+	// if that is longer. 0: one minute.
 	Duration time.Duration
-	// Faults are the allowed kinds, of which each seed uses a random subset. Empty: all.
+	// Faults are the allowed kinds, of which each seed uses a random subset. Empty: all that the cluster can have.
 	Faults []Fault
 	// Interval is the mean pause between two operations of one node. 0: 100 ms.
 	Interval time.Duration
@@ -70,20 +72,28 @@ const (
 // time on each. It returns once the faults have ended, the operations have returned, and the cluster has converged:
 //
 //	c.Chaos(t, sim.ChaosConfig{Faults: []sim.Fault{sim.FaultRestart, sim.FaultPartition}},
-//		func(ctx context.Context, n *node.Node) {
+//		func(ctx context.Context, n *node.Node, r *rand.Rand) {
 //			// One operation through n. Its calls may fail.
 //		})
 //	// Check your state here.
 //
-// ctx is canceled when n's process exits. op may be nil, and may report a failure with t.Error. Chaos then ends the test
-// with t.FailNow, as it does if op, a handler or a callback panics, op never returns, or the cluster does not converge.
+// Take all random choices from r, so that a saved failure recurs. Its values depend only on the seed, the node and the number of
+// the operation on that node. ctx is canceled when n's process exits. op may be nil, and may report a failure with t.Error.
 //
-// The faults depend only on the seed, cfg, the profile and the number of nodes. A failing test prints them. Use
+// Chaos ends the test with t.FailNow if:
+//   - op reports a failure, or never returns;
+//   - op, a handler or a callback panics;
+//   - the cluster does not converge;
+//   - op makes calls with ctx, but no server answers any, not even during another cfg.Duration without faults. An error or a
+//     denial is an answer, and one-way calls do not count. With -v, Chaos prints how many calls succeeded.
+//
+// The faults depend only on the seed, cfg, the profile, the number of nodes and the dependencies. A failing test prints them. Use
 // "meshnode sim test" to search many seeds, shrink a failure and replay it exactly. Call Chaos at most once per Test,
 // from the goroutine that runs Test's f.
-func (c *Cluster) Chaos(t *testing.T, cfg ChaosConfig, op func(ctx context.Context, n *node.Node)) {
+func (c *Cluster) Chaos(t *testing.T, cfg ChaosConfig, op func(ctx context.Context, n *node.Node, r *rand.Rand)) {
 	t.Helper()
-	x := &chaos{cluster: c, t: t, op: op, interval: cmp.Or(cfg.Interval, 100*time.Millisecond)}
+	x := &chaos{cluster: c, t: t}
+	x.operations = &operations{cluster: c, op: op, interval: cmp.Or(cfg.Interval, 100*time.Millisecond), failed: t.Failed, panicked: x.reportPanic}
 	events, err := x.plan(cfg)
 	if err == nil && !c.chaos.CompareAndSwap(nil, x) {
 		err = errors.New("a test can call Chaos only once; use a subtest for each")
@@ -92,15 +102,14 @@ func (c *Cluster) Chaos(t *testing.T, cfg ChaosConfig, op func(ctx context.Conte
 		c.failInvalid(t, err)
 	}
 	c.recorder.print(record.Record{Type: record.Chaos, Text: x.schedule.String()})
-	if !x.play(events) {
-		t.Fatalf("sim: an operation of Chaos still runs %v after its context was canceled", operationGrace)
+	defer x.printCounts()
+	x.playAndRecover(events)
+	if x.operations.unanswered() != nil { // The faults may have hit each of a few calls.
+		x.playAndRecover(nil)
 	}
-	if t.Failed() {
-		t.FailNow()
+	if err := x.operations.unanswered(); err != nil {
+		t.Fatal(record.NoAnswerPrefix + err.Error())
 	}
-	c.MustConverge(t, recoveryTimeout)
-	time.Sleep(c.cfg.Profile.DetectionTime(c.Len())) // Handoffs and merges follow the tables.
-	c.MustConverge(t, recoveryTimeout)
 }
 
 // failInvalid ends a test that cannot run. "meshnode sim test" reports the error without shrinking.
@@ -114,18 +123,17 @@ func (c *Cluster) failInvalid(t *testing.T, err error) {
 //
 // Invariant: its fields do not change once the cluster refers to it.
 type chaos struct {
-	cluster  *Cluster
-	t        *testing.T
-	op       func(context.Context, *node.Node)
-	interval time.Duration
-	schedule *scenario.Schedule
-	panicked sync.Once
+	cluster    *Cluster
+	t          *testing.T
+	operations *operations
+	schedule   *scenario.Schedule
+	panicked   sync.Once
 }
 
 // plan sets the schedule, which is the saved one or else random, and returns its events.
 func (x *chaos) plan(cfg ChaosConfig) ([]scenario.Event, error) {
 	c := x.cluster
-	kinds, err := cfg.kinds(c.Len())
+	kinds, err := cfg.kinds(c.Len(), len(c.dependencies) > 0)
 	duration := cmp.Or(cfg.Duration, time.Minute)
 	switch {
 	case err != nil:
@@ -140,8 +148,8 @@ func (x *chaos) plan(cfg ChaosConfig) ([]scenario.Event, error) {
 	if c.saved == nil || c.saved.Duration == 0 && c.saved.Nodes == c.cfg.Nodes {
 		s := x.schedule.Scenario()
 		s.Profile = c.cfg.Profile
-		x.schedule.Timeline = s.RandomTimeline(kinds)
-	} else if err := c.saved.CheckFit(c.Len(), kinds); err != nil {
+		x.schedule.Timeline = s.RandomTimeline(kinds, c.dependencyNames())
+	} else if err := c.saved.CheckFit(c.Len(), kinds, c.dependencyNames()); err != nil {
 		return nil, errUnfit(err)
 	} else {
 		x.schedule = c.saved
@@ -150,8 +158,8 @@ func (x *chaos) plan(cfg ChaosConfig) ([]scenario.Event, error) {
 	return plan.Events, err
 }
 
-// kinds returns the allowed kinds that a cluster of that size can have.
-func (cfg ChaosConfig) kinds(nodes int) (kinds []string, _ error) {
+// kinds returns the allowed kinds that the cluster can have.
+func (cfg ChaosConfig) kinds(nodes int, hasDependencies bool) (kinds []string, _ error) {
 	all := scenario.ChaosKinds()
 	for _, fault := range cfg.Faults {
 		if !slices.Contains(all, string(fault)) {
@@ -159,8 +167,11 @@ func (cfg ChaosConfig) kinds(nodes int) (kinds []string, _ error) {
 		}
 		kinds = append(kinds, string(fault))
 	}
+	if !hasDependencies && slices.Contains(kinds, scenario.Outage) {
+		return nil, errors.New("ChaosConfig.Faults has FaultOutage, but Config.Dependencies is empty")
+	}
 	if len(kinds) == 0 {
-		kinds = all
+		kinds = slices.DeleteFunc(all, func(kind string) bool { return kind == scenario.Outage && !hasDependencies })
 	}
 	if nodes == 1 {
 		kinds = slices.DeleteFunc(kinds, scenario.NeedsPeer)
@@ -169,6 +180,21 @@ func (cfg ChaosConfig) kinds(nodes int) (kinds []string, _ error) {
 		return nil, fmt.Errorf("the faults %v need at least two nodes", cfg.Faults)
 	}
 	return kinds, nil
+}
+
+// playAndRecover ends the test unless the operations return and the cluster converges.
+func (x *chaos) playAndRecover(events []scenario.Event) {
+	t, c := x.t, x.cluster
+	t.Helper()
+	if !x.play(events) {
+		t.Fatalf("sim: an operation of Chaos still runs %v after its context was canceled", operationGrace)
+	}
+	if t.Failed() {
+		t.FailNow()
+	}
+	c.MustConverge(t, recoveryTimeout)
+	time.Sleep(c.cfg.Profile.DetectionTime(c.Len())) // Handoffs and merges follow the tables.
+	c.MustConverge(t, recoveryTimeout)
 }
 
 // play injects the faults while the operations run, and reports whether all operations returned. It ends early if the test fails.
@@ -184,35 +210,18 @@ func (x *chaos) play(events []scenario.Event) (returned bool) {
 		defer c.recorder.inChaos.Store(false)
 	}
 	var loops sync.WaitGroup
-	started := 0
-	startLoops := func() {
-		for ; started < c.Len(); started++ {
-			i := started
-			loops.Go(func() {
-				defer stop()
-				x.loop(loopCtx, opCtx, i)
-			})
-		}
+	startLoop := func(i int) {
+		loops.Go(func() {
+			defer stop()
+			x.operations.loop(loopCtx, opCtx, i)
+		})
 	}
-	startLoops()
+	for i := range c.Len() {
+		startLoop(i)
+	}
 	deadline := time.Now().Add(x.schedule.Duration.D())
 	injector := Control{c}.Injector(x)
-	inject.Play(loopCtx, events, func(ev *scenario.Event) (end func()) {
-		fault := ev.Record(c.Now())
-		switch ev.Do {
-		case "add":
-			fault.Nodes = []string{scenario.NodeName(c.Len())}
-		case "partition":
-			fault.To = scenario.NodeNames(injector.Others(ev))
-		}
-		c.recorder.print(record.Record{Type: record.Fault, Fault: &fault})
-		undo := injector.Apply(ev)
-		startLoops()
-		if !ev.HasEnd() {
-			return nil
-		}
-		return undo
-	})
+	inject.Play(loopCtx, events, func(ev *scenario.Event) (end func()) { return x.begin(injector, ev, startLoop) })
 	pause.Sleep(loopCtx, time.Until(deadline))
 	stop()
 
@@ -230,42 +239,41 @@ func (x *chaos) play(events []scenario.Event) (returned bool) {
 	}
 }
 
-// loop starts operations on node i until loopCtx is done, or the test has failed. Their contexts derive from opCtx.
-func (x *chaos) loop(loopCtx, opCtx context.Context, i int) {
+// begin applies and records a fault. It passes the index of a new node to added.
+func (x *chaos) begin(injector *inject.Injector, ev *scenario.Event, added func(i int)) (end func()) {
 	c := x.cluster
-	rnd := rand.New(rand.NewPCG(c.cfg.Seed, uint64(i)))
-	for pause.Sleep(loopCtx, 1+time.Duration(rnd.ExpFloat64()*float64(x.interval))) && !x.t.Failed() {
-		ready, _ := Control{c}.Ready(i)
-		if n := c.Node(i); ready && n != nil && x.op != nil && !c.Member(i).Paused() {
-			x.operate(opCtx, n)
-		}
+	if ev.Do == "add" {
+		i := c.Len()
+		fault := ev.Record(c.Now())
+		fault.Nodes = []string{scenario.NodeName(i)}
+		c.recorder.print(record.Record{Type: record.Fault, Fault: &fault})
+		injector.Apply(ev)
+		added(i)
+		return nil
 	}
+	undo := injector.Apply(ev) // It may wait for a node's Setup, so the fault begins only now.
+	fault := ev.Record(c.Now())
+	if ev.Do == "partition" {
+		fault.To = scenario.NodeNames(injector.Others(ev))
+	}
+	c.recorder.print(record.Record{Type: record.Fault, Fault: &fault})
+	if !ev.HasEnd() {
+		return nil
+	}
+	return undo
 }
 
-func (x *chaos) operate(ctx context.Context, n *node.Node) {
-	select {
-	case <-n.Stopping():
-		return
-	default:
+// printCounts avoids t.Log, whose output "meshnode sim test" could take for the failure.
+func (x *chaos) printCounts() {
+	counts := x.operations.counted()
+	for _, server := range x.cluster.dependencies {
+		server.addCounts(&counts)
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	go func() {
-		select {
-		case <-n.Done():
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	returned := false
-	defer func() {
-		if value := recover(); !returned && !x.t.Failed() { // Otherwise a runtime.Goexit would end Chaos with a pass.
-			p := panics.New(value, nil)
-			x.reportPanic("an operation of Chaos", p.Text(), p.Stack)
-		}
-	}()
-	x.op(ctx, n)
-	returned = true
+	if x.cluster.recorder != nil {
+		x.cluster.recorder.print(record.Record{Type: record.Operations, Operations: &counts})
+	} else {
+		fmt.Fprintln(x.t.Output(), "Chaos:", counts)
+	}
 }
 
 func (x *chaos) reportPanic(where, text string, stack []byte) {

@@ -26,7 +26,7 @@ func TestChild(t *testing.T) {
 		})
 	case "leak":
 		var held *node.Node
-		cfg := sim.Config{Nodes: 1, Seed: 42, Profile: membership.Local, Setup: func(_ int, n *node.Node) { held = n }}
+		cfg := sim.Config{Nodes: 1, Seed: 42, Profile: membership.Local, CheckMemory: true, Setup: func(_ int, n *node.Node) { held = n }}
 		sim.Test(t, cfg, func(*testing.T, *sim.Cluster) {})
 		_ = held.Name()
 	case "crash":
@@ -90,7 +90,7 @@ func TestLeakReportedAtCaller(t *testing.T) {
 // A simulation that blocks on real I/O is aborted and prints the stacks.
 func TestStalledTestAborts(t *testing.T) {
 	out := child(t, childEnv+"=stall")
-	for _, want := range []string{"virtual time has stood still", "TestChild"} {
+	for _, want := range []string{"virtual time has stood still", "TestChild", "from outside the simulation"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("%q is not in:\n%s", want, out)
 		}

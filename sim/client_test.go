@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -34,7 +35,7 @@ func TestClientFollowsMoves(t *testing.T) {
 		defer mu.Unlock()
 		nodes = append(nodes, n)
 	}
-	sim.Test(t, sim.Config{Nodes: 3, Table: testTable, Profile: membership.Local, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 3, Table: testTable, Profile: membership.Local, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		client, err := c.Client(t.Context(), 0)
 		if err != nil {
 			t.Fatal(err)
@@ -87,7 +88,7 @@ func TestFollowResumesAfterOwnerCrash(t *testing.T) {
 	const most = 200
 	var opened atomic.Int64
 	numbers := rpc.NewStream[int, int]("test.Numbers")
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: func(_ int, n *node.Node) {
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: func(_ int, n *node.Node) {
 		numbers.Handle(n, func(_ context.Context, s *rpc.ServerStream[int, int]) error {
 			next, err := s.Recv()
 			if err != nil {

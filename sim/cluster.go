@@ -4,19 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime/pprof"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/internal/disk/faulty"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/sim/simnet"
 )
@@ -35,6 +33,8 @@ type Cluster struct {
 	net     *simnet.Net
 	tables  *simhook.Tables
 	created time.Time
+
+	dependencies []*dependencyServer // as in Config.Dependencies
 
 	clientCount atomic.Int64
 	tracer      tracer
@@ -67,8 +67,10 @@ type Member struct {
 
 	// Guarded by Cluster.mu:
 	node       *node.Node
+	process    *process // the latest; nil before the first start
+	starting   bool     // that process has not finished Config.Setup
 	disk       *faulty.FS
-	process    int  // number of processes started so far
+	starts     int  // number of processes started so far
 	generation int  // number of address changes
 	observer   bool // owns no partitions
 	ready      bool
@@ -85,6 +87,9 @@ func New(cfg Config) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{cfg: cfg, tables: simhook.NewTables(), created: time.Now()}
+	if c.dependencies, err = newDependencyServers(cfg.Dependencies); err != nil {
+		return nil, err
+	}
 	netCfg := simnet.Config{Seed: cfg.Seed, Link: cfg.Link.toSimnet()}
 	if cfg.Trace != nil {
 		c.tracer.trace = cfg.Trace
@@ -173,140 +178,6 @@ func (c *Cluster) Member(i int) *Member {
 	return c.members[i]
 }
 
-// Boot starts a process for a node that is down. It does not wait until the node is ready; see
-// AwaitReady.
-func (c *Cluster) Boot(i int) error {
-	m := c.Member(i)
-	c.mu.Lock()
-	if m.node != nil {
-		c.mu.Unlock()
-		return fmt.Errorf("sim: %s is already running", m.Name)
-	}
-	m.process++
-	seeds := c.seedsLocked(m)
-	first := m.Index == 0 && m.process == 1
-	labels := pprof.Labels(processLabel, c.id()+m.labelLocked())
-	c.mu.Unlock()
-	var err error
-	pprof.Do(context.Background(), labels, func(ctx context.Context) { err = c.boot(ctx, m, seeds, first) })
-	return err
-}
-
-func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap bool) error {
-	stack := m.host.Boot()
-	cfg := node.Config{
-		Name: m.Name, Bind: hostPort(m.host.Addr()), Seeds: seeds, Join: node.Join{Bootstrap: bootstrap}, Zone: m.Zone,
-		Profile: c.cfg.Profile, Table: c.cfg.Table, Network: stack, Logger: c.processLogger(stack),
-	}
-	if c.cfg.Node != nil {
-		if err := runCallback("Config.Node of "+m.Name, func() { c.cfg.Node(m.Index, &cfg) }); err != nil {
-			return err
-		}
-	}
-	cfg.Interceptors.Server = append(cfg.Interceptors.Server, m.delayHandler)
-	follow := func(*node.Node) {}
-	if c.recorder != nil {
-		follow = c.recorder.newProcess(&cfg).follow
-	}
-	hooks := c.hooks(m)
-	hooks.Disk = m.mount(stack)
-	cfg.Network = simhook.Network{Network: cfg.Network, Seed: m.processSeed(), Hooks: hooks}
-	n, err := node.New(cfg)
-	if err != nil {
-		return fmt.Errorf("sim: %s: %w", m.Name, err)
-	}
-	if c.cfg.Setup != nil {
-		if err := runCallback("Config.Setup of "+m.Name, func() { c.cfg.Setup(m.Index, n) }); err != nil {
-			n.Close()
-			return err
-		}
-	}
-	c.mu.Lock()
-	m.observer = cfg.Observer
-	m.node = n
-	m.ready = false
-	m.failed = nil
-	m.started = make(chan struct{})
-	started := m.started
-	c.mu.Unlock()
-	c.tasks.Go(func() {
-		defer close(started)
-		err := n.Start(ctx)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		switch {
-		case m.node != n: // crashed or stopped in the meantime
-		case err != nil:
-			m.failed = err
-			m.node = nil
-			m.host.Kill()
-			c.reapLocked(m, n)
-		default:
-			m.ready = true
-			m.readyAt = time.Now()
-			c.tasks.Go(func() { follow(n) })
-		}
-	})
-	return nil
-}
-
-// processSeed returns the random seed of the member's latest process.
-func (m *Member) processSeed() uint64 {
-	return m.cluster.cfg.Seed*1_000_003 + uint64(m.Index)*1009 + uint64(m.process) + 1
-}
-
-// processLogger returns a logger that discards events once the process has been killed. The
-// simulator closes the node only afterwards, and a real process would not log that.
-func (c *Cluster) processLogger(process *simnet.Stack) zerolog.Logger {
-	return c.cfg.Logger.Hook(zerolog.HookFunc(func(e *zerolog.Event, _ zerolog.Level, _ string) {
-		if process.Dead() {
-			e.Discard()
-		}
-	}))
-}
-
-func (c *Cluster) hooks(m *Member) *simhook.Hooks {
-	h := &simhook.Hooks{Tables: c.tables, Faults: c.cfg.Faults}
-	h.Skew = func() time.Duration { return time.Duration(m.skew.Load()) }
-	h.Panicked = func(where, text string, stack []byte) {
-		if x := c.chaos.Load(); x != nil { // Other tests may provoke panics, to see the node contain them.
-			x.reportPanic(where, text, stack)
-		}
-	}
-	if c.onView != nil {
-		h.Published = func(old, next *router.Table) { c.onView(m.Index, old, next) }
-	}
-	return h
-}
-
-// seedsLocked returns the seeds of m's new process: up to Config.Seeds addresses of other nodes,
-// node 0 and then the first that were ever booted. Each of them that is down gets a running node as a
-// substitute, at the end of the list. Node 0's first process bootstraps and has none.
-func (c *Cluster) seedsLocked(m *Member) []string {
-	if m.Index == 0 && m.process == 1 {
-		return nil
-	}
-	var seeds []string
-	down := 0
-	for _, other := range c.members {
-		everBooted := other.Index == 0 || other.process > 0
-		switch {
-		case other == m || !everBooted:
-			continue
-		case len(seeds) < c.cfg.Seeds:
-			if other.node == nil {
-				down++
-			}
-		case down > 0 && other.node != nil:
-			down--
-		default:
-			continue
-		}
-		seeds = append(seeds, hostPort(other.host.Addr()))
-	}
-	return seeds
-}
-
 // AwaitReady waits until a booted node is ready. It returns the error of the node's start, the
 // error of ctx, or [ErrDown] if the node was stopped in the meantime.
 func (c *Cluster) AwaitReady(ctx context.Context, i int) error {
@@ -367,7 +238,9 @@ type hostedClient struct {
 func (c *Cluster) Client(ctx context.Context, i int) (*client.Client, error) {
 	k := int(c.clientCount.Add(1)) - 1
 	host := c.net.Host(fmt.Sprintf("client%d", k), clientAddr(k))
-	cl, err := client.Dial(ctx, hostPort(c.Member(i).host.Addr()), client.Config{Network: host.Boot(), Logger: c.cfg.Logger})
+	cl, err := client.Dial(ctx, hostPort(c.Member(i).host.Addr()), client.Config{
+		Network: host.Boot(), Logger: c.cfg.Logger, Interceptors: []rpc.ClientInterceptor{countOperationCall},
+	})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {

@@ -41,12 +41,20 @@ type Config struct {
 	// when the node starts, it also gets a running node. 0: three.
 	Seeds int
 	// Setup registers the handlers of a node. It is called before each start of the node, also
-	// after a restart. i is the node's index. If Setup panics, that start fails with an error. May
-	// be nil.
+	// after a restart. i is the node's index. If Setup panics, that start fails with an error. It
+	// may sleep, and call a Dependency. The faults of Chaos for that node then wait until it returns. May be nil.
 	Setup func(i int, n *node.Node)
 	// Node may modify the configuration of node i before each start, for example to set Rebalance or
-	// AppVersion. Name, Bind, Seeds and Network are already set. Do not change Network. May be nil.
+	// AppVersion. Name, Bind, Seeds and Network are already set. Do not change Network, but pass it to any other
+	// server or client on that node, such as those of net/http and grpc-go. May be nil.
 	Node func(i int, cfg *node.Config)
+	// Dependencies are the systems outside the mesh that the nodes call. Chaos injects their outages.
+	Dependencies []*Dependency
+	// AllowLeaks names functions in which goroutines may outlive their node and the test, for a library that cannot stop its
+	// own. A name has its package's path, as in a stack trace, and covers the function's closures. The error for a leak gives it.
+	AllowLeaks []string
+	// CheckMemory makes Test also fail if a node is still in memory after its process has exited. Keep no reference to a node then.
+	CheckMemory bool
 	// Faults runs the handlers of entities and the steps of workflows twice, drops caches, and replays workflows after
 	// each operation, as crashes would. See entity.Faults.
 	Faults bool

@@ -32,7 +32,7 @@ func NewControl(c *Cluster, onView func(i int, old, next *router.Table)) Control
 }
 
 // Leaks describes the goroutines and memory of processes that exited at least grace ago.
-func (ctl Control) Leaks(grace time.Duration) []string { return ctl.cluster.leaks(grace) }
+func (ctl Control) Leaks(grace time.Duration) []string { return ctl.cluster.leaks(grace, true) }
 
 // Reaches reports whether a stream segment sent now would reach a running node.
 func (ctl Control) Reaches(from, to int) bool {
@@ -115,6 +115,17 @@ func placementOf(n *node.Node) (records placement.Set, digest uint64) {
 	return extension.Of(n).Placement()
 }
 
+// processOf returns nil unless a Cluster has started n.
+func processOf(n *node.Node) *process {
+	if n == nil || extension.Of(n).Hooks == nil {
+		return nil
+	}
+	p, _ := extension.Of(n).Hooks.Process.(*process)
+	return p
+}
+
+func defaultTimeoutOf(n *node.Node) time.Duration { return extension.Of(n).Timeout }
+
 // DampedUntil returns when the hold-down of a flapping node expires, or the zero time.
 func (Control) DampedUntil(n *node.Node) time.Time { return extension.Of(n).DampedUntil() }
 
@@ -140,7 +151,8 @@ func (c faultTarget) Change(from, to []int, apply func(*simnet.Link)) (undo func
 	return c.change(from, to, apply)
 }
 
-func (c faultTarget) AddNode() (i int, _ error) {
-	i = c.add().Index
-	return i, c.Boot(i)
+func (c faultTarget) AddNode() (i int) { return c.add().Index }
+
+func (c faultTarget) Outage(dependency, mode string, nodes []int) (end func()) {
+	return c.dependencyNamed(dependency).begin(OutageMode(mode), nodes)
 }

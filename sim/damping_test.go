@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
@@ -30,7 +31,7 @@ func owns(c *sim.Cluster, i int) (all, any bool) {
 // owns partitions again. The first restart is not delayed, nor is one after a quiet period.
 func TestCrashLoopIsDamped(t *testing.T) {
 	cfg := sim.Config{Nodes: 4, Profile: membership.LAN, Table: router.Params{Partitions: 1 << 8}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		c.MustConverge(t, time.Minute)
 		restart := func(least, most time.Duration) {
 			t.Helper()
@@ -60,7 +61,7 @@ func TestCrashLoopIsDamped(t *testing.T) {
 // and for crashes.
 func TestRollingRestartIsNotDamped(t *testing.T) {
 	cfg := sim.Config{Nodes: 4, Profile: membership.LAN, Table: router.Params{Partitions: 1 << 8}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		c.MustConverge(t, time.Minute)
 		for round := range 4 {
 			for i := range c.Len() {
@@ -82,7 +83,7 @@ func TestRollingRestartIsNotDamped(t *testing.T) {
 // while but still routes calls, and then regains its keys.
 func TestFlappingNodeIsDamped(t *testing.T) {
 	cfg := sim.Config{Nodes: 5, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		c.MustConverge(t, time.Minute)
 		time.Sleep(time.Minute)
 		out := func() bool { _, any := owns(c, 4); return !any }
@@ -110,7 +111,7 @@ func TestFlappingNodeIsDamped(t *testing.T) {
 // later must not cause it to be damped again.
 func TestRejoinIsDampedOnce(t *testing.T) {
 	cfg := sim.Config{Nodes: 4, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		c.MustConverge(t, time.Minute)
 		if err := c.Restart(0); err != nil {
 			t.Fatal(err)
@@ -136,7 +137,7 @@ func TestRejoinIsDampedOnce(t *testing.T) {
 
 // Right after the network has healed, the node sees too few members to be held down.
 func TestIsolatedNodeIsDampedOnceItSeesTheOthers(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable}, func(t *testing.T, c *sim.Cluster) {
 		for range 3 {
 			c.MustConverge(t, 5*time.Minute)
 			c.Isolate(3)

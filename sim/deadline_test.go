@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -35,7 +36,7 @@ func TestCallsReturnByDeadline(t *testing.T) {
 	const slack = 2 * time.Millisecond
 	for _, connected := range []bool{false, true} {
 		t.Run(fmt.Sprintf("connected=%v", connected), func(t *testing.T) {
-			sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Seed: 7, Profile: membership.WAN, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Seed: 7, Profile: membership.WAN, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 				keys := append(ownedBy(c, 20, 1, 0), ownedBy(c, 20, 1, 2)...) // the next owner is the caller, or another node
 				if connected {
 					for _, key := range keys {
@@ -74,7 +75,7 @@ func TestCallsReturnByDeadline(t *testing.T) {
 func TestPoisonCheckRespectsTimeout(t *testing.T) {
 	const timeout = time.Second
 	p := &poisoned{most: 2}
-	sim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 		first, due := -1, time.Now().Add(timeout)
 		p.c, p.how = c, func(c *sim.Cluster, i int) {
 			if first < 0 {
@@ -103,7 +104,7 @@ func TestHandlerDeadlineAfterDial(t *testing.T) {
 			return &due, nil
 		})
 	}
-	sim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 3, Setup: serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 3, Setup: serve}, func(t *testing.T, c *sim.Cluster) {
 		c.Pause(4)
 		time.AfterFunc(200*time.Millisecond, func() { c.Resume(4) })
 		due := time.Now().Add(timeout)

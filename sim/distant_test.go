@@ -14,7 +14,7 @@ import (
 
 func TestDistantOwnersServeTheirKeys(t *testing.T) {
 	testsim.ForEachDistance(t, func(t *testing.T, d testsim.Distance) {
-		sim.Test(t, d.Config(5), func(t *testing.T, c *sim.Cluster) {
+		testsim.Test(t, d.Config(5), func(t *testing.T, c *sim.Cluster) {
 			d.Start(t, c)
 			client, err := c.Client(t.Context(), 1)
 			if err != nil {
@@ -34,7 +34,7 @@ func TestDistantOwnersServeTheirKeys(t *testing.T) {
 func TestDeadDistantOwnerFailsOverInProportion(t *testing.T) {
 	const maxRoundTrips = 12
 	testsim.ForEachDistance(t, func(t *testing.T, d testsim.Distance) {
-		sim.Test(t, d.Config(5), func(t *testing.T, c *sim.Cluster) {
+		testsim.Test(t, d.Config(5), func(t *testing.T, c *sim.Cluster) {
 			d.Start(t, c)
 			testsim.CallSteadily(t, c, 10*time.Second, func(n *node.Node, i int) error { return testsim.CallOwner(t.Context(), testsim.PlainCall, n, i) })
 			key := ownedBy(c, 1, 0, 2)[0]

@@ -18,7 +18,7 @@ var whoServes = rpc.NewMethod[string, string]("example.WhoServes", rpc.Idempoten
 
 // threeNodes is a cluster whose nodes serve whoServes.
 var threeNodes = sim.Config{
-	Nodes: 3, Seed: 1, Profile: membership.Local,
+	Nodes: 3, Seed: 1, Profile: membership.Local, CheckMemory: true,
 	Setup: func(_ int, n *node.Node) {
 		whoServes.Handle(n, func(context.Context, *string) (*string, error) {
 			name := n.Name()

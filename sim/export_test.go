@@ -9,7 +9,7 @@ import (
 
 const SeedEnv = seedEnv
 
-func (c *Cluster) Leaks(grace time.Duration) []string { return c.leaks(grace) }
+func (c *Cluster) Leaks(grace time.Duration) []string { return c.leaks(grace, true) }
 func (c *Cluster) Divergence() string                 { return c.divergence() }
 
 func (c *Cluster) StartDuplicate(ctx context.Context, i int) error {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -15,7 +16,7 @@ import (
 func TestCallsReturnToOwnerAfterHeal(t *testing.T) {
 	for name, outage := range map[string]time.Duration{"short": time.Second, "long": 5 * time.Second} { // After that, it gives up its keys.
 		t.Run(name, func(t *testing.T) {
-			sim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 				const caller, owner, next = 0, 1, 2
 				key := ownedBy(c, 1, owner, next)[0]
 				by := func() string {
@@ -55,7 +56,7 @@ func TestCallsReturnToOwnerAfterHeal(t *testing.T) {
 // A half-open connection does not keep a live owner marked as unresponsive, even if both the caller
 // and the fallback owner have one.
 func TestHalfOpenConnectionRecovers(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 6, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 6, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 		const caller, owner, next = 0, 1, 2
 		key := ownedBy(c, 1, owner, next)[0]
 		for i := range c.Len() { // so that connections exist
@@ -86,7 +87,7 @@ func TestCallSurvivesRestartGossip(t *testing.T) {
 			}
 		})
 	}
-	sim.Test(t, sim.Config{Nodes: 3, Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 3, Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		other := c.Member(1).Name
 		boot := func() uint64 {
 			m, _ := c.Node(0).Members().Find(other)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -14,7 +15,7 @@ import (
 func TestCallOutlastsTheLossOfItsOwner(t *testing.T) {
 	for service, setup := range map[string]func(int, *node.Node){"no handoff": values.Serve, "handoff": values.ServeWithHandoff} {
 		for name, fault := range map[string]func(*sim.Cluster, int){"crash": (*sim.Cluster).Crash, "power loss": (*sim.Cluster).PowerOff} {
-			sim.Test(t, sim.Config{Nodes: 5, Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, sim.Config{Nodes: 5, Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 				values.SetAll(t, c.Node(0), 1)
 				key := ownedBy(c, 1, 1)[0]
 				fault(c, 1)

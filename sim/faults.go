@@ -11,6 +11,10 @@ import (
 
 // Crash kills a node's process like kill -9: the node does not announce a leave, and the kernel
 // resets its connections. Its disk keeps all writes. Crash does nothing if the node is already down.
+//
+// Go cannot stop a goroutine, so your code on that node goes on: handlers finish with a canceled context, deferred calls run,
+// tickers tick, and the node's Done channel closes. That code no longer reaches the network, the disk or a [Dependency]. It can
+// still change package variables, real files, and any fake that it uses without Dependency.Call.
 func (c *Cluster) Crash(i int) {
 	c.recorder.scriptedFault("crash", i)
 	c.kill(i, func(m *Member) {
@@ -20,10 +24,13 @@ func (c *Cluster) Crash(i int) {
 }
 
 // PowerOff switches off a node's machine. Its peers get no reset, not even when they send to it.
-// Its disk loses a random part of the writes that were not synced.
+// Its disk loses a random part of the writes that were not synced. Its goroutines go on as after [Cluster.Crash].
 func (c *Cluster) PowerOff(i int) {
 	c.recorder.scriptedFault("power-off", i)
 	c.kill(i, func(m *Member) {
+		for p := m.process; p != nil; p = p.previous { // A process that has stopped may still flush its data.
+			p.exit()
+		}
 		m.host.PowerOff()
 		m.disk = m.disk.Crash(m.processSeed())
 	})
@@ -35,25 +42,31 @@ func (c *Cluster) kill(i int, how func(*Member)) {
 	defer c.mu.Unlock()
 	n := m.node
 	m.node, m.ready = nil, false
+	if n != nil || m.starting {
+		m.process.exit()
+	}
+	m.starting = false
 	how(m) // under mu: it must not kill the network stack of a process that Boot starts next
 	if n != nil {
-		c.reapLocked(m, n)
+		c.reapLocked(m.process, n)
 	}
 }
 
 // reapLocked closes the node of a killed process in the background and records the exit.
-func (c *Cluster) reapLocked(m *Member, n *node.Node) {
-	process := m.labelLocked()
+func (c *Cluster) reapLocked(p *process, n *node.Node) {
 	c.tasks.Go(func() {
 		n.Close()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.exited = append(c.exited, newExitedProcess(process, n))
+		c.exited = append(c.exited, newExitedProcess(p.label, n))
 	})
 }
 
 // Stop shuts a node down gracefully and waits for its process to exit, for at most the node's drain
 // timeout. It returns the error of [node.Node.Stop], or [ErrDown] if the node is not running.
+//
+// A service may flush its data once its node is done. So the process can call a [Dependency] for a further drain timeout, and
+// Stop waits for up to that long too, while such calls are in flight or the latest has failed.
 func (c *Cluster) Stop(i int) error {
 	c.recorder.scriptedFault("stop", i)
 	m := c.Member(i)
@@ -62,11 +75,14 @@ func (c *Cluster) Stop(i int) error {
 		return ErrDown
 	}
 	err := n.Stop(context.Background())
+	if len(c.dependencies) > 0 {
+		processOf(n).awaitFinalCalls()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m.node == n { // not crashed meanwhile
 		m.node, m.ready = nil, false
-		c.exited = append(c.exited, newExitedProcess(m.labelLocked(), n))
+		c.exited = append(c.exited, newExitedProcess(m.process.label, n))
 		m.host.Kill()
 	}
 	return err
@@ -92,7 +108,10 @@ func (c *Cluster) RestartElsewhere(i int) error {
 }
 
 // Pause suspends a node's process until Resume, like SIGSTOP or a long GC pause. The process blocks
-// at its next network operation or disk sync, or before its next handler.
+// at its next network operation, disk sync or call to a [Dependency], or before its next handler.
+//
+// Until then, the node's goroutines go on, and their timers fire. They can change package variables, real files, and any fake
+// that they use without Dependency.Call.
 func (c *Cluster) Pause(i int) {
 	c.recorder.scriptedFault("pause", i)
 	c.Member(i).host.Pause()

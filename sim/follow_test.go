@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -16,7 +17,7 @@ import (
 func TestFollowRespectsNeverRetry(t *testing.T) {
 	var opened atomic.Int64
 	closed := rpc.NewStream[int, int]("test.Closed")
-	sim.Test(t, sim.Config{Nodes: 2, Table: testTable, Setup: func(_ int, n *node.Node) {
+	testsim.Test(t, sim.Config{Nodes: 2, Table: testTable, Setup: func(_ int, n *node.Node) {
 		closed.Handle(n, func(context.Context, *rpc.ServerStream[int, int]) error {
 			opened.Add(1)
 			return rpc.Errorf(rpc.Unavailable, "closed for good").After(rpc.NeverRetry)

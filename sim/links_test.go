@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/sim"
@@ -28,7 +29,7 @@ func awaitTableSize(t *testing.T, c *sim.Cluster, i, count int) {
 }
 
 func TestIsolate(t *testing.T) {
-	sim.Test(t, local(4), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, local(4), func(t *testing.T, c *sim.Cluster) {
 		c.Isolate(2)
 		for i, count := range []int{3, 3, 1, 3} {
 			awaitTableSize(t, c, i, count)
@@ -44,7 +45,7 @@ func TestIsolate(t *testing.T) {
 
 // A link that is cut in one direction does not split the cluster, because indirect probes succeed.
 func TestOneWay(t *testing.T) {
-	sim.Test(t, local(5), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, local(5), func(t *testing.T, c *sim.Cluster) {
 		link := c.OneWay(0, 1).Cut()
 		if c.Member(0).Reaches(c.Member(1)) || !c.Member(1).Reaches(c.Member(0)) {
 			t.Error("the wrong way is cut")
@@ -73,7 +74,7 @@ func TestLoss(t *testing.T) {
 			lost[e.From+" "+e.To]++
 		}
 	}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		c.Link(0, 1).Loss(0.3).Set(func(l *sim.Link) {
 			l.Duplicate, l.Reorder, l.Jitter, l.Bandwidth = 0.1, 0.1, 5*time.Millisecond, 1<<20
 		})
@@ -92,7 +93,7 @@ func TestLoss(t *testing.T) {
 }
 
 func TestLatency(t *testing.T) {
-	sim.Test(t, local(3), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, local(3), func(t *testing.T, c *sim.Cluster) {
 		key := ownedBy(c, 1, 1)[0]
 		takes := func(least, most time.Duration) {
 			t.Helper()
@@ -123,7 +124,7 @@ func TestLatency(t *testing.T) {
 
 // Connections that break, or no longer carry data, are noticed and replaced.
 func TestBrokenConnections(t *testing.T) {
-	sim.Test(t, local(3), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, local(3), func(t *testing.T, c *sim.Cluster) {
 		key := ownedBy(c, 1, 1)[0]
 		ask(t, c, 0, key)
 		c.Link(0, 1).Reset()

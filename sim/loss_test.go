@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/node"
@@ -43,7 +44,7 @@ func TestLossyMemberGivesUpItsKeysAndReturns(t *testing.T) {
 	for _, nodes := range []int{3, 6} {
 		for _, share := range testkit.Size([]float64{0.3}, []float64{0.3, 0.5}) {
 			t.Run(fmt.Sprint(nodes, " nodes, ", share), func(t *testing.T) {
-				sim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+				testsim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 					repair := lose(c, share, 1)
 					time.Sleep(time.Minute)
 					for range 30 {
@@ -65,7 +66,7 @@ func TestLossyMemberKeepsHandoffsAndShardGroups(t *testing.T) {
 		jobs, _ := shard.New(n, "jobs", func(context.Context, string) error { return nil })
 		jobs.Set(nil)
 	}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		lose(c, 0.2, 1)
 		time.Sleep(time.Minute)
 		own := c.Node(1)
@@ -76,7 +77,7 @@ func TestLossyMemberKeepsHandoffsAndShardGroups(t *testing.T) {
 }
 
 func TestLossWithholdsAtMostAThirdOfTheServers(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 6, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 6, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		lose(c, 0.15, 1, 2)
 		time.Sleep(90 * time.Second)
 		wantServers(t, c, 4)
@@ -90,7 +91,7 @@ func TestLossWithholdsAtMostAThirdOfTheServers(t *testing.T) {
 }
 
 func TestLossyMemberReturnsOnlyIfItsPeersMissAServerToo(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 3, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 3, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		lossy := c.Node(1)
 		serves := func() bool { return lossy.TableOf("values").Has(lossy.Name()) }
 		sees := func(i int) bool {
@@ -131,7 +132,7 @@ func TestOtherFaultsAreNotTakenForLossOrAWrongMTU(t *testing.T) {
 		"slow link":       func(c *sim.Cluster) { c.Change(nil, []int{1}, func(l *sim.Link) { l.Bandwidth = 20_000 }) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			sim.Test(t, sim.Config{Nodes: 4, Table: testTable}, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, sim.Config{Nodes: 4, Table: testTable}, func(t *testing.T, c *sim.Cluster) {
 				fault(c)
 				if paths, err := adminrpc.CheckMTU.Call(t.Context(), c.Node(0), nil, rpc.Peer("n000"), rpc.Timeout(time.Minute)); err != nil || len(paths.Dropping) > 0 {
 					t.Errorf("the check of the MTU: %v, %v", paths, err)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -24,7 +25,7 @@ func TestStopAndRestart(t *testing.T) {
 		starts[i]++
 		serveWhere(i, n)
 	}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		m, first := c.Member(1), c.Node(1)
 		addr := m.Addr()
 		if err := c.Boot(1); err == nil {
@@ -72,7 +73,7 @@ func TestStopAndRestart(t *testing.T) {
 
 // AwaitReady returns an error if the node is killed while it waits.
 func TestAwaitReady(t *testing.T) {
-	sim.Test(t, local(2), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, local(2), func(t *testing.T, c *sim.Cluster) {
 		c.Isolate(1)
 		if err := c.Restart(1); err != nil { // no node answers it
 			t.Fatal(err)
@@ -91,7 +92,7 @@ func TestAwaitReady(t *testing.T) {
 }
 
 func TestClient(t *testing.T) {
-	sim.Test(t, local(3), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, local(3), func(t *testing.T, c *sim.Cluster) {
 		client, err := c.Client(t.Context(), 0)
 		if err != nil {
 			t.Fatal(err)
@@ -123,7 +124,7 @@ func TestDNSSeed(t *testing.T) {
 			cfg.Seeds = []string{"dns+mesh.internal:7101"}
 		}
 	}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		byName = true
 		c.SetDNS("mesh.internal", time.Second) // the name has no address, and the others cannot find the node at its new one
 		if err := c.RestartElsewhere(2); err != nil {
@@ -142,7 +143,7 @@ func TestDNSSeed(t *testing.T) {
 }
 
 func TestDuplicateNameRejected(t *testing.T) {
-	sim.Test(t, local(3), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, local(3), func(t *testing.T, c *sim.Cluster) {
 		n := c.Node(1)
 		if err := c.StartDuplicate(t.Context(), 1); !errors.Is(err, membership.ErrNameTaken) {
 			t.Errorf("got %v", err)
@@ -167,7 +168,7 @@ func TestLeakDetection(t *testing.T) {
 			return &whereReply{Node: n.Name()}, nil
 		})
 	}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		key := ownedBy(c, 1, 1)[0]
 		ask(t, c, 0, key)
 		c.Crash(1)
@@ -201,7 +202,7 @@ func hold(n *node.Node, stop <-chan struct{}) {
 
 // Leaks reports a node that is still referenced after its process has exited.
 func TestNodeMemoryLeak(t *testing.T) {
-	sim.Test(t, local(2), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, local(2), func(t *testing.T, c *sim.Cluster) {
 		held := c.Node(1)
 		c.Crash(1)
 		time.Sleep(2 * time.Minute)
@@ -221,7 +222,7 @@ func TestNodeMemoryLeak(t *testing.T) {
 
 // A call with a distant deadline leaves such a timer.
 func TestStoppedTimerIsNoLeak(t *testing.T) {
-	sim.Test(t, local(1), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, local(1), func(t *testing.T, c *sim.Cluster) {
 		timer := time.AfterFunc(24*time.Hour, c.Node(0).Close)
 		for range 100 { // the runtime drops a stopped timer early if it is the last in its heap
 			time.AfterFunc(48*time.Hour, func() {})
@@ -236,7 +237,7 @@ func TestStoppedTimerIsNoLeak(t *testing.T) {
 }
 
 func TestNodesJoinAfterTheSeedsAreGone(t *testing.T) {
-	sim.Test(t, local(5), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, local(5), func(t *testing.T, c *sim.Cluster) {
 		for i := range 3 {
 			if err := c.Stop(i); err != nil {
 				t.Fatal(err)

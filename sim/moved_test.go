@@ -4,13 +4,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/sim"
 )
 
 // All seeds of a node change address, and the node still rejoins once other nodes contact it. While
 // it waits for its previous process to be declared dead, those nodes change address too.
 func TestAllSeedsMove(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable}, func(t *testing.T, c *sim.Cluster) {
 		c.Crash(0)
 		time.Sleep(24 * time.Second)
 		for i := 1; i < 4; i++ {

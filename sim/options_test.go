@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -24,7 +25,7 @@ func poolConfig(roundTrip time.Duration) sim.Config {
 }
 
 func TestIdempotentPoolRecoversFromAStall(t *testing.T) {
-	sim.Test(t, poolConfig(30*time.Millisecond), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, poolConfig(30*time.Millisecond), func(t *testing.T, c *sim.Cluster) {
 		var callers []rpc.Caller
 		for range 100 {
 			client, err := c.Client(t.Context(), 0)
@@ -43,7 +44,7 @@ func TestIdempotentPoolRecoversFromAStall(t *testing.T) {
 }
 
 func TestFrozenCallerHoldsNoSlot(t *testing.T) {
-	sim.Test(t, poolConfig(time.Millisecond), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, poolConfig(time.Millisecond), func(t *testing.T, c *sim.Cluster) {
 		if _, err := values.Burst.Call(t.Context(), c.Node(1), new("n000"), rpc.Peer("n001")); err != nil {
 			t.Fatal(err)
 		}
@@ -57,7 +58,7 @@ func TestFrozenCallerHoldsNoSlot(t *testing.T) {
 // Renewals must neither exceed the caller's limit on pings, nor cost much of the capacity.
 func TestLongBacklogKeepsItsLease(t *testing.T) {
 	for _, roundTrip := range []time.Duration{time.Millisecond, 30 * time.Millisecond, 200 * time.Millisecond} {
-		sim.Test(t, poolConfig(roundTrip), func(t *testing.T, c *sim.Cluster) {
+		testsim.Test(t, poolConfig(roundTrip), func(t *testing.T, c *sim.Cluster) {
 			began := time.Now()
 			var calls sync.WaitGroup
 			for range 2000 { // for 10 s
@@ -76,7 +77,7 @@ func TestLongBacklogKeepsItsLease(t *testing.T) {
 }
 
 func TestCrashEndsOnlyTheEpochsThatItsNodeCouldServe(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 20, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 20, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		time.Sleep(time.Minute)
 		table := c.Node(0).TableOf("values")
 		before := values.Epochs(t, c.Node(0))
@@ -116,7 +117,7 @@ func TestAllEpochsEndIfTheLostMemberMayHaveServedAnyKey(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sim.Test(t, sim.Config{Nodes: 6, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, sim.Config{Nodes: 6, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 				time.Sleep(time.Minute)
 				var before []string
 				fault(c, func() { before = values.Epochs(t, c.Node(0)) })
@@ -135,7 +136,7 @@ func TestDampingLeavesAServiceTwoThirdsOfItsServers(t *testing.T) {
 			values.Serve(i, n)
 		}
 	}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		for range 6 {
 			for i := 7; i < 13; i++ {
 				c.Crash(i)
@@ -154,7 +155,7 @@ func TestDampingLeavesAServiceTwoThirdsOfItsServers(t *testing.T) {
 
 func TestMajorityIsNeverHeldDown(t *testing.T) {
 	for seed := range testkit.Size[uint64](1, 20) {
-		sim.Test(t, sim.Config{Nodes: 9, Seed: seed + 1, Table: testTable}, func(t *testing.T, c *sim.Cluster) {
+		testsim.Test(t, sim.Config{Nodes: 9, Seed: seed + 1, Table: testTable}, func(t *testing.T, c *sim.Cluster) {
 			majority := []int{0, 1, 3, 4, 6, 7}
 			for _, i := range majority {
 				c.Node(i).OnOwnership("mesh", func(change node.OwnershipChange) {
@@ -175,7 +176,7 @@ func TestMajorityIsNeverHeldDown(t *testing.T) {
 
 func TestLastServerHandsItsStateToAReturningNode(t *testing.T) {
 	cfg := sim.Config{Nodes: 2, Profile: membership.Local, Table: testTable, Setup: values.ServeWithHandoff}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		key := rpc.Key(ownedBy(c, 1, 0)[0])
 		values.SetAll(t, c.Node(0), 7)
 		c.PowerOff(1)

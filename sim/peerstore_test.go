@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim"
 )
@@ -54,7 +55,7 @@ func withPeerStores(cfg *sim.Config) (lost *bool) {
 func TestRejoinWithDeadSeeds(t *testing.T) {
 	cfg := local(5)
 	lost := withPeerStores(&cfg)
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		time.Sleep(2 * time.Second) // changes are written down within one second
 		*lost = true
 		if err := c.Restart(3); err != nil {
@@ -70,7 +71,7 @@ func TestRejoinWithDeadSeeds(t *testing.T) {
 func TestRejoinAfterFullOutage(t *testing.T) {
 	cfg := local(5)
 	lost := withPeerStores(&cfg)
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		time.Sleep(2 * time.Second)
 		*lost = true
 		for i := range c.Len() {

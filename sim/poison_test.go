@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/calltrace"
 	"github.com/meshnode/meshnode/internal/call/outbound"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -150,7 +151,7 @@ func TestPoisonCalls(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := &poisoned{how: x.how, most: 100}
-			sim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 				p.c = c
 				err := x.call(t.Context(), c, keyOfOthers(c))
 				e := rpc.AsError(err)
@@ -180,7 +181,7 @@ func TestPoisonCallsOfHandlers(t *testing.T) {
 	for by, down := range map[string]int64{"not idempotent": 1, "without retries": 2, "a stream": 1} {
 		t.Run(by, func(t *testing.T) {
 			p := &poisoned{how: (*sim.Cluster).Crash, most: 100}
-			sim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 				p.c = c
 				_, err := onward.Call(t.Context(), c.Node(0), &poisonRequest{Key: keyOfOthers(c), By: by}, rpc.Peer("n001"), rpc.Timeout(20*time.Second))
 				if e := rpc.AsError(err); e == nil || e.Code != rpc.Unavailable || e.RetryAfter != rpc.NeverRetry || rpc.NotExecuted(e) {
@@ -204,7 +205,7 @@ func TestCallsThatAreNotPoison(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := &poisoned{how: how, most: 2}
-			sim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 				p.c = c
 				if _, err := poison.Call(t.Context(), c.Node(0), &poisonRequest{}, rpc.Key(keyOfOthers(c)), rpc.Timeout(time.Minute)); err != nil {
 					t.Errorf("%v", err)
@@ -217,14 +218,14 @@ func TestCallsThatAreNotPoison(t *testing.T) {
 		})
 	}
 	p := &poisoned{how: (*sim.Cluster).Crash, most: 1}
-	sim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 		p.c = c
 		if _, err := poison.Call(t.Context(), c.Node(0), &poisonRequest{}, rpc.Key(keyOfOthers(c))); err != nil {
 			t.Errorf("one that goes down: %v", err)
 		}
 	})
 	q := &poisoned{how: (*sim.Cluster).Crash, most: 3}
-	sim.Test(t, q.sixNodes(), func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, q.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 		q.c = c
 		call := rpc.Call{
 			Spec: poison.Spec(), Dest: rpc.Dest{Kind: rpc.ToKey, Key: keyOfOthers(c)}, Req: &poisonRequest{}, Timeout: time.Minute,

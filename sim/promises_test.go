@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -24,7 +25,7 @@ func cut(l *sim.Link) { l.Cut = true }
 func TestAbandonedAttemptsUndoNoWrite(t *testing.T) {
 	for _, caller := range []string{"member", "client"} {
 		t.Run(caller, func(t *testing.T) {
-			sim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 				var from rpc.Caller = c.Node(0)
 				if caller == "client" {
 					from, _ = c.Client(t.Context(), 2)
@@ -54,7 +55,7 @@ func TestAbandonedStreamNeverStarts(t *testing.T) {
 			return nil
 		})
 	}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		open := func() {
 			s, err := values.Watch.Open(t.Context(), c.Node(0), rpc.Key(ownedBy(c, 1, 1)[0]), rpc.Timeout(400*time.Millisecond))
 			if err != nil {
@@ -84,7 +85,7 @@ func TestRetryWaitsForItsRunningAttempt(t *testing.T) {
 					return nil, nil
 				})
 			}}
-			sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 				time.AfterFunc(20*time.Millisecond, func() { fault(c.Link(0, 1)) })
 				for _, value := range []int{2, 3} {
 					if _, err := values.Set.Call(t.Context(), c.Node(0), &value, rpc.Key(ownedBy(c, 1, 1)[0])); err != nil {
@@ -101,7 +102,7 @@ func TestRetryWaitsForItsRunningAttempt(t *testing.T) {
 
 // A lease must not fail or repeat a call that is merely late, nor cost a timely one a round trip.
 func TestLeasesDoNoHarm(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 2, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 2, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		call := func() {
 			t.Helper()
 			if _, err := values.Get.Call(t.Context(), c.Node(0), nil, rpc.Peer("n001"), rpc.Timeout(20*time.Second)); err != nil {
@@ -127,7 +128,7 @@ func TestLeasesDoNoHarm(t *testing.T) {
 }
 
 func TestEpochChangesOnlyIfAnotherNodeHasServed(t *testing.T) {
-	sim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		var epochs sync.Map
 		wantChanges := func(owner string) {
 			t.Helper()
@@ -156,7 +157,7 @@ func TestEpochChangesOnlyIfAnotherNodeHasServed(t *testing.T) {
 }
 
 func TestFollowMovesWithoutAHandoff(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		var senders sync.Map
 		follow := func(from, to int) {
 			for i := from; i < to; i++ {
@@ -202,7 +203,7 @@ func TestFollowMovesWithoutAHandoff(t *testing.T) {
 }
 
 func TestFollowerCatchesUpWithATakeoverAndDelaysNoStop(t *testing.T) {
-	sim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		key := ownedBy(c, 1, 1)[0]
 		var opens atomic.Int64
 		go func() {
@@ -230,7 +231,7 @@ func TestDampingLeavesAServiceItsLastServer(t *testing.T) {
 			values.Serve(i, n)
 		}
 	}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		for range 6 {
 			_ = errors.Join(c.Restart(5), c.Restart(6))
 			time.Sleep(3 * time.Second)
@@ -245,7 +246,7 @@ func TestDeadServiceAndDeadPeerAreUnavailable(t *testing.T) {
 			values.Serve(i, n)
 		}
 	}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		c.Crash(2)
 		c.MustConverge(t, time.Minute)
 		client, _ := c.Client(t.Context(), 0)
@@ -274,7 +275,7 @@ func TestDeadServiceAndDeadPeerAreUnavailable(t *testing.T) {
 }
 
 func TestHealingEvictsNoHealthyMember(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 9, Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 9, Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
 		sides := [][]int{{0, 1, 2, 3, 4, 5}, {6, 7, 8}}
 		for _, side := range sides {
 			for _, i := range side {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/admin"
@@ -30,7 +31,7 @@ func replicas(t *testing.T, serve func(ctx context.Context, i int, body []byte) 
 			})
 		}
 	}
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: setup}, test)
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: setup}, test)
 }
 
 func TestThirdCallGoesOnAfterTheQuorum(t *testing.T) {
@@ -117,7 +118,7 @@ func TestStragglersAreBoundedInTimeAndMemory(t *testing.T) {
 
 func TestLabelsSpreadAndRestartsAreEvents(t *testing.T) {
 	cfg := sim.Config{Table: testTable, Node: func(_ int, cfg *node.Config) { cfg.Labels = map[string]string{"grpc": cfg.Name + ":9095"} }}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		before := c.Node(0).Members()
 		wantEvent := func(want membership.EventType, labels string) {
 			t.Helper()

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -39,7 +40,7 @@ func TestMembersShowReach(t *testing.T) {
 		"both": {func(l *sim.Link) { l.NoStreams, l.NoPackets = true, true }, "n000: n001:none n002:ok", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sim.Test(t, sim.Config{Nodes: 3, Table: testTable, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, sim.Config{Nodes: 3, Table: testTable, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 				if got := reachOf(t, c, 0, true); got != "n000: n001:ok n002:ok" {
 					t.Errorf("at first %q", got)
 				}

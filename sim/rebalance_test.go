@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/node"
@@ -56,7 +57,7 @@ func (b balancing) run(t *testing.T, seed uint64) {
 			touch.Handle(n, func(_ context.Context, none *struct{}) (*struct{}, error) { return none, nil })
 		},
 	}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		old := c.Node(0).TableOf("skewed")
 		load := newSkewedLoad(b, old, seed)
 		for round := range b.settle + b.steady + 1 { // round 0 only starts the measurement

@@ -5,8 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -69,6 +71,33 @@ func (r *recorder) Write(entry []byte) (int, error) {
 	return len(entry), nil
 }
 
+// appLog takes the entries of the standard logger, to which the default logger of slog writes too.
+type appLog struct{ *recorder }
+
+// logTime matches the date and the time of an entry, which its record replaces.
+var logTime = regexp.MustCompile(`^\d{4}/\d\d/\d\d [\d:.]+ `)
+
+func (l appLog) Write(entry []byte) (int, error) {
+	l.print(record.Record{Type: record.AppLog, Text: logTime.ReplaceAllString(strings.TrimSuffix(string(entry), "\n"), "")})
+	return len(entry), nil
+}
+
+// recordAppLog gives each entry of the standard logger its exact time. It leaves a logger alone that the test has redirected.
+// The process runs no other test, because "meshnode sim test" has started it.
+//
+//nolint:forbidigo // It records the standard logger, and writes nothing to it.
+func (r *recorder) recordAppLog() (stop func()) {
+	if log.Writer() != os.Stderr {
+		return func() {}
+	}
+	log.SetOutput(appLog{r})
+	return func() {
+		if log.Writer() == (appLog{r}) {
+			log.SetOutput(os.Stderr)
+		}
+	}
+}
+
 // startRecorder records the nodes that start from now on, until stop is called.
 func (c *Cluster) startRecorder(mode record.Mode, failed func() bool) (stop func()) {
 	r := &recorder{failed: failed, now: c.Now}
@@ -76,6 +105,7 @@ func (c *Cluster) startRecorder(mode record.Mode, failed func() bool) (stop func
 	if mode == record.Logs {
 		c.cfg.Logger = zerolog.New(r).Level(zerolog.DebugLevel)
 	}
+	stopAppLog := r.recordAppLog()
 	tick := func() {
 		var bytes uint64
 		for i := range c.Len() {
@@ -93,6 +123,7 @@ func (c *Cluster) startRecorder(mode record.Mode, failed func() bool) (stop func
 	return func() {
 		tick()
 		cancel()
+		stopAppLog()
 		r.ended.Store(true)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -25,7 +26,7 @@ func crashAndFail(t *testing.T) {
 			return nil, rpc.Errorf(rpc.NotFound, "no such book")
 		})
 	}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		c.Crash(1)
 		c.MustConverge(t, time.Minute)
 		synctest.Wait() // The recorder has seen the new table too.

@@ -51,7 +51,7 @@ func (s *crowded) serve(i int, n *node.Node) {
 
 func testCrowded(t *testing.T, test func(*testing.T, *sim.Cluster, *crowded)) {
 	s := &crowded{refused: map[int][]time.Time{}}
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: s.serve}, func(t *testing.T, c *sim.Cluster) { test(t, c, s) })
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: s.serve}, func(t *testing.T, c *sim.Cluster) { test(t, c, s) })
 }
 
 // offer starts count calls, 200 a second, and waits for them.

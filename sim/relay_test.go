@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/node"
@@ -48,7 +49,7 @@ func TestCutLinkStopsNoHandoff(t *testing.T) {
 			if security == "TLS" {
 				withTLS(t, &cfg, nil)
 			}
-			sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 				values.SetAll(t, c.Node(0), 1)
 				c.Link(0, 1).Cut()
 				c.Crash(4)
@@ -73,7 +74,7 @@ func TestCutLinkStopsNoHandoff(t *testing.T) {
 
 func TestLinkIsCutDuringALeave(t *testing.T) {
 	for after := time.Duration(0); after < 60*time.Millisecond; after += 7 * time.Millisecond {
-		sim.Test(t, sim.Config{Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
+		testsim.Test(t, sim.Config{Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
 			values.SetAll(t, c.Node(0), 1)
 			time.AfterFunc(after, func() { c.Link(0, 1).Cut() })
 			mustStop(t, c, 1)
@@ -85,7 +86,7 @@ func TestLinkIsCutDuringALeave(t *testing.T) {
 // Most indirect probes and most gossip miss the only path, as in hashicorp/serf issue 185.
 func TestMemberBehindOneBridgeKeepsItsState(t *testing.T) {
 	const nodes = 11
-	sim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
 		values.SetAll(t, c.Node(0), 1)
 		for i := range nodes - 1 {
 			if i != 3 {
@@ -103,7 +104,7 @@ func TestMemberBehindOneBridgeKeepsItsState(t *testing.T) {
 }
 
 func TestCallsReturnToARepairedLink(t *testing.T) {
-	sim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		c.Link(0, 1).Cut()
 		time.Sleep(time.Minute)
 		values.SetAll(t, c.Node(0), 1)
@@ -120,7 +121,7 @@ func TestCallsReturnToARepairedLink(t *testing.T) {
 
 func TestCallsWithoutFailoverStillCrossARelay(t *testing.T) {
 	cfg := sim.Config{Table: testTable, Setup: values.Serve, Node: func(_ int, cfg *node.Config) { cfg.Limits.ProbeTimeout = -1 }}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		values.SetAll(t, c.Node(0), 1)
 		c.Link(0, 1).Cut()
 		values.WantAll(t, c.Node(0), 1)
@@ -138,7 +139,7 @@ func TestStuckHandoffIsReported(t *testing.T) {
 			return nil
 		}})
 	}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		values.SetAll(t, c.Node(0), 1)
 		broken.Store(true)
 		_ = c.Node(1).SetNodeServing(false)
@@ -159,7 +160,7 @@ func wantServers(t *testing.T, c *sim.Cluster, want int) {
 }
 
 func TestMemberThatNobodyCanDialHandsOffItsKeys(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
 		values.SetAll(t, c.Node(0), 1)
 		repair := c.Change(nil, []int{3}, func(l *sim.Link) { l.NoDials = true })
 		for i := range 3 {
@@ -184,7 +185,7 @@ func TestMemberThatNobodyCanDialHandsOffItsKeys(t *testing.T) {
 func noTCP(l *sim.Link) { l.NoStreams = true }
 
 func TestMemberWithOnlyGossipIsNotWaitedFor(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
 		values.SetAll(t, c.Node(0), 5)
 		repair := c.Change(nil, []int{3}, noTCP)
 		time.Sleep(25 * time.Second)
@@ -200,7 +201,7 @@ func TestMemberWithOnlyGossipIsNotWaitedFor(t *testing.T) {
 }
 
 func TestLastServersUnreachableInboundKeepTheirKeys(t *testing.T) {
-	sim.Test(t, sim.Config{Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
 		values.SetAll(t, c.Node(0), 1)
 		c.Change(nil, nil, noTCP)
 		time.Sleep(time.Minute)
@@ -223,7 +224,7 @@ func TestBusyMemberKeepsItsKeys(t *testing.T) {
 			return nil, nil
 		})
 	}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		c.Slow(2, 20*time.Millisecond)
 		for range 60 {
 			for i := range 2 {
@@ -242,7 +243,7 @@ func TestOnlyServerRestartsBehindOneBridge(t *testing.T) {
 			values.ServeWithHandoff(i, n)
 		}
 	}
-	sim.Test(t, sim.Config{Nodes: 5, Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 5, Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		for i := 1; i < server; i++ {
 			c.Link(i, server).Cut()
 		}

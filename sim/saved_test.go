@@ -7,13 +7,14 @@ import (
 	"testing/fstest"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/sim"
 )
 
 // failIfANodeJoins fails under every random schedule, and under a saved one if that adds a node.
 func failIfANodeJoins(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 1, Seed: 1, Profile: membership.Local}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 1, Seed: 1, Profile: membership.Local}, func(t *testing.T, c *sim.Cluster) {
 		c.Chaos(t, sim.ChaosConfig{Duration: 5 * time.Second, Faults: []sim.Fault{sim.FaultJoin}}, nil)
 		if c.Len() > 1 {
 			t.Error("a node has joined")

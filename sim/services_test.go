@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -33,7 +34,7 @@ func TestServicesOfDifferentNodes(t *testing.T) {
 		serve(addToCart, carts)
 		serve(sayInChat, chats)
 	}
-	sim.Test(t, sim.Config{Nodes: 7, Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 7, Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		members := func(service string, want int) {
 			c.Eventually(t, time.Minute, func() error {
 				for i := range c.Len() {

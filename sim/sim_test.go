@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -34,7 +35,7 @@ func ask(t *testing.T, c *sim.Cluster, from int, key string) string {
 }
 
 func TestCrashAndRestart(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 5, Table: testTable, Seed: 3, Profile: membership.Local, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 5, Table: testTable, Seed: 3, Profile: membership.Local, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 		if a, b := ask(t, c, 0, "k"), ask(t, c, 4, "k"); a != b {
 			t.Errorf("two owners: %s, %s", a, b)
 		}
@@ -59,7 +60,7 @@ func TestCrashAndRestart(t *testing.T) {
 }
 
 func TestPartitionAndPause(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 4, Profile: membership.Local, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 4, Profile: membership.Local, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 		c.Partition([]int{0, 1, 2}, []int{3, 4, 5})
 		c.Eventually(t, time.Minute, func() error {
 			if a, b := c.Node(0).ClusterTable().Len(), c.Node(5).ClusterTable().Len(); a != 3 || b != 3 {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -18,7 +19,7 @@ import (
 
 func TestSecondOfTwoServersTakesOverAfterACrash(t *testing.T) {
 	for _, nodes := range []int{2, 4} {
-		sim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Setup: serveOnTwo}, func(t *testing.T, c *sim.Cluster) {
+		testsim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Setup: serveOnTwo}, func(t *testing.T, c *sim.Cluster) {
 			values.SetAll(t, c.Node(0), 1)
 			c.Crash(1)
 			wantPromptCalls(t, c)
@@ -40,7 +41,7 @@ func TestSecondOfTwoServersWaitsWithoutProofOrWithAHandoff(t *testing.T) {
 		"silence": {values.Serve, (*sim.Cluster).PowerOff},
 		"handoff": {values.ServeWithHandoff, (*sim.Cluster).Crash},
 	} {
-		sim.Test(t, sim.Config{Nodes: 2, Table: testTable, Setup: tc.setup}, func(t *testing.T, c *sim.Cluster) {
+		testsim.Test(t, sim.Config{Nodes: 2, Table: testTable, Setup: tc.setup}, func(t *testing.T, c *sim.Cluster) {
 			key := ownedBy(c, 1, 1)[0]
 			tc.fault(c, 1)
 			if _, err := values.Get.Call(t.Context(), c.Node(0), nil, rpc.Key(key), rpc.Timeout(2*time.Second)); !errors.Is(err, rpc.DeadlineExceeded) {
@@ -73,7 +74,7 @@ func testFailingDials(t *testing.T, err error, f func(*testing.T, *sim.Cluster))
 			cfg.Network = dials
 		}
 	}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		values.SetAll(t, c.Node(0), 1)
 		dials.addr.Store(c.Node(1).Addr().String())
 		f(t, c)
@@ -107,7 +108,7 @@ func TestHedgeTakesARelayedOwnerForAlive(t *testing.T) {
 			return nil, nil
 		})
 	}}
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		c.Link(0, 1).Cut()
 		values.SetAll(t, c.Node(0), 1, 2)
 		if _, err := slow.Call(t.Context(), c.Node(0), nil, rpc.Key(ownedBy(c, 1, 1, 2)[0])); err != nil || c.Node(0).Stats()["hedges"] > 0 {

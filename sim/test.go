@@ -22,7 +22,7 @@ const seedEnv = record.SeedEnv
 const startTimeout = 5 * time.Minute
 
 // Test runs f in virtual time on a started, converged cluster, and closes the cluster when f
-// returns. It fails the test if a node leaks goroutines or memory. A failing test prints its
+// returns. It fails the test if a node or f leaks goroutines; see Config.AllowLeaks. A failing test prints its
 // seed; set the environment variable MESHNODE_SIM_SEED to rerun with it.
 //
 // Whatever the seed, Test first runs each schedule that "meshnode sim test" has saved in testdata/sim/TESTNAME, as a
@@ -32,7 +32,7 @@ const startTimeout = 5 * time.Minute
 //
 // f and the goroutines that it starts must obey the rules of package testing/synctest: no blocking
 // on real sockets or files, and no channels made outside of f. Time also stands still while a goroutine waits for a
-// sync.Mutex, so do not hold one across a call. After Config.Stall, the test aborts and names both lines.
+// sync.Mutex, so do not hold one across a call to a node or a Dependency. After Config.Stall, the test aborts and names both lines.
 //
 // With the race detector, the process uses one processor while Test runs, as more of them can crash
 // the detector in virtual time (golang/go issue 76691).
@@ -51,6 +51,7 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 		case hint == "":
 		case run.failed || len(run.leaked) > 0:
 			fmt.Fprintln(t.Output(), hint)
+		case t.Failed(): // An earlier failure, such as that of a saved schedule, says nothing about this seed.
 		case run.cluster != nil && run.cluster.chaos.Load() != nil: // The assertions may follow Test.
 			t.Cleanup(func() {
 				if t.Failed() {
@@ -61,10 +62,17 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 	}()
 	w := simtime.Watch(run.cfg.Stall, nil)
 	defer w.Stop()
-	simtime.Test(t, func(t *testing.T) {
+	left := simtime.TestLeaking(t, func(t *testing.T) {
 		defer w.Pulse()()
 		run.simulate(t, f)
 	})
+	if len(run.leaked) == 0 && !run.failed { // A test that ends early may not have stopped its goroutines.
+		var stacks []stack
+		for _, functions := range left {
+			stacks = append(stacks, functions)
+		}
+		run.leaked = describeLeak("the test", stacks, cfg.AllowLeaks, testAdvice)
+	}
 	if isStartedForThisRun := run.mode != "" || run.saved != nil; run.skipped && isStartedForThisRun {
 		t.SkipNow() // The parent process must not take this run for a pass.
 	}
@@ -189,7 +197,7 @@ func (c *Cluster) finish() []string {
 	c.Close()
 	grace := leakGrace + 2*c.cfg.Profile.DetectionTime(c.Len())
 	time.Sleep(grace)
-	return c.leaks(grace)
+	return c.leaks(grace, c.cfg.CheckMemory)
 }
 
 // MustConverge is WaitConverged with a timeout in virtual time. It fails the test on timeout.

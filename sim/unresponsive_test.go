@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -77,7 +78,7 @@ func TestUnresponsiveOwner(t *testing.T) {
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
 			var ran executions
-			sim.Test(t, sim.Config{Nodes: 5, Table: testTable, Seed: 11, Setup: ran.serve}, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, sim.Config{Nodes: 5, Table: testTable, Seed: 11, Setup: ran.serve}, func(t *testing.T, c *sim.Cluster) {
 				keys := append(ownedBy(c, 10, owner, 0), ownedBy(c, 10, owner, 2)...)
 				for i := range c.Len() { // so that connections exist
 					for _, key := range keys {
@@ -123,7 +124,7 @@ func TestUnresponsiveOwner(t *testing.T) {
 // time.
 func TestWriteWaitsForUnresponsiveOwner(t *testing.T) {
 	var ran executions
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Seed: 12, Setup: ran.serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Seed: 12, Setup: ran.serve}, func(t *testing.T, c *sim.Cluster) {
 		key := ownedBy(c, 1, 1, 2)[0]
 		call := func(id string) (*whereReply, error) {
 			return write.Call(t.Context(), c.Node(0), &sleepRequest{Key: id, Sleep: 20 * time.Millisecond}, rpc.Key(key), rpc.Timeout(2*time.Second))
@@ -156,7 +157,7 @@ func TestWriteWaitsForUnresponsiveOwner(t *testing.T) {
 // Slow handlers do not mark a node as unresponsive, however few calls are in flight.
 func TestSlowHandlerIsNotUnresponsive(t *testing.T) {
 	var ran executions
-	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Seed: 13, Profile: membership.Local, Setup: ran.serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Seed: 13, Profile: membership.Local, Setup: ran.serve}, func(t *testing.T, c *sim.Cluster) {
 		keys := ownedBy(c, 20, 1, 2)
 		var calls sync.WaitGroup
 		for i, key := range keys {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
@@ -19,7 +20,7 @@ func TestFinalizeDoesNotTakeASilentStoreForNone(t *testing.T) {
 		})
 	}
 	for want, setup := range map[rpc.Code]func(int, *node.Node){rpc.CodeOf(nil): nil, rpc.Unavailable: serveSilentStore} {
-		sim.Test(t, sim.Config{Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+		testsim.Test(t, sim.Config{Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 			_, err := admin.UpgradeFinalize.Call(t.Context(), c.Node(0), nil, rpc.Peer(c.Node(0).Name()))
 			if rpc.CodeOf(err) != want {
 				t.Errorf("got %v, want %v", err, want)
@@ -29,7 +30,7 @@ func TestFinalizeDoesNotTakeASilentStoreForNone(t *testing.T) {
 }
 
 func TestFinalizeDoesNotTakeADeadMemberForOneWithoutAStore(t *testing.T) {
-	sim.Test(t, sim.Config{Table: testTable}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Table: testTable}, func(t *testing.T, c *sim.Cluster) {
 		self := rpc.Peer(c.Node(0).Name())
 		dead := c.Node(1).Name()
 		c.Crash(1)

@@ -103,7 +103,7 @@ func (w workload) check(t *testing.T) {
 			return workflow.Step(run, "run", func(a *workflow.Attempt) (bool, error) { return handle(a, i), nil }, workflow.Timeout(w.timeout))
 		})
 	}
-	entitytest.Test(t, sim.Config{Nodes: 1, Table: router.Params{Partitions: 256}}, serve, func(t *testing.T, c *sim.Cluster) {
+	entitytest.Test(t, sim.Config{CheckMemory: true, Nodes: 1, Table: router.Params{Partitions: 256}}, serve, func(t *testing.T, c *sim.Cluster) {
 		began = time.Now()
 		var all sync.WaitGroup
 		for i, j := range w.jobs {
@@ -185,7 +185,7 @@ func TestKindsShareASlowLinkToTheStore(t *testing.T) {
 		add.Handle(h, func(_ *entity.Context, state, n *int) (*bool, error) { *state += *n; return nil, nil })
 	}
 	for _, requestBytes := range testkit.Size([]int{size}, []int{0, size}) {
-		entitytest.Test(t, sim.Config{}, serve, func(t *testing.T, c *sim.Cluster) {
+		entitytest.Test(t, sim.Config{CheckMemory: true}, serve, func(t *testing.T, c *sim.Cluster) {
 			c.Change([]int{0, 1, 2}, []int{0, 1, 2}, func(l *sim.Link) { l.Bandwidth = 20_000_000 / 8 })
 			var all sync.WaitGroup
 			var fills, adds atomic.Int64

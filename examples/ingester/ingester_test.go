@@ -10,7 +10,7 @@ import (
 )
 
 func TestLossOfAZoneDelaysNothing(t *testing.T) {
-	cfg := sim.Config{Nodes: 6, Zones: []string{"a", "b", "c"}, Setup: func(_ int, n *node.Node) { _ = serve(n) }}
+	cfg := sim.Config{CheckMemory: true, Nodes: 6, Zones: []string{"a", "b", "c"}, Setup: func(_ int, n *node.Node) { _ = serve(n) }}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		ctx := t.Context()
 		n := c.Node(0)

@@ -20,7 +20,7 @@ func TestTargetsLeaveAnIsolatedNode(t *testing.T) {
 			panic(err)
 		}
 	}
-	sim.Test(t, sim.Config{Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+	sim.Test(t, sim.Config{CheckMemory: true, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		var urls []string

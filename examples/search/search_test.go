@@ -74,7 +74,8 @@ func TestResultsEqualSingleProcessDuringJoinAndCrash(t *testing.T) {
 		return docs, nil
 	})
 	cfg := sim.Config{
-		Link: sim.Link{Latency: sim.Uniform(time.Millisecond, 5*time.Millisecond)},
+		CheckMemory: true,
+		Link:        sim.Link{Latency: sim.Uniform(time.Millisecond, 5*time.Millisecond)},
 		Setup: func(_ int, n *node.Node) {
 			if err := read.serve(n); err != nil {
 				t.Error(err)

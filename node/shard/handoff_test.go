@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/shard"
@@ -54,7 +55,7 @@ func TestFunctionStartsWithTheStateThatItsLastCallHasLeft(t *testing.T) {
 		})
 		g.Set(newLedger(100).keys)
 	}
-	sim.Test(t, sim.Config{Table: smallTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Table: smallTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		defer isOver.Store(true)
 		for i := range 3 {
 			must(t, errors.Join(c.Stop(i), c.Boot(i)))

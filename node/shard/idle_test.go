@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/shard"
 	"github.com/meshnode/meshnode/rpc"
@@ -72,7 +73,7 @@ func TestKeysThatKeepFailingAreReported(t *testing.T) {
 }
 
 func TestForgottenSetIsReported(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 1, Table: smallTable}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 1, Table: smallTable}, func(t *testing.T, c *sim.Cluster) {
 		_, err := shard.New(c.Node(0), "jobs", newLedger(0).run)
 		must(t, err)
 		time.Sleep(65 * time.Second)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/shard"
@@ -46,7 +47,7 @@ func newLedger(keys int, opts ...shard.Option) *ledger {
 }
 
 func (l *ledger) test(t *testing.T, cfg sim.Config, f func(*testing.T, *sim.Cluster)) {
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		defer clear(l.groups) // They hold their nodes.
 		f(t, c)
 	})

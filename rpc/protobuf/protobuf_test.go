@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/rpc/protobuf"
@@ -41,7 +42,7 @@ func serve(_ int, n *node.Node) {
 }
 
 func TestMessagesAndStatusesCrossTheMesh(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 2, Setup: serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 2, Setup: serve}, func(t *testing.T, c *sim.Cluster) {
 		to := rpc.Peer(c.Member(1).Name)
 		unknown := new(structpb.Value)
 		unknown.ProtoReflect().SetUnknown([]byte{15 << 3, 1})

@@ -33,6 +33,8 @@ type message struct {
 	text  []string
 	atS   float64
 	dated bool // a record has followed this message, and atS is that record's time
+	// last is the latest message with the same place and time, or nil. A test helper reports its logs and errors at one place.
+	last *message
 }
 
 // failureFinder finds the first failure in a test's output, and gives it a name that is the same whenever it recurs.
@@ -64,8 +66,9 @@ func (f *failureFinder) addLine(line string, now float64) {
 	case start != nil:
 		number, _ := strconv.Atoi(start[2]) // It has only digits.
 		f.current = &message{file: start[1], line: number, text: []string{start[3]}, atS: now}
-		isRepeat := slices.ContainsFunc(f.messages, func(m *message) bool { return !m.dated && m.place() == f.current.place() })
-		if !isRepeat && len(f.messages) < maxMessages {
+		if i := slices.IndexFunc(f.messages, func(m *message) bool { return !m.dated && m.place() == f.current.place() }); i >= 0 {
+			f.messages[i].last = f.current
+		} else if len(f.messages) < maxMessages {
 			f.messages = append(f.messages, f.current)
 		}
 	default:
@@ -121,8 +124,13 @@ func (m *message) violation() scenario.Violation {
 		v.Invariant = panicName(first, m.text)
 	case strings.HasPrefix(first, record.LeakPrefix):
 		v.Invariant = "leak"
+	case strings.HasPrefix(first, record.NoAnswerPrefix): // Other failures are reported at the line of Chaos too.
+		v.Invariant = "no answer"
 	default:
 		v.Detail = m.place() + ": " + v.Detail
+		if m.last != nil {
+			v.Detail += "\nthe last message of that line: " + strings.Join(m.last.text, "\n")
+		}
 	}
 	return v
 }
@@ -163,6 +171,10 @@ func (f *failureFinder) crashViolation() scenario.Violation {
 		preferring(func(s string) bool {
 			return strings.Contains(s, "synctest bubble") && !strings.Contains(s, "(durable)")
 		})
+	}
+	if explanation := explainAbort(title); explanation != "" {
+		paragraphs[0] += "\n" + explanation
+		stacks = stacks[:min(len(stacks), 1)] // Go prints the goroutine at fault first.
 	}
 	preferring(func(s string) bool { return strings.Contains(s, "_test.go:") })
 	v.Detail = strings.Join(slices.Concat(paragraphs[:1], stacks[:min(len(stacks), maxStacks)]), "\n\n")

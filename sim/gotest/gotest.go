@@ -130,7 +130,7 @@ func (p *Package) RunSeed(ctx context.Context, test string, seed uint64) (*scena
 	return out.schedules[0], r, nil
 }
 
-// Run is RunSeed for a given schedule. logs, if not nil, receives the nodes' logs as lines of JSON.
+// Run is RunSeed for a given schedule. logs, if not nil, receives the logs of the nodes, the application and the test, as lines of JSON.
 func (p *Package) Run(ctx context.Context, s *scenario.Schedule, logs io.Writer) (*scenario.Result, error) {
 	out := newOutput(p.Dir, logs)
 	return out.result(ctx, s.Test, p.execute(ctx, out, record.Pattern(s.Test), modeVariable(logs != nil), scheduleVariable(s)))
@@ -151,7 +151,11 @@ func (p *Package) RunExact(ctx context.Context, program *exact.Program, s *scena
 		Args: testFlags(record.Pattern(s.Test)), Env: []string{modeVariable(true), scheduleVariable(s)}, Dir: p.Dir,
 		Seed: s.Scheduler, Stdout: both, Stderr: both,
 	})
-	if _, exited := errors.AsType[*exact.ExitError](exit); exit != nil && !exited {
+	if errors.Is(exit, exact.ErrStuck) || exit != nil && context.Cause(limited) == errTimeout {
+		exit = errTimeout
+	} else if exited, ok := errors.AsType[*exact.ExitError](exit); ok {
+		exit = fmt.Errorf("exit status %d", exited.Code) // A native run has this text, which names the failure.
+	} else if exit != nil {
 		return nil, exit
 	}
 	r, err := out.result(ctx, s.Test, exit)

@@ -25,7 +25,11 @@ const (
 	maxMessages  = 1000
 )
 
-var verdictLine = regexp.MustCompile(`--- (PASS|FAIL|SKIP): (\S+) \(`)
+var (
+	verdictLine = regexp.MustCompile(`--- (PASS|FAIL|SKIP): (\S+) \(`)
+	// testingLine matches what package testing prints during a test, except for its indented messages.
+	testingLine = regexp.MustCompile(`^=== [A-Z]+ `)
+)
 
 // output parses what a test prints, as it arrives. It is not safe for concurrent use.
 type output struct {
@@ -43,6 +47,8 @@ type output struct {
 	faults    []scenario.FaultRecord
 	lanes     lanes
 	failure   failureFinder
+
+	operations *scenario.Operations // nil until Chaos has ended
 }
 
 func newOutput(dir string, logs io.Writer) *output {
@@ -66,15 +72,39 @@ func (o *output) addLine(line string) {
 		o.addRecord(rec)
 		return
 	}
-	const maxShown = 2000 // bytes
-	line = strings.Clone(line[:min(len(line), maxShown)])
-	o.lines = append(o.lines[max(0, len(o.lines)-maxTextLines):], line)
+	line = o.keep(line)
 	o.failure.addLine(line, o.now)
 	if m := verdictLine.FindStringSubmatch(line); m != nil && len(o.schedules) > 0 && m[2] == o.schedules[0].Test {
 		o.verdict = m[1]
 	}
-	if o.logs != nil && strings.HasPrefix(line, " ") {
-		entry, _ := json.Marshal(map[string]string{"test": strings.TrimSpace(line)}) // It is a string.
+	isSimulating := len(o.schedules) > 0 && o.verdict == "" && o.failure.crash == nil
+	switch {
+	case strings.HasPrefix(line, " "):
+		o.logText("test", strings.TrimSpace(line))
+	case isSimulating && line != "" && !testingLine.MatchString(line): // A logger of the application writes to stderr or stdout.
+		o.addAppLog(line)
+	}
+}
+
+// keep adds a line to the end of the output, and returns the part of it that is shown.
+func (o *output) keep(line string) string {
+	const maxShown = 2000 // bytes
+	line = strings.Clone(line[:min(len(line), maxShown)])
+	o.lines = append(o.lines[max(0, len(o.lines)-maxTextLines):], line)
+	return line
+}
+
+// addAppLog takes an entry of the application's log, at the time of the latest record.
+func (o *output) addAppLog(text string) {
+	o.logText("app", text)
+	if !o.failure.failed {
+		o.lanes.add(record.Record{Node: scenario.LogLane, Event: scenario.LogEvent, AtS: o.now, Text: text})
+	}
+}
+
+func (o *output) logText(source, text string) {
+	if o.logs != nil {
+		entry, _ := json.Marshal(map[string]string{source: text}) // It is a string.
 		o.log(string(entry))
 	}
 }
@@ -112,6 +142,10 @@ func (o *output) addRecord(rec record.Record) {
 		if o.logs != nil {
 			o.log(rec.Text)
 		}
+	case record.AppLog:
+		o.addAppLog(o.keep(rec.Text)) // It may be the message of log.Fatal.
+	case record.Operations:
+		o.operations = rec.Operations
 	case record.Tick:
 	}
 }
@@ -142,7 +176,7 @@ func (o *output) result(ctx context.Context, test string, exit error) (*scenario
 	s := o.schedules[0]
 	r := &scenario.Result{
 		IsTest: true, Scenario: test, Seed: s.Seed, Nodes: s.Nodes, VirtualS: o.now, WallS: time.Since(o.began).Seconds(),
-		Broken: []scenario.Violation{}, Faults: o.faults, Lanes: o.lanes.withFaults(o.faults),
+		Broken: []scenario.Violation{}, Faults: o.faults, Lanes: o.lanes.withFaults(o.faults), Operations: o.operations,
 	}
 	r.Ratio = r.VirtualS / max(r.WallS, 1e-9)
 	if exit != nil || o.verdict != "PASS" { // A TestMain may drop the status.
@@ -159,7 +193,7 @@ func (o *output) violation(exit error) scenario.Violation {
 		v = scenario.Violation{Invariant: Hang, AtS: o.now, Detail: "the test has not ended within --timeout"}
 	default:
 		status := cmp.Or(exit, errors.New("exit status 0")).Error()
-		v = scenario.Violation{Invariant: status, AtS: o.now, Detail: "the test has ended with " + status + ", but has not passed:\n" + o.text()}
+		v = scenario.Violation{Invariant: status, AtS: o.now, Detail: "the test has ended with " + status + ", but has not passed; did it call os.Exit or log.Fatal?\n" + o.text()}
 	}
 	v.Count = 1
 	return v

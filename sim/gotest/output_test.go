@@ -2,13 +2,35 @@ package gotest
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
 	"testing/iotest"
 
 	"github.com/meshnode/meshnode/sim/internal/record"
+	"github.com/meshnode/meshnode/sim/scenario"
 )
+
+func TestLogOfAHelperDoesNotHideItsError(t *testing.T) {
+	out := newOutput(t.TempDir(), nil)
+	fmt.Fprintln(out, record.Prefix+`{"type":"begin","text":"{test: TestX, seed: 1, nodes: 3}"}`)
+	fmt.Fprint(out, "    x_test.go:9: checking\n    x_test.go:9: still checking\n    x_test.go:9: wrong\n")
+	if r, err := out.result(t.Context(), "TestX", errors.New("exit status 1")); err != nil || !strings.Contains(r.Broken[0].Detail, "wrong") {
+		t.Errorf("%+v, %v", r, err)
+	}
+}
+
+func TestLongLogKeepsItsStartAndItsEnd(t *testing.T) {
+	l := lanes{}
+	for i := range 3 * maxEvents {
+		l.add(record.Record{Node: scenario.LogLane, Event: scenario.LogEvent, Text: fmt.Sprint(i)})
+	}
+	got := l[scenario.LogLane]
+	if len(got) > maxEvents+1 || got[0].Text != "0" || got[len(got)-1].Text != fmt.Sprint(3*maxEvents-1) || got[maxEvents/2].Text != omitted {
+		t.Errorf("%d entries, from %+v to %+v", len(got), got[0], got[len(got)-1])
+	}
+}
 
 func TestFailureIsTheFirstError(t *testing.T) {
 	const (

@@ -59,13 +59,17 @@ func (f *frame) Edges() bool { return len(f.Spans) <= maxEdges }
 
 // span converts a period in seconds to a span, which is a point unless until is after from.
 func (f *frame) span(from, until float64, text string) span {
+	return newSpan(f.scale.at, from, until, text)
+}
+
+func newSpan(position func(seconds float64) float64, from, until float64, text string) span {
 	if math.IsNaN(from) {
 		from = 0
 	}
-	x := f.scale.at(from)
+	x := position(from)
 	s := span{X: px(x), Text: text}
 	if until > from {
-		s.Width = px(max(f.scale.at(until)-x, 1))
+		s.Width = px(max(position(until)-x, 1))
 	}
 	return s
 }

@@ -1,7 +1,6 @@
 package report
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -41,27 +40,32 @@ func eventRows(events []scenario.NodeEvent) (rows []row) {
 		if clock(max(e.UntilS, e.AtS)) != when {
 			when = decimals(e.AtS, 1) + " – " + clock(e.UntilS)
 		}
-		text := e.Text
-		if e.Count > 1 {
-			text = plural(e.Count, "call", "calls") + ", such as " + text
-		}
-		rows = append(rows, row{when, string(e.Type), text})
+		rows = append(rows, row{when, string(e.Type), eventText(e)})
 	}
 	return rows
 }
 
-// Dimensions of a node's lane in pixels. It has one track per type of event.
+func eventText(e scenario.NodeEvent) string {
+	if e.Count > 1 {
+		return plural(e.Count, "call", "calls") + ", such as " + e.Text
+	}
+	return e.Text
+}
+
+// Dimensions of a lane in pixels. Each type of event has one or more tracks in it.
 const (
-	trackHeight    = 13.0
-	nodeLaneHeight = 5*trackHeight + 8
+	trackHeight = 13.0
+	laneMargin  = 4.0
+	maxTracks   = 4 // per type
 )
 
 // nodeLanes is the plot of all nodes' events.
 type nodeLanes struct {
-	Height float64
-	Frame  *frame
-	Types  []scenario.EventType // in the order of the tracks
-	Lanes  []nodeLane
+	Height  float64
+	Frame   *frame // has only Ticks and Broken
+	Skipped []span
+	Types   []scenario.EventType // in the order of the tracks
+	Lanes   []nodeLane
 }
 
 type nodeLane struct {
@@ -74,43 +78,108 @@ type nodeLane struct {
 // mark is an event in the plot. It has a Label if there is room for one before the next mark of its track.
 type mark struct {
 	span
-	Track  int
+	Type   int // the index in nodeLanes.Types
 	Top    float64
 	Label  string
 	LabelX string // in percent
 }
 
-func (f *frame) nodeLanes(r *scenario.Result) *nodeLanes {
+// newNodeLanes returns nil unless the result has lanes.
+func newNodeLanes(r *scenario.Result) *nodeLanes {
 	if len(r.Lanes) == 0 {
 		return nil
 	}
-	plot := &nodeLanes{Frame: f, Height: nodeLaneHeight * float64(len(r.Lanes))}
-	plot.Types = []scenario.EventType{scenario.FaultEvent, scenario.MembershipEvent, scenario.OwnershipEvent, scenario.FailoverEvent, scenario.FailedCallEvent}
-	for i, l := range r.Lanes {
-		lane := nodeLane{Node: l.Node, Top: nodeLaneHeight * float64(i), Rows: eventRows(l.Events)}
-		next := map[scenario.EventType]float64{} // the position of the following mark
-		for k, e := range slices.Backward(l.Events) {
-			text := lane.Rows[k]
-			x := f.scale.at(e.AtS)
-			m := mark{span: f.span(e.AtS, e.UntilS, text.Name+"\n"+text.Note), Track: slices.Index(plot.Types, e.Type), LabelX: px(100 * x / plotWidth)}
-			m.Top = lane.Top + 4 + trackHeight*float64(m.Track)
-			m.Label = fitLabel(text.Note, cmp.Or(next[e.Type], plotWidth)-x)
-			next[e.Type] = x
-			lane.Marks = append(lane.Marks, m)
+	z := newZoom(timesOfInterest(r))
+	plot := &nodeLanes{Frame: &frame{Ticks: z.ticks()}, Skipped: z.skipped(), Types: []scenario.EventType{
+		scenario.FaultEvent, scenario.MembershipEvent, scenario.OwnershipEvent, scenario.FailoverEvent, scenario.FailedCallEvent,
+		scenario.HeldCallEvent, scenario.LogEvent,
+	}}
+	for _, b := range r.Broken {
+		plot.Frame.Broken = append(plot.Frame.Broken, newSpan(z.at, b.AtS, 0, ""))
+	}
+	for _, l := range r.Lanes {
+		lane := nodeLane{Node: l.Node, Top: plot.Height, Rows: eventRows(l.Events)}
+		top := lane.Top + laneMargin
+		for i, eventType := range plot.Types {
+			for _, track := range z.tracks(l.Events, eventType) {
+				lane.Marks = append(lane.Marks, z.marks(track, i, top)...)
+				top += trackHeight
+			}
 		}
+		plot.Height = max(top, lane.Top+laneMargin+trackHeight) + laneMargin
 		plot.Lanes = append(plot.Lanes, lane)
 	}
 	return plot
 }
 
+// timesOfInterest returns the times of the failure, and of the events up to it. The log counts only during faults, because it may
+// never pause.
+func timesOfInterest(r *scenario.Result) (times []float64) {
+	end := r.VirtualS
+	if !r.Held() {
+		end = r.Broken[0].AtS
+	}
+	for _, lane := range r.Lanes {
+		for _, e := range lane.Events {
+			isDuringFault := slices.ContainsFunc(r.Faults, func(f scenario.FaultRecord) bool { return f.AtS <= e.AtS && e.AtS <= f.UntilS })
+			if e.Type != scenario.LogEvent || isDuringFault {
+				times = append(times, min(e.AtS, end), min(max(e.AtS, e.UntilS), end))
+			}
+		}
+	}
+	return append(times, max(0, end-1), end) // The last second has the log entries that lead to the failure.
+}
+
+// shows reports whether a time is not skipped.
+func (z zoom) shows(t float64) bool {
+	return slices.ContainsFunc(z, func(part scale) bool { return part.lo <= t && t <= part.hi })
+}
+
+// tracks spreads the visible events of one type over as many tracks as their labels need, up to maxTracks.
+func (z zoom) tracks(events []scenario.NodeEvent, eventType scenario.EventType) (tracks [][]scenario.NodeEvent) {
+	var ends []float64 // where the last label of each track ends
+	for _, e := range events {
+		if e.Type != eventType || !z.shows(e.AtS) {
+			continue
+		}
+		x := z.at(e.AtS)
+		i := slices.IndexFunc(ends, func(end float64) bool { return end <= x })
+		if i < 0 && len(tracks) == maxTracks {
+			i = slices.Index(ends, slices.Min(ends))
+		} else if i < 0 {
+			i = len(tracks)
+			tracks = append(tracks, nil)
+			ends = append(ends, 0)
+		}
+		tracks[i] = append(tracks[i], e)
+		ends[i] = max(z.at(e.UntilS), x+characterWidth*float64(widest(eventText(e))+1))
+	}
+	return tracks
+}
+
+func (z zoom) marks(track []scenario.NodeEvent, typeIndex int, top float64) (marks []mark) {
+	for i, text := range eventRows(track) {
+		x := z.at(track[i].AtS)
+		next := float64(plotWidth)
+		if i+1 < len(track) {
+			next = z.at(track[i+1].AtS)
+		}
+		marks = append(marks, mark{
+			span: newSpan(z.at, track[i].AtS, track[i].UntilS, text.Name+"\n"+text.Note), Type: typeIndex, Top: top,
+			Label: fitLabel(text.Note, next-x), LabelX: px(100 * x / plotWidth),
+		})
+	}
+	return marks
+}
+
+// characterWidth is that of a label's character, in the units of plotWidth.
+const characterWidth = 6.5
+
 // fitLabel shortens a text to a width in the units of plotWidth. It returns "" if too little would be left.
 func fitLabel(text string, width float64) string {
-	const (
-		characterWidth = 6.5
-		minCharacters  = 10
-	)
+	const minCharacters = 10
 	runes := []rune(text)
-	switch room := int(width/characterWidth) - 1; {
+	switch room := int(width/characterWidth+1e-6) - 1; {
 	case len(runes) <= room:
 		return text
 	case room < minCharacters:

@@ -84,11 +84,14 @@ func sanitizeRune(r rune) rune {
 
 func newPage(r *scenario.Result) *page {
 	f := newFrame(r)
-	p := &page{Result: r, Style: template.CSS(pageCSS), Verdict: verdict(r), Run: runLine(r), NodeLanes: f.nodeLanes(r)}
+	p := &page{Result: r, Style: template.CSS(pageCSS), Verdict: verdict(r), Run: runLine(r), NodeLanes: newNodeLanes(r)}
 	for _, fault := range r.Faults[:min(len(r.Faults), maxRows)] {
 		p.Faults = append(p.Faults, row{faultTime(fault), fault.Do, faultDetail(fault, 12)})
 	}
 	p.Rest = len(r.Faults) - len(p.Faults)
+	if r.Operations != nil {
+		p.Run += "; " + r.Operations.String()
+	}
 	if r.IsTest {
 		return p
 	}

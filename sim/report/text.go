@@ -29,6 +29,9 @@ func Text(w io.Writer, r *scenario.Result, columns int, styles ...Style) error {
 	s.verdict(r)
 	if r.IsTest {
 		s.wrapped("", runLine(r))
+		if r.Operations != nil {
+			s.wrapped("", r.Operations.String())
+		}
 	} else {
 		s.header(r)
 		s.figures(r)

@@ -16,6 +16,12 @@ type Nodes []string
 // NodeName returns the name of the node with an index.
 func NodeName(index int) string { return fmt.Sprintf("n%03d", index) }
 
+// IsNodeName reports whether NodeName can return name.
+func IsNodeName(name string) bool {
+	index, err := strconv.Atoi(strings.TrimPrefix(name, "n"))
+	return err == nil && NodeName(index) == name
+}
+
 func NodeNames(indices []int) (names []string) {
 	for _, i := range indices {
 		names = append(names, NodeName(i))

@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -19,6 +20,15 @@ type faultKind struct {
 	durable bool // Workload.Durable is required
 	// builtin means that the fault needs the workload or the checks of a scenario, so a test's Schedule cannot have it.
 	builtin bool
+	ofTest  bool // only a Schedule can have the fault
+}
+
+// isAllowedIn reports whether the fault can run in a Go test or in a scenario, whichever s is.
+func (k faultKind) isAllowedIn(s *Scenario) bool {
+	if s.ofTest {
+		return !k.builtin
+	}
+	return !k.ofTest
 }
 
 // faultKinds returns the kinds by their value of Fault.Do.
@@ -32,6 +42,7 @@ func faultKinds() map[string]faultKind {
 	add(faultKind{nodes: true, lasting: true}, "crash", "power-off", "stop", "pause", "slow", "slow-disk", "isolate", "clock", "partition", "cut", "link")
 	add(faultKind{nodes: true}, "restart", "move", "reset", "half-open")
 	add(faultKind{}, "add")
+	add(faultKind{ofTest: true, nodes: true, lasting: true}, Outage)
 	add(faultKind{builtin: true, nodes: true, lasting: true, durable: true}, "wrong-store", "new-disk")
 	add(faultKind{builtin: true, lasting: true, durable: true}, "lose-majority")
 	add(faultKind{builtin: true, nodes: true}, "impostor", "plan", "rollout")
@@ -43,7 +54,7 @@ func faultKinds() map[string]faultKind {
 func (s *Scenario) faultNames() string {
 	kinds := faultKinds()
 	maps.DeleteFunc(kinds, func(name string, k faultKind) bool {
-		return k.builtin && s.ofTest || k.durable && !s.Workload.Durable || IsShopEvent(name) && s.Workload.Shop == 0
+		return !k.isAllowedIn(s) || k.durable && !s.Workload.Durable || IsShopEvent(name) && s.Workload.Shop == 0
 	})
 	return strings.Join(slices.Sorted(maps.Keys(kinds)), ", ")
 }
@@ -119,7 +130,7 @@ const maxEvents = 10_000
 func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
 	k, ok := faultKinds()[f.Do]
 	switch {
-	case !ok, k.builtin && s.ofTest:
+	case !ok, !k.isAllowedIn(s):
 		return nil, fmt.Errorf("unknown fault %q; want one of %s", f.Do, s.faultNames())
 	case k.nodes && len(f.Nodes) == 0:
 		return nil, fmt.Errorf("nodes: required")
@@ -142,7 +153,7 @@ func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
 	case f.Times > 1 && f.Every <= 0:
 		return nil, fmt.Errorf("every: want the time between the %d times", f.Times)
 	}
-	if err := f.Link.check("link"); err != nil {
+	if err := cmp.Or(f.Link.check("link"), f.checkOutage()); err != nil {
 		return nil, err
 	}
 	nodes, err := f.Nodes.resolve(s.Nodes, s.nodesBefore(f.At), s.zoneOf, rnd)

@@ -102,7 +102,7 @@ func randomVariant(seed uint64) *Scenario {
 	}
 	s.Expect.FalsePositives = new(int) // no healthy node may be declared dead, even briefly
 	for range 1 + rnd.IntN(8) {
-		s.Timeline = append(s.Timeline, s.randomFault(rnd, mixedFaults()))
+		s.Timeline = append(s.Timeline, s.randomFault(rnd))
 	}
 	s.Join = s.randomJoin(rand.New(rand.NewPCG(seed, 0x6a6f696e)))
 	if rnd.IntN(3) == 0 {
@@ -298,6 +298,11 @@ func randomMistakes(seed uint64) *Scenario {
 	}
 	s.Duration = end + 25*second
 	return s
+}
+
+// uniform draws a time between low and high.
+func uniform(rnd *rand.Rand, low, high time.Duration) Duration {
+	return Duration((low + time.Duration(rnd.Int64N(int64(high-low)))).Round(time.Millisecond))
 }
 
 // logUniform draws a time between low and high. Each order of magnitude is equally likely.

@@ -27,6 +27,9 @@ func (ev *Event) Record(now time.Duration) FaultRecord {
 		rec.Detail = "by " + (ev.Fault.Ahead - ev.Fault.Behind).String()
 	case ev.Do == "rollout":
 		rec.Detail = fmt.Sprintf("%q to %d %%", ev.Fault.Version, ev.Fault.Percent)
+	case ev.Do == Outage:
+		rec.Dependency = ev.Fault.Dependency
+		rec.Detail = ev.Fault.Dependency + ", " + ev.Fault.Mode
 	case ev.Do == "link":
 		rec.Detail = linkText(&ev.Fault.Link)
 	case ev.Fault.OneWay:

@@ -1,6 +1,9 @@
 package scenario
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+)
 
 // Result is the outcome of a run, and the schema of its JSON output. Times are in seconds of
 // virtual time since the start of the run, unless stated otherwise.
@@ -27,11 +30,46 @@ type Result struct {
 	// Invariant of its violation identifies the failure, such as by the line of the assertion.
 	IsTest bool   `json:"is_test,omitempty"`
 	Lanes  []Lane `json:"lanes,omitempty"`
+	// Operations is nil unless the test has called Chaos.
+	Operations *Operations `json:"operations,omitempty"`
 }
 
-// Lane is what happened on one node, in chronological order.
+// Operations counts the operations of Chaos, and the calls that those have made with their context.
+type Operations struct {
+	Count     int `json:"count"`
+	Calls     int `json:"calls"`
+	Succeeded int `json:"succeeded"`
+	Answered  int `json:"answered"` // with a reply or an error
+
+	// These count the calls of all code to all dependencies.
+	DependencyCalls     int `json:"dependency_calls,omitempty"`
+	DependencySucceeded int `json:"dependency_succeeded,omitempty"`
+}
+
+// Add adds the counts of another run.
+func (o *Operations) Add(other Operations) {
+	o.Count += other.Count
+	o.Calls += other.Calls
+	o.Succeeded += other.Succeeded
+	o.Answered += other.Answered
+	o.DependencyCalls += other.DependencyCalls
+	o.DependencySucceeded += other.DependencySucceeded
+}
+
+func (o Operations) String() string {
+	text := fmt.Sprintf("%d operations ran, and %d of their %d calls succeeded", o.Count, o.Succeeded, o.Calls)
+	if o.DependencyCalls > 0 {
+		text += fmt.Sprintf("; %d of %d calls to dependencies succeeded", o.DependencySucceeded, o.DependencyCalls)
+	}
+	return text
+}
+
+// LogLane names the Lane with the application's log.
+const LogLane = "log"
+
+// Lane is what happened on one node or dependency, in chronological order.
 type Lane struct {
-	Node   string      `json:"node"`
+	Node   string      `json:"node"` // or the name of a dependency, or LogLane
 	Events []NodeEvent `json:"events"`
 }
 
@@ -52,6 +90,8 @@ const (
 	OwnershipEvent  EventType = "ownership"
 	FailedCallEvent EventType = "failed call" // that the node has made
 	FailoverEvent   EventType = "failover"    // a retry or another owner's call that the node has served
+	HeldCallEvent   EventType = "held call"   // to a dependency, during an outage or a pause
+	LogEvent        EventType = "log"
 )
 
 // LoadStep is the resolution of Result.Load, in seconds. Shorter steps would show mostly noise.
@@ -91,6 +131,8 @@ type FaultRecord struct {
 	Nodes  []string `json:"nodes,omitempty"`
 	To     []string `json:"to,omitempty"` // the other end of the links; empty for all others
 	Detail string   `json:"detail,omitempty"`
+
+	Dependency string `json:"dependency,omitempty"` // of an outage
 }
 
 // Summary holds the statistics of the whole run.

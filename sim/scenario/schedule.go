@@ -22,10 +22,13 @@ type Schedule struct {
 	Failure string `yaml:"failure,omitempty"` // what the test has reported; only for readers
 	Seed    uint64 `yaml:"seed"`
 	// Scheduler is the seed under which the test fails in package exact. 0 means that none is known.
-	Scheduler uint64   `yaml:"scheduler,omitempty"`
-	Nodes     int      `yaml:"nodes"` // when Chaos begins
-	Duration  Duration `yaml:"duration,omitempty"`
-	Timeline  []Fault  `yaml:"timeline,omitempty"`
+	Scheduler uint64 `yaml:"scheduler,omitempty"`
+	// NativeOnly means that the test cannot run in package exact, for example because it writes files.
+	NativeOnly bool `yaml:"native-only,omitempty"`
+
+	Nodes    int      `yaml:"nodes"` // when Chaos begins
+	Duration Duration `yaml:"duration,omitempty"`
+	Timeline []Fault  `yaml:"timeline,omitempty"`
 }
 
 // ScheduleDir returns the directory of a test's saved schedules, relative to that of its package.
@@ -61,20 +64,23 @@ func (s *Schedule) Scenario() *Scenario {
 	return &Scenario{Name: s.Test, Seed: s.Seed, Nodes: s.Nodes, Duration: s.Duration, Timeline: s.Timeline, ofTest: true}
 }
 
-// Canonical is String without Failure and Scheduler, which the test's process does not use.
+// Canonical is String without Failure, Scheduler and NativeOnly, which the test's process does not use.
 func (s *Schedule) Canonical() string { return s.Scenario().Schedule().String() }
 
-// Schedule reverses Schedule.Scenario, except for Failure and Scheduler.
+// Schedule reverses Schedule.Scenario, except for the fields that Canonical omits.
 func (s *Scenario) Schedule() *Schedule {
 	return &Schedule{Test: s.Name, Seed: s.Seed, Nodes: s.Nodes, Duration: s.Duration, Timeline: s.Timeline}
 }
 
-// CheckFit fails unless a test can run the schedule, given its nodes and the ChaosKinds that it allows.
-func (s *Schedule) CheckFit(nodes int, kinds []string) error {
+// CheckFit fails unless a test can run the schedule, given its nodes, the ChaosKinds that it allows, and its dependencies.
+func (s *Schedule) CheckFit(nodes int, kinds, dependencies []string) error {
 	if s.Nodes != nodes {
 		return fmt.Errorf("it is for %d nodes, but the test has %d", s.Nodes, nodes)
 	}
 	for _, f := range s.Timeline {
+		if f.Do == Outage && !slices.Contains(dependencies, f.Dependency) {
+			return fmt.Errorf("Config.Dependencies lacks %q", f.Dependency)
+		}
 		needed := chaosKindsOf(f)
 		if len(needed) > 0 && !slices.ContainsFunc(needed, func(kind string) bool { return slices.Contains(kinds, kind) }) {
 			return fmt.Errorf("ChaosConfig.Faults does not allow the %s at %v", f.Do, f.At)

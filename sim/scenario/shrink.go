@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"reflect"
 	"slices"
 	"time"
 )
@@ -35,7 +36,8 @@ func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner) *Sce
 		return true
 	}
 	accept := func(c *Scenario) bool {
-		if ctx.Err() != nil || !violates(c, shrinkTries) {
+		// A step may change nothing, and to accept its result would start another round.
+		if ctx.Err() != nil || reflect.DeepEqual(c, best) || !violates(c, shrinkTries) {
 			return false
 		}
 		best = c
@@ -55,6 +57,7 @@ func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner) *Sce
 				smaller = true
 			}
 		}
+		smaller = smaller || slices.ContainsFunc(best.singleFaults(), accept)
 	}
 	for len(accepted) > 1 && ctx.Err() == nil && !violates(accepted[len(accepted)-1], confirmTries) {
 		accepted = accepted[:len(accepted)-1]
@@ -102,6 +105,8 @@ func shrinkSteps() []func(*Scenario) bool {
 			return s.Workload.Rate >= 10
 		},
 		dropLoad,
+		func(s *Scenario) bool { return s.dropLastJoin(false) },
+		func(s *Scenario) bool { return s.dropLastJoin(true) },
 		func(s *Scenario) bool { // one node instead of a rolling restart
 			i := slices.IndexFunc(s.Timeline, func(f Fault) bool { return f.Do == "stop" && f.Each > 0 })
 			if i >= 0 {
@@ -148,6 +153,64 @@ func dropLoad(s *Scenario) bool {
 		s.Workload = Workload{}
 	}
 	return had
+}
+
+// singleFaults returns copies of a test's schedule that have only one of its faults, on each initial node in turn. A fault may
+// need to hit the node with a certain role, such as the holder of a lock, and the other faults only decide which node that is.
+func (s *Scenario) singleFaults() (candidates []*Scenario) {
+	const maxCandidates = 50
+	if !s.ofTest || len(s.Timeline) < 2 {
+		return nil
+	}
+	for _, f := range slices.Backward(s.Timeline) {
+		if hitsOneNode := len(f.Nodes) == 1 && len(f.To) == 0 && f.Each == 0; !hitsOneNode {
+			continue
+		}
+		for _, at := range []Duration{Duration(time.Second), f.At} { // At one of the times, no node may have the role.
+			for i := range s.Nodes {
+				c := s.clone()
+				f.At = at
+				f.Nodes = nodesOf([]int{i})
+				c.Timeline = []Fault{f}
+				candidates = append(candidates, c)
+			}
+		}
+	}
+	return candidates[:min(len(candidates), maxCandidates)]
+}
+
+// dropLastJoin removes the last node that joins in a test, and reports whether there was one. Later faults may name that node,
+// so to remove only its join would make them invalid. With substitute, the last initial node gets those faults in place of its own.
+func (s *Scenario) dropLastJoin(substitute bool) bool {
+	join := len(s.Timeline) - 1
+	for join >= 0 && s.Timeline[join].Do != "add" {
+		join--
+	}
+	if !s.ofTest || join < 0 || s.Timeline[join].Count != 1 {
+		return false
+	}
+	joined := s.nodesBefore(s.Duration+1) - 1
+	rename := func(nodes Nodes) Nodes {
+		indices, _ := nodes.resolve(s.Nodes, joined+1, nil, nil) // The schedule is valid.
+		if substitute {
+			indices = slices.DeleteFunc(indices, func(i int) bool { return i == s.Nodes-1 })
+			if slices.Contains(indices, joined) {
+				indices = append(indices, s.Nodes-1)
+			}
+		}
+		return nodesOf(slices.DeleteFunc(indices, func(i int) bool { return i == joined }))
+	}
+	kept := slices.Clone(s.Timeline[:join])
+	for _, f := range s.Timeline[join+1:] {
+		hadTo := len(f.To) > 0
+		f.Nodes = rename(f.Nodes)
+		f.To = rename(f.To)
+		if len(f.Nodes) > 0 && hadTo == (len(f.To) > 0) {
+			kept = append(kept, f)
+		}
+	}
+	s.Timeline = kept
+	return true
 }
 
 // clone copies s, including the slices that Shrink modifies.

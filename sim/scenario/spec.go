@@ -150,6 +150,9 @@ type Fault struct {
 	Link Link `yaml:"link,omitempty"`
 	// OneWay restricts the fault to the direction from Nodes to To.
 	OneWay bool `yaml:"one-way,omitempty"`
+	// Dependency and Mode say which dependency of a Go test has an "outage", and what happens to its calls.
+	Dependency string `yaml:"dependency,omitempty"`
+	Mode       string `yaml:"mode,omitempty"`
 }
 
 // Expect sets limits on the statistics of a run. Zero fields are not checked.

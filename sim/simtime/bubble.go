@@ -4,6 +4,8 @@ package simtime
 
 import (
 	"fmt"
+	"runtime/debug"
+	"strings"
 	"testing"
 	"testing/synctest"
 )
@@ -17,6 +19,37 @@ func Test(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	defer oneProcessor()()
 	synctest.Test(t, f)
+}
+
+// TestLeaking is Test, but does not panic if goroutines remain blocked after f. It returns the functions on the stack of each,
+// the innermost first. Those goroutines never run again.
+func TestLeaking(t *testing.T, f func(t *testing.T)) (left [][]string) {
+	t.Helper()
+	var bubble string
+	var inner *testing.T
+	defer func() {
+		value := recover()
+		if value == nil {
+			return
+		}
+		if !strings.Contains(fmt.Sprint(value), "main bubble goroutine has exited") { // Go exports no type for this panic.
+			panic(value)
+		}
+		for _, g := range parseStacks(string(allStacks())) {
+			if g.bubble == bubble && !strings.HasPrefix(g.state, "synctest.Run") {
+				left = append(left, g.functions)
+			}
+		}
+		if inner.Failed() {
+			t.FailNow() // as synctest.Test would have done
+		}
+	}()
+	Test(t, func(t *testing.T) {
+		bubble = parseStacks(string(debug.Stack()))[0].bubble
+		inner = t
+		f(t)
+	})
+	return nil
 }
 
 // Run runs f in virtual time and waits for all goroutines that f started. It returns an error if f

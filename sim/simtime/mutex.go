@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -22,43 +21,9 @@ func (c *contention) String() string {
 		c.waiter, cmp.Or(strings.Join(c.holders, ", or "), "a goroutine in another package"))
 }
 
-// goroutine is one stack of runtime.Stack.
-type goroutine struct {
-	state, bubble string
-	frames        []frame // the innermost first, without those of the packages sync and runtime
-}
-
-type frame struct{ function, file, line string }
-
-func (g *goroutine) waitsForMutex() bool {
-	return strings.HasPrefix(g.state, "sync.Mutex.") || strings.HasPrefix(g.state, "sync.RWMutex.")
-}
-
-// parseStacks returns the goroutines that are in a bubble.
-func parseStacks(stacks string) (all []goroutine) {
-	header := regexp.MustCompile(`^goroutine .*?\[(.*)synctest bubble (\d+)`)
-	call := regexp.MustCompile(`(?m)^(\S+)\(.*\)\n\t(.*):(\d+)`)
-	locking := regexp.MustCompile(`^(internal/)?(sync|runtime)\.`)
-	for stack := range strings.SplitSeq(stacks, "\n\n") {
-		head := header.FindStringSubmatch(stack)
-		if head == nil {
-			continue
-		}
-		g := goroutine{state: head[1], bubble: head[2]}
-		for _, m := range call.FindAllStringSubmatch(stack, -1) {
-			if !locking.MatchString(m[1]) {
-				g.frames = append(g.frames, frame{m[1], m[2], m[3]})
-			}
-		}
-		all = append(all, g)
-	}
-	return all
-}
-
 // findContention returns nil if no goroutine waits for a mutex. Go does not record who holds one, so it names the
 // goroutines whose code is most closely related to the waiter's.
-func findContention(stacks string) *contention {
-	all := parseStacks(stacks)
+func findContention(all []goroutine) *contention {
 	i := slices.IndexFunc(all, func(g goroutine) bool { return g.waitsForMutex() && len(g.frames) > 0 })
 	if i < 0 {
 		return nil

@@ -3,7 +3,6 @@ package simtime
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,11 +19,18 @@ type Stalled struct {
 	At  time.Duration // virtual time since the start
 
 	mutex *contention // nil unless a goroutine of a bubble waits for a mutex
+	// foreignWait is the file:line at which a goroutine of a bubble waits for a channel from outside. It may be empty.
+	foreignWait string
 }
 
 func (s *Stalled) Error() string {
 	if s.mutex != nil {
 		return fmt.Sprintf("virtual time has stood still at %v, probably because %v", s.At, s.mutex)
+	}
+	if s.foreignWait != "" {
+		return fmt.Sprintf("virtual time has stood still at %v, because %s waits for a channel, a timer or a context from outside the simulation\n"+
+			"Create that inside sim.Test. If a library has one global goroutine, use the library once before sim.Test, so that it starts outside.",
+			s.At, s.foreignWait)
 	}
 	return fmt.Sprintf("virtual time has stood still at %v for %v: some goroutine waits for what a bubble does not know, "+
 		"such as a real socket, or a mutex held over a wait", s.At, s.For.Round(time.Second))
@@ -86,9 +92,9 @@ func (w *Watchdog) monitor() {
 			continue
 		}
 		if took := time.Since(since); took >= w.limit {
-			stacks := make([]byte, 64<<20)
-			stacks = stacks[:runtime.Stack(stacks, true)]
-			w.stalled(&Stalled{For: took, At: w.At(), mutex: findContention(string(stacks))}, stacks)
+			stacks := allStacks()
+			all := parseStacks(string(stacks))
+			w.stalled(&Stalled{For: took, At: w.At(), mutex: findContention(all), foreignWait: findForeignWait(all)}, stacks)
 			return
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -77,9 +78,14 @@ func breaks(t *testing.T, old, current string) (found []string) {
 	return found
 }
 
+// announced lists the changes since the baseline for which the changelog gives an edit. Empty it when the baseline moves.
+var announced = []string{"sim.(*Cluster).Chaos"}
+
 func TestStableAPIIsCompatible(t *testing.T) {
 	for _, line := range breaks(t, withCurrentPaths(t, fixture.Checkout(t, fixture.Baseline)), fixture.Path(".")) {
-		t.Error(line)
+		if !slices.ContainsFunc(announced, func(name string) bool { return strings.HasPrefix(line, "- ./"+name+": changed") }) {
+			t.Error(line)
+		}
 	}
 }
 

@@ -65,24 +65,36 @@ func TestSimExactRunsEntitiesAndTheShop(t *testing.T) {
 	}
 }
 
-// findAndReplay expects sim test to find a failure with this message, and to repeat it exactly.
-func findAndReplay(t *testing.T, build fixture.Build, dir, test, message string, replays int) {
+// outcome is the output of sim test.
+type outcome struct {
+	Passed  bool
+	Tests   []struct{ Runs int }
+	Failure struct {
+		Message, File string
+		Seed, Faults  int
+	}
+	Replay struct {
+		NativeRuns   int `json:"native_runs"`
+		NativePassed int `json:"native_passed"`
+	}
+	Result struct {
+		TraceHash string `json:"trace_hash"`
+	}
+}
+
+func simTest(t *testing.T, build fixture.Build, dir string, flags ...string) outcome {
 	t.Helper()
-	type outcome struct {
-		Failure struct {
-			Message, File string
-			Seed, Faults  int
-		}
-		Result struct {
-			TraceHash string `json:"trace_hash"`
-		}
+	r := fixture.Execute(t, build.Binary(t), append([]string{"sim", "test", dir, "-o", "json"}, flags...)...)
+	if r.Stdout == "" {
+		t.Fatal(r.Stderr)
 	}
-	run := func(flags ...string) outcome {
-		t.Helper()
-		r := fixture.Execute(t, build.Binary(t), append([]string{"sim", "test", dir, "-o", "json"}, flags...)...)
-		return fixture.DecodeJSON[outcome](t, r.Stdout)
-	}
-	found := run("--run", test)
+	return fixture.DecodeJSON[outcome](t, r.Stdout)
+}
+
+// findAndReplay expects sim test to find a failure with this message within 100 seeds, and to repeat it exactly.
+func findAndReplay(t *testing.T, build fixture.Build, dir, test, message string, replays int) (file string) {
+	t.Helper()
+	found := simTest(t, build, dir, "--run", test+"$", "--runs", "100")
 	t.Logf("%+v", found)
 	if !strings.Contains(found.Failure.Message, message) || found.Failure.Faults > 3 || found.Result.TraceHash == "" {
 		t.Fatalf("want an exact run with %q, and at most 3 faults", message)
@@ -92,18 +104,46 @@ func findAndReplay(t *testing.T, build fixture.Build, dir, test, message string,
 		if i%2 == 0 {
 			flags = append(flags, "--logs", filepath.Join(t.TempDir(), "logs"))
 		}
-		if again := run(flags...); again != found {
+		if again := simTest(t, build, dir, flags...); again.Failure != found.Failure || again.Result != found.Result {
 			t.Errorf("replay %d differs: %+v", i, again)
 		}
 	}
+	return found.Failure.File
 }
 
+// plantedBugs has a part of each test's error.
+var plantedBugs = map[string]string{
+	"TestMerge": "has lost", "TestCache": "is stale", "TestCounter": "has counted", "TestQuorum": "has gone back", "TestShard": "is scraped by",
+	"TestWriteBehind": "are not stored", "TestJobLock": "is billed twice", "TestCheckThenAct": "is sold twice", "TestRetry": "is charged",
+	"TestDualWrite": "are not published",
+}
+
+// Each saved case must still fail after an unrelated edit, which changes the order of goroutines in an exact run. The step
+// sim-bugs runs this test.
 func TestSimTestFindsPlantedBugs(t *testing.T) {
 	dir := bugsModule(t)
-	for test, message := range map[string]string{
-		"TestMerge": "has lost", "TestCache": "is stale", "TestCounter": "has counted", "TestQuorum": "has gone back", "TestShard": "is scraped by",
-	} {
-		t.Run(test, func(t *testing.T) { findAndReplay(t, fixture.Standard, dir, test, message, 10) })
+	files := map[string]string{}
+	for test, message := range plantedBugs {
+		t.Run(test, func(t *testing.T) { files[test] = findAndReplay(t, fixture.Standard, dir, test, message, 1) })
+	}
+	addFile(t, dir, "edit_test.go", "package bugs\nvar unrelated = make([]*int, 100_000)\n")
+	for test, file := range files {
+		const replays = 10
+		var failed, nativeRuns, nativePassed int
+		traces := map[string]bool{}
+		for range replays {
+			again := simTest(t, fixture.Standard, dir, "--replay", file)
+			if strings.Contains(again.Failure.Message, plantedBugs[test]) {
+				failed++
+			}
+			traces[again.Result.TraceHash] = true
+			nativeRuns += again.Replay.NativeRuns
+			nativePassed += again.Replay.NativePassed
+		}
+		t.Logf("%s: %d of %d replays fail, and %d of %d native runs", test, failed, replays, nativeRuns-nativePassed, nativeRuns)
+		if delete(traces, ""); failed < replays-1 || len(traces) > 1 { // A replay has no trace if only native runs fail.
+			t.Errorf("%s: %d replays fail, with the traces %v", test, failed, traces)
+		}
 	}
 }
 
@@ -116,7 +156,7 @@ func TestSimTestPassesTheFixedVersions(t *testing.T) {
 	dir := bugsModule(t)
 	meshnode := fixture.Meshnode(t)
 	t.Setenv("GOFLAGS", os.Getenv("GOFLAGS")+" -tags=fixed")
-	for _, test := range []string{"TestMerge", "TestCache", "TestCounter", "TestQuorum", "TestShard"} {
-		t.Log(fixture.MustExecute(t, meshnode, "sim", "test", dir, "--run", test, "--runs", cmp.Or(os.Getenv("SIM_RUNS"), "20")))
+	for test := range plantedBugs {
+		t.Log(fixture.MustExecute(t, meshnode, "sim", "test", dir, "--run", test+"$", "--runs", cmp.Or(os.Getenv("SIM_RUNS"), "100")))
 	}
 }

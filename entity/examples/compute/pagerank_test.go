@@ -11,7 +11,7 @@ import (
 )
 
 func TestRanksEqualSingleProcessAfterCrash(t *testing.T) {
-	entitytest.Test(t, sim.Config{}, serve, func(t *testing.T, c *sim.Cluster) {
+	entitytest.Test(t, sim.Config{CheckMemory: true}, serve, func(t *testing.T, c *sim.Cluster) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
 		graph := randomGraph(100)

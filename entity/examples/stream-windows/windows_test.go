@@ -33,7 +33,7 @@ func singleProcess(batches []Batch, key string) (windows []Window, tooLate int) 
 }
 
 func TestCountsEqualSingleProcessAfterCrashAndReplay(t *testing.T) {
-	entitytest.Test(t, sim.Config{}, serve, func(t *testing.T, c *sim.Cluster) {
+	entitytest.Test(t, sim.Config{CheckMemory: true}, serve, func(t *testing.T, c *sim.Cluster) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
 		batches := pageViews()

@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/entity/entitytest"
 	"github.com/meshnode/meshnode/entity/store/builtin"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
@@ -28,7 +29,7 @@ func TestDisksKeepTheBuiltinStore(t *testing.T) {
 			return sum, nil
 		})
 	}
-	sim.Test(t, sim.Config{Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		if _, err := admin.StoreInit.Call(t.Context(), c.Node(0), nil, rpc.Peer("n000")); err != nil {
 			t.Fatal(err)
 		}
@@ -64,6 +65,7 @@ func TestEntitiesStartsWithAWritableStore(t *testing.T) {
 	for nodes := 1; nodes <= 4; nodes++ {
 		setups := 0
 		cfg := sim.Config{Nodes: nodes, Setup: func(int, *node.Node) { setups++ }}
+		cfg.CheckMemory = true
 		entitytest.Test(t, cfg, serve, func(t *testing.T, c *sim.Cluster) {
 			if setups != nodes {
 				t.Errorf("Setup ran %d times for %d nodes", setups, nodes)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim"
 )
@@ -105,7 +106,7 @@ func withAndWithoutFaults(t *testing.T, test func(*testing.T, *cards)) {
 				c.register(entity.NewHost(n, options...))
 			}
 			cfg := sim.Config{Nodes: 1, Faults: mode == "simulation", Setup: setup}
-			sim.Test(t, cfg, func(t *testing.T, cluster *sim.Cluster) {
+			testsim.Test(t, cfg, func(t *testing.T, cluster *sim.Cluster) {
 				c.node = cluster.Node(0)
 				defer func() { c.node = nil }() // or the simulator reports a leak
 				test(t, c)

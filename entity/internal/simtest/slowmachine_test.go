@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -70,7 +71,7 @@ func TestBalancingRelievesASlowMachine(t *testing.T) {
 		cfg := sim.Config{Nodes: c.nodes, Setup: c.setup, Node: func(_ int, cfg *node.Config) {
 			cfg.Rebalance = true
 		}}
-		t.Run(name, func(t *testing.T) { sim.Test(t, cfg, checkRelief) })
+		t.Run(name, func(t *testing.T) { testsim.Test(t, cfg, checkRelief) })
 	}
 }
 

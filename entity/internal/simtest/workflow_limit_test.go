@@ -33,7 +33,7 @@ func TestLimitHoldsUnderFaults(t *testing.T) {
 	for seed := uint64(1); seed <= *seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := &limitWorld{open: map[string]map[string]bool{"a": {}, "b": {}}, ended: map[string]bool{}}
-			sim.Test(t, sim.Config{Seed: seed, Table: testsim.Table, Setup: w.setup}, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, sim.Config{Seed: seed, Table: testsim.Table, Setup: w.setup}, func(t *testing.T, c *sim.Cluster) {
 				if _, err := admin.StoreInit.Call(t.Context(), c.Node(0), nil, rpc.Peer(c.Node(0).Name()), rpc.Timeout(time.Minute)); err != nil {
 					t.Fatal(err)
 				}

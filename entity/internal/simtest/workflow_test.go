@@ -36,7 +36,7 @@ func TestWorkflowsSurviveFaults(t *testing.T) {
 	for seed := uint64(1); seed <= cmp.Or(seeds, testkit.Size[uint64](2, 10)); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := &workflowWorld{t: t, recorded: map[string]time.Time{}, began: map[string]time.Time{}, effects: map[string]string{}}
-			sim.Test(t, sim.Config{Seed: seed, Table: testsim.Table, Setup: w.setup}, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, sim.Config{Seed: seed, Table: testsim.Table, Setup: w.setup}, func(t *testing.T, c *sim.Cluster) {
 				if _, err := admin.StoreInit.Call(t.Context(), c.Node(0), nil, rpc.Peer(c.Node(0).Name()), rpc.Timeout(time.Minute)); err != nil {
 					t.Fatal(err)
 				}

@@ -146,3 +146,10 @@ func SumOfCounter(c *sim.Cluster, name string) (sum uint64) {
 	}
 	return sum
 }
+
+// Test is sim.Test for this repository's tests, in which no code may keep the node of an exited process in memory.
+func Test(t *testing.T, cfg sim.Config, f func(*testing.T, *sim.Cluster)) {
+	t.Helper()
+	cfg.CheckMemory = true
+	sim.Test(t, cfg, f)
+}

@@ -10,7 +10,10 @@ import (
 	"os"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/meshnode/meshnode/internal/cmd/render"
+	"github.com/meshnode/meshnode/sim/exact"
 	"github.com/meshnode/meshnode/sim/gotest"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
@@ -21,44 +24,118 @@ const (
 	schedulerTimeout = 2 * time.Minute
 )
 
-// replayFile runs a saved schedule. Any edit of the sources changes the order of goroutines, so one exact run that passes
-// proves no fix. The schedule must then pass natively too.
+// A replay makes this many native runs, and tries up to this many scheduler seeds.
+const (
+	replayRuns       = 20
+	replaySchedulers = 5
+)
+
+// replayJSON counts the runs of a replay.
+type replayJSON struct {
+	NativeRuns   int `json:"native_runs"`
+	NativePassed int `json:"native_passed"`
+	ExactRuns    int `json:"exact_runs"` // They end at the first failure.
+	ExactPassed  int `json:"exact_passed"`
+}
+
+// replayFile runs a saved schedule, and fails if any run fails. Any edit of the sources changes the order of goroutines, so
+// one run that passes proves no fix.
 func (t *tester) replayFile(ctx context.Context) error {
 	schedule, err := parseFile(t.replay, scenario.ParseSchedule)
 	if err != nil {
 		return err
 	}
-	native, err := t.pkg.Run(ctx, schedule, nil) // It tells quickly whether the file fits.
+	t.out.Replay = new(replayJSON)
+	native, err := t.replayNatively(ctx, schedule)
 	if err != nil {
 		return fmt.Errorf("%s: %w", t.replay, err)
 	}
-	var exactResult *scenario.Result
-	if schedule.Scheduler == 0 {
-		t.out.NotExact = "the file has no scheduler seed"
-	} else if exactResult, err = t.runExact(ctx, schedule); err != nil {
-		t.out.NotExact = err.Error()
-	} else if !exactResult.Held() {
-		t.setResult(exactResult, schedule, t.replay)
-		return nil
+	saved := schedule.Scheduler
+	if t.out.NotExact = t.whyNotExact(schedule, native); t.out.NotExact != "" {
+		return cmp.Or(ctx.Err(), t.setNativeResult(ctx, native, schedule, t.replay))
 	}
-	for runs := 1; runs < reruns && native.Held(); runs++ {
-		if native, err = t.pkg.Run(ctx, schedule, nil); err != nil {
-			return err
-		}
+	last, err := t.replayExactly(ctx, schedule)
+	if err != nil && (native.Held() || ctx.Err() != nil) { // It must not count as a pass.
+		return fmt.Errorf("the exact run has not ended: %w; %s", err, nativeOnlyAdvice)
 	}
-	if !native.Held() {
-		f := &finding{scenario: schedule.Scenario(), result: native}
-		t.newSearch(schedule.Test).countReproductions(ctx, f)
-		err = t.reproduce(ctx, schedule, f, t.replay)
-		t.out.NewScheduler = schedule.Scheduler
-		return err
-	}
-	if exactResult == nil {
+	if hidesFailure := !native.Held() && (err != nil || !last.Violated(native.Broken[0].Invariant)); hidesFailure {
+		t.out.NotExact = "the failure did not recur in WebAssembly"
 		return t.setNativeResult(ctx, native, schedule, t.replay)
 	}
-	t.setResult(exactResult, schedule, t.replay)
+	t.setResult(last, schedule, t.replay)
+	if !last.Held() && schedule.Scheduler != saved {
+		t.out.NewScheduler = schedule.Scheduler
+	}
 	return nil
 }
+
+const nativeOnlyAdvice = `if the test cannot run in WebAssembly, for example because it writes files, add "native-only: true" to the schedule`
+
+// whyNotExact returns "" if a replay can make exact runs. native is the result of its native runs.
+func (t *tester) whyNotExact(schedule *scenario.Schedule, native *scenario.Result) string {
+	switch {
+	case native.Violated(gotest.Hang):
+		return errHangIsNotExact.Error()
+	case schedule.NativeOnly:
+		return "the file says native-only"
+	}
+	if _, err := t.buildExact(); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// replayNatively returns the result of a run that has failed, or else that of any.
+func (t *tester) replayNatively(ctx context.Context, schedule *scenario.Schedule) (result *scenario.Result, _ error) {
+	counts := t.out.Replay
+	for counts.NativeRuns < replayRuns {
+		t.progress.show("%d of %d native runs have passed", counts.NativePassed, counts.NativeRuns)
+		batch := make([]*scenario.Result, min(t.workers, replayRuns-counts.NativeRuns))
+		var all errgroup.Group
+		for i := range batch {
+			all.Go(func() (err error) {
+				batch[i], err = t.pkg.Run(ctx, schedule, nil)
+				return err
+			})
+		}
+		if err := all.Wait(); err != nil {
+			return nil, err
+		}
+		for _, r := range batch {
+			counts.NativeRuns++
+			if r.Held() {
+				counts.NativePassed++
+			}
+			if result == nil || result.Held() {
+				result = r
+			}
+		}
+		if result.Violated(gotest.Hang) { // Each further run would take the whole timeout.
+			break
+		}
+	}
+	return result, nil
+}
+
+// replayExactly tries the saved scheduler seed and then others, until a run fails. It returns the last run, whose seed it leaves
+// in schedule.
+func (t *tester) replayExactly(ctx context.Context, schedule *scenario.Schedule) (*scenario.Result, error) {
+	counts := t.out.Replay
+	for schedule.Scheduler = max(schedule.Scheduler, 1); ; schedule.Scheduler++ {
+		r, err := t.runExact(ctx, schedule)
+		if err != nil {
+			return nil, err
+		}
+		if counts.ExactRuns++; r.Held() {
+			counts.ExactPassed++
+		}
+		if !r.Held() || counts.ExactRuns == replaySchedulers {
+			return r, nil
+		}
+	}
+}
+
+var errHangIsNotExact = errors.New("a hang is detected by a timeout in real time, which cannot be replayed")
 
 // reproduce reports a finding by an exact run, whose seed it sets in schedule, or else by a native one.
 func (t *tester) reproduce(ctx context.Context, schedule *scenario.Schedule, f *finding, file string) error {
@@ -79,32 +156,40 @@ func (t *tester) reproduce(ctx context.Context, schedule *scenario.Schedule, f *
 	return nil
 }
 
-// findScheduler tries seeds in schedule.Scheduler until an exact run has the failure.
+// findScheduler tries seeds in schedule.Scheduler until an exact run has the failure. If every run has another failure, the
+// test cannot run in WebAssembly, and findScheduler sets schedule.NativeOnly.
 func (t *tester) findScheduler(ctx context.Context, schedule *scenario.Schedule, failure string) (*scenario.Result, error) {
 	if failure == gotest.Hang {
-		return nil, errors.New("a hang is detected by a timeout in real time, which cannot be replayed")
+		return nil, errHangIsNotExact
 	}
 	var deadline time.Time
+	anyPassed := false
 	for schedule.Scheduler = 1; ; schedule.Scheduler++ {
 		r, err := t.runExact(ctx, schedule)
 		if err != nil || r.Violated(failure) {
 			return r, err
 		}
+		anyPassed = anyPassed || r.Held()
 		deadline = cmp.Or(deadline, time.Now().Add(schedulerTimeout)) // The first run includes the build.
 		if schedule.Scheduler < maxSchedulers && time.Now().Before(deadline) {
 			continue
 		}
 		err = fmt.Errorf("the failure did not recur in WebAssembly, with %d scheduler seeds", schedule.Scheduler)
-		if !r.Held() {
+		if !anyPassed {
+			schedule.NativeOnly = true
 			err = fmt.Errorf("%w; there the test fails with: %.200s", err, render.OneLine(r.Broken[0].Detail))
 		}
 		return nil, err
 	}
 }
 
-func (t *tester) runExact(ctx context.Context, schedule *scenario.Schedule) (*scenario.Result, error) {
+func (t *tester) buildExact() (*exact.Program, error) {
 	t.progress.show("building the tests for an exact replay; the first build takes a few minutes")
-	program, err := t.program()
+	return t.program()
+}
+
+func (t *tester) runExact(ctx context.Context, schedule *scenario.Schedule) (*scenario.Result, error) {
+	program, err := t.buildExact()
 	if err != nil {
 		return nil, err
 	}

@@ -52,11 +52,12 @@ type search struct {
 	run      scenario.Runner
 	observe  func(*scenario.Scenario, *scenario.Result) // gets the run of each seed, one at a time
 
-	mu        sync.Mutex
-	started   int
-	completed int
-	virtualS  float64
-	pending   []*finding // not rerun yet
+	mu         sync.Mutex
+	started    int
+	completed  int
+	virtualS   float64
+	operations *scenario.Operations // the sum of all seeds; nil if none has any
+	pending    []*finding           // not rerun yet
 }
 
 // finding is a scenario with the result of a run in which it has failed.
@@ -136,6 +137,10 @@ func (s *search) recordRun(generated *scenario.Scenario, r *scenario.Result) {
 	defer s.mu.Unlock()
 	s.completed++
 	s.virtualS += r.VirtualS
+	if r.Operations != nil {
+		s.operations = cmp.Or(s.operations, new(scenario.Operations))
+		s.operations.Add(*r.Operations)
+	}
 	s.observe(generated, r)
 	s.progress.show("%s %d of %d seeds", render.ProgressBar(float64(s.completed)/float64(s.runs)), s.completed, s.runs)
 	if !r.Held() {

@@ -22,16 +22,21 @@ import (
 
 const simTestLong = `Searches for bugs in your own code. It builds the Go tests of PACKAGE, by default the
 current directory, and runs each that calls sim.Test or entitytest.Test with many seeds.
-The seed decides the network's delays, and the faults of Cluster.Chaos.
+The seed decides the network's delays, the faults of Cluster.Chaos, and the random source
+that Chaos passes to each operation.
 
-A failed assertion, a panic, a leak and a hang are failures. At the first, the command
-removes faults for as long as the same failure remains, and saves that schedule in
-testdata/sim. From then on, 'go test' runs it too.
+A failed assertion, a panic, a leak and a hang are failures, and so are operations whose
+calls no server ever answers. At the first, the command removes faults for as long as the
+same failure remains, and saves that schedule in testdata/sim. From then on, 'go test' runs
+it too.
 
 It then looks for an order of goroutines in which the schedule also fails in WebAssembly.
 With unchanged sources, --replay repeats that run exactly. The first such build takes a
 few minutes. An exact run can read files, but not write them. If it is impossible, the
 command says how often the schedule fails natively.
+
+Any edit changes the order of goroutines. So --replay makes 20 native runs, and up to 5 exact
+ones with different orders. It fails if any run fails, and says how many passed.
 
 --runs and --minutes apply to each test. A search skips the saved schedules, so check a fix
 with 'go test' or --replay too. A panic in a handler counts once Chaos has begun.
@@ -67,7 +72,7 @@ func newSimTest(a *cli.App) *cobra.Command {
 	flags.StringVar(&f.run, "run", ".", "search only the tests that match this `regexp`, as with go test")
 	flags.StringVar(&f.replay, "replay", "", "run the saved schedule in `file` instead of searching")
 	flags.StringVar(&f.html, "html", "", "write the report of a failure or a replay to `file`, with one lane per node")
-	flags.StringVar(&f.logs, "logs", "", "write the logs of a failure or a replay to `file`, as lines of JSON; this does not change the run")
+	flags.StringVar(&f.logs, "logs", "", "write the logs of the nodes and of your code in a failure or a replay to `file`, as lines of JSON; this does not change the run")
 	cli.Flag(cmd, &f.timeout, "timeout", "", "30s", "count a run as a hang after this `duration` of real time", cli.ParseTimeout)
 	cli.IgnoreEnv(cmd, "timeout", "replay")
 	for _, name := range []string{"run", "runs", "seed"} {
@@ -82,6 +87,7 @@ type testJSON struct {
 	WallS   float64        `json:"wall_s"`
 	Tests   []searchedJSON `json:"tests"` // empty in a replay
 	Failure *failureJSON   `json:"failure,omitempty"`
+	Replay  *replayJSON    `json:"replay,omitempty"`
 	// NewScheduler is the scheduler seed of Result if a replay has needed another than that of its file.
 	NewScheduler uint64 `json:"new_scheduler,omitempty"`
 	// NotExact says why Result is not from an exact run.
@@ -94,6 +100,8 @@ type searchedJSON struct {
 	Runs     int     `json:"runs"`
 	WallS    float64 `json:"wall_s"`
 	VirtualS float64 `json:"virtual_s"`
+	// Operations sums up all runs. It is nil if the test does not call Chaos.
+	Operations *scenario.Operations `json:"operations,omitempty"`
 }
 
 type failureJSON struct {
@@ -102,8 +110,8 @@ type failureJSON struct {
 	Message string `json:"message"`
 	File    string `json:"file"`
 	Faults  int    `json:"faults"` // left after shrinking
-	// Without an exact replay, the schedule is run natively Reruns times, and Again counts the runs that failed in the same way.
-	// Both are 0 after an exact replay, and for a hang.
+	// After a search, the schedule is run natively Reruns times, and Again counts the runs that failed in the same way.
+	// Both are 0 for --replay, and for a hang.
 	Again  int `json:"again"`
 	Reruns int `json:"reruns"`
 }
@@ -170,7 +178,9 @@ func (t *tester) searchAll(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", test, err)
 		}
-		t.out.Tests = append(t.out.Tests, searchedJSON{Test: test, Runs: s.completed, WallS: time.Since(began).Seconds(), VirtualS: s.virtualS})
+		t.out.Tests = append(t.out.Tests, searchedJSON{
+			Test: test, Runs: s.completed, WallS: time.Since(began).Seconds(), VirtualS: s.virtualS, Operations: s.operations,
+		})
 		if found != nil {
 			return t.keep(ctx, s.shrink(ctx, found))
 		}
@@ -234,7 +244,7 @@ func (t *tester) keep(ctx context.Context, f *finding) error {
 		t.progress.clear()
 		fmt.Fprintf(t.app.Stderr, "%s fails: %s\nlooking for an exact replay of %s; Ctrl-C keeps that file\n", schedule.Test, schedule.Failure, file)
 	}
-	if err := t.reproduce(ctx, schedule, f, file); err != nil || schedule.Scheduler == 0 {
+	if err := t.reproduce(ctx, schedule, f, file); err != nil || schedule.Scheduler == 0 && !schedule.NativeOnly {
 		return err
 	}
 	return os.WriteFile(file, []byte(schedule.String()), 0o644)
@@ -294,6 +304,12 @@ func (out *testJSON) summary(wantedRuns int) (lines []string) {
 		default:
 			lines = append(lines, fmt.Sprintf("PASS: %s, %s in %.0f s (%.0f s of virtual time)", test.Test, seeds, test.WallS, test.VirtualS))
 		}
+		if hasPassed := f == nil || f.Test != test.Test; hasPassed && test.Operations != nil {
+			lines = append(lines, "  "+test.Operations.String())
+		}
+	}
+	if r := out.Replay; r != nil {
+		lines = append(lines, r.summary()...)
 	}
 	if f != nil && f.Reruns > 0 {
 		lines = append(lines, fmt.Sprintf("natively, as in go test, the schedule failed in %d of %d runs", f.Again, f.Reruns))
@@ -303,6 +319,17 @@ func (out *testJSON) summary(wantedRuns int) (lines []string) {
 	}
 	if out.NotExact != "" {
 		lines = append(lines, "this run is not exact, because "+out.NotExact)
+	}
+	return lines
+}
+
+func (r *replayJSON) summary() []string {
+	lines := []string{fmt.Sprintf("%d of %d native runs passed", r.NativePassed, r.NativeRuns)}
+	if r.ExactRuns > 0 {
+		lines[0] += fmt.Sprintf(", and %d of %d exact runs", r.ExactPassed, r.ExactRuns)
+	}
+	if failsOnlyExactly := r.NativePassed == r.NativeRuns && r.ExactPassed < r.ExactRuns; failsOnlyExactly {
+		lines = append(lines, nativeOnlyAdvice)
 	}
 	return lines
 }

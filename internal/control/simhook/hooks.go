@@ -32,6 +32,8 @@ type Hooks struct {
 	ScrubInterval time.Duration
 	// Faults gives the node's entity hosts the option entity.Faults.
 	Faults bool
+	// Process is the simulator's record of the node's process, by which a sim.Dependency recognizes its caller.
+	Process any
 }
 
 // NewestVersion returns the newest cluster version that the node supports.

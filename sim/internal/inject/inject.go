@@ -17,8 +17,8 @@ import (
 type Cluster interface {
 	Len() int
 	Node(i int) *node.Node
-	// AddNode starts a new node, even if no other is running.
-	AddNode() (i int, _ error)
+	// AddNode adds a node that is down.
+	AddNode() (i int)
 	Boot(i int) error
 	RestartElsewhere(i int) error
 	Stop(i int) error
@@ -32,6 +32,7 @@ type Cluster interface {
 	Change(from, to []int, apply func(*simnet.Link)) (undo func())
 	Reset(i, j int)
 	HalfOpen(i, j int)
+	Outage(dependency, mode string, nodes []int) (end func())
 }
 
 // Observer learns what the faults do to the nodes' processes. It must not call the Injector.
@@ -44,23 +45,22 @@ type Observer interface {
 }
 
 // Injector applies and reverts faults. It is safe for concurrent use.
-//
-// Invariants: mu is held while a process starts or is killed, so that the Observer sees those in their order. active
-// lists, per node and in start order, the faults that keep it down, paused or slow. A restart removes all but the slow faults.
 type Injector struct {
 	cluster  Cluster
 	observer Observer
 
-	mu     sync.Mutex
-	active map[int][]*scenario.Event
+	mu    sync.Mutex
+	nodes map[int]*nodeFaults
 }
 
 func New(c Cluster, o Observer) *Injector {
-	return &Injector{cluster: c, observer: o, active: map[int][]*scenario.Event{}}
+	return &Injector{cluster: c, observer: o, nodes: map[int]*nodeFaults{}}
 }
 
 // Play calls begin for each event at its time, counted from now, and returns when all have ended. It calls the result
-// of begin, unless that is nil, at the event's Until. Once ctx is done, no event begins, and all end at once.
+// of begin, unless that is nil, once the event has lasted its time. Once ctx is done, no event begins, and all end at once.
+//
+// Events begin in their order. If one waits in virtual time, as for a node's Setup, the next does not wait for it.
 func Play(ctx context.Context, events []scenario.Event, begin func(*scenario.Event) (end func())) {
 	start := time.Now()
 	var ending sync.WaitGroup
@@ -70,11 +70,18 @@ func Play(ctx context.Context, events []scenario.Event, begin func(*scenario.Eve
 		if !pause.Sleep(ctx, time.Until(start.Add(ev.At))) {
 			return
 		}
-		if end := begin(ev); end != nil {
-			ending.Go(func() {
-				pause.Sleep(ctx, time.Until(start.Add(ev.Until)))
+		begun := make(chan struct{})
+		ending.Go(func() {
+			end := begin(ev)
+			close(begun)
+			if end != nil {
+				pause.Sleep(ctx, ev.Until-ev.At)
 				end()
-			})
+			}
+		})
+		select {
+		case <-begun:
+		case <-time.After(time.Nanosecond): // Virtual time advances only once begin waits.
 		}
 	}
 }
@@ -103,9 +110,9 @@ func (in *Injector) Apply(ev *scenario.Event) (undo func()) {
 	case "stop":
 		return in.stopNodes(ev)
 	case "add":
-		if i, err := in.cluster.AddNode(); err != nil {
-			in.observer.StartFailed(i, err)
-		}
+		in.addNode()
+	case scenario.Outage:
+		return in.cluster.Outage(ev.Fault.Dependency, ev.Fault.Mode, ev.Nodes)
 	case "isolate":
 		undos := map[int]func(){}
 		each(func(i int) { undos[i] = in.changeLinks([]int{i}, nil, false, cutLink) })

@@ -28,20 +28,25 @@ const (
 // Prefix precedes the JSON of a Record, which ends its line.
 const Prefix = "\x1emeshnode-sim "
 
-// LeakPrefix starts the error with which a test reports a leak.
-const LeakPrefix = "left behind: "
+// These start the errors with which a test reports a leak, and operations that no server has answered.
+const (
+	LeakPrefix     = "left behind: "
+	NoAnswerPrefix = "no answer: "
+)
 
 // Type says what a Record means, and which fields it has.
 type Type string
 
 const (
-	Begin   Type = "begin"   // a simulation starts; Text is its schedule, without faults
-	Chaos   Type = "chaos"   // Text is the whole schedule
-	Invalid Type = "invalid" // Text says why the schedule or the configuration cannot be run
-	Fault   Type = "fault"   // has Fault
-	Event   Type = "event"   // has Node, Event and Text, and may have Group
-	Log     Type = "log"     // Text is a node's log entry, in JSON
-	Tick    Type = "tick"    // advances the clock; Text is the number of bytes sent, so that the trace hash covers the traffic
+	Begin      Type = "begin"      // a simulation starts; Text is its schedule, without faults
+	Chaos      Type = "chaos"      // Text is the whole schedule
+	Invalid    Type = "invalid"    // Text says why the schedule or the configuration cannot be run
+	Fault      Type = "fault"      // has Fault
+	Event      Type = "event"      // has Node, Event and Text, and may have Group
+	Log        Type = "log"        // Text is a node's log entry, in JSON
+	AppLog     Type = "app"        // Text is an entry of the standard packages log and log/slog
+	Operations Type = "operations" // Chaos has ended; has Operations
+	Tick       Type = "tick"       // advances the clock; Text is the number of bytes sent, so that the trace hash covers the traffic
 )
 
 // Record is one line.
@@ -55,6 +60,8 @@ type Record struct {
 	Node   string                `json:"node,omitempty"`
 	Event  scenario.EventType    `json:"event,omitempty"`
 	Group  string                `json:"group,omitempty"` // is equal for events that a report may combine
+
+	Operations *scenario.Operations `json:"operations,omitempty"`
 }
 
 // Pattern returns the value of go test's flag -run that selects one test or subtest.

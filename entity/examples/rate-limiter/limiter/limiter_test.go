@@ -36,7 +36,7 @@ func burst(ctx context.Context, t *testing.T, c *sim.Cluster, take Method, reque
 }
 
 func TestDurableDecisionsEqualSingleProcessDuringCrash(t *testing.T) {
-	entitytest.Test(t, sim.Config{}, Serve, func(t *testing.T, c *sim.Cluster) {
+	entitytest.Test(t, sim.Config{CheckMemory: true}, Serve, func(t *testing.T, c *sim.Cluster) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
 		tokens := limit.Burst // the single-process bucket
@@ -57,7 +57,7 @@ func TestDurableDecisionsEqualSingleProcessDuringCrash(t *testing.T) {
 }
 
 func TestCrashRefillsOnlyInMemoryBucketsOfLostNode(t *testing.T) {
-	entitytest.Test(t, sim.Config{}, Serve, func(t *testing.T, c *sim.Cluster) {
+	entitytest.Test(t, sim.Config{CheckMemory: true}, Serve, func(t *testing.T, c *sim.Cluster) {
 		burst(t.Context(), t, c, InMemory, 3)
 		table := c.Node(0).TableOf("rate")
 		c.Crash(0)

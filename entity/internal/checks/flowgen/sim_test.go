@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/entity/workflow"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -31,7 +32,7 @@ func TestRandomPrograms(t *testing.T) {
 			s.store.Set(faultstore.Faults{Latency: time.Millisecond, Jitter: 5 * time.Millisecond})
 			s.world = NewWorld(s.anyNode)
 			cfg := sim.Config{Seed: seed, Table: router.Params{Partitions: 1 << 8}, Setup: s.setup}
-			sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+			testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 				s.cluster.Store(c)
 				s.world.Run(t, Generate(seed, testkit.Size(100, 200)), func(f Fault) { s.inject(t, f) })
 			})

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -16,26 +18,30 @@ var (
 	getPrice = rpc.NewMethod[struct{}, int]("price.Get", rpc.Idempotent())
 )
 
+// lifetime covers what no epoch does: a node has served writes while it was cut off, and has exited before it could say so.
+const lifetime = 5 * time.Minute
+
 // servePrices is a write-through cache. The bug: it ignores that another node may have written the key.
 func servePrices(n *node.Node, database map[string]int) {
 	type entry struct {
 		price int
 		epoch string
+		at    time.Time
 	}
 	cache := map[string]entry{}
 	setPrice.Handle(n, func(ctx context.Context, price *int) (*struct{}, error) {
 		info, _ := rpc.InfoFrom(ctx)
 		locked(func() {
 			database[info.Key()] = *price
-			cache[info.Key()] = entry{*price, info.Epoch}
+			cache[info.Key()] = entry{*price, info.Epoch, time.Now()}
 		})
 		return nil, nil
 	})
 	getPrice.Handle(n, func(ctx context.Context, _ *struct{}) (price *int, _ error) {
 		info, _ := rpc.InfoFrom(ctx)
 		locked(func() {
-			if cached, ok := cache[info.Key()]; !ok || fixed && cached.epoch != info.Epoch {
-				cache[info.Key()] = entry{database[info.Key()], info.Epoch}
+			if cached, ok := cache[info.Key()]; !ok || fixed && (cached.epoch != info.Epoch || time.Since(cached.at) > lifetime) {
+				cache[info.Key()] = entry{database[info.Key()], info.Epoch, time.Now()}
 			}
 			price = new(cache[info.Key()].price)
 		})
@@ -45,14 +51,18 @@ func servePrices(n *node.Node, database map[string]int) {
 
 func TestCache(t *testing.T) {
 	database := map[string]int{}
-	sim.Test(t, fiveNodes(func(n *node.Node) { servePrices(n, database) }), func(t *testing.T, c *sim.Cluster) {
-		c.Chaos(t, sim.ChaosConfig{}, func(ctx context.Context, n *node.Node) {
-			if key := rpc.Key(fmt.Sprint("item-", rand.N(300))); rand.N(5) == 0 {
-				_, _ = setPrice.Call(ctx, n, new(rand.N(1000)), key)
+	var starts atomic.Int64
+	sim.Test(t, fiveNodes(func(n *node.Node) { starts.Add(1); servePrices(n, database) }), func(t *testing.T, c *sim.Cluster) {
+		c.Chaos(t, sim.ChaosConfig{}, func(ctx context.Context, n *node.Node, r *rand.Rand) {
+			if key := rpc.Key(fmt.Sprint("item-", r.IntN(300))); r.IntN(5) == 0 {
+				_, _ = setPrice.Call(ctx, n, new(r.IntN(1000)), key)
 			} else {
 				_, _ = getPrice.Call(ctx, n, nil, key)
 			}
 		})
+		if anyExited := int(starts.Load()) > c.Len(); anyExited {
+			time.Sleep(lifetime)
+		}
 		for key, want := range database {
 			got, err := getPrice.Call(t.Context(), c.Node(0), nil, rpc.Key(key))
 			if must(err); *got != want {

@@ -2,6 +2,7 @@ package bugs
 
 import (
 	"context"
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -28,8 +29,8 @@ func TestCounter(t *testing.T) {
 	}
 	sim.Test(t, fiveNodes(serve), func(t *testing.T, c *sim.Cluster) {
 		calls := map[string]int{}
-		c.Chaos(t, sim.ChaosConfig{}, func(ctx context.Context, n *node.Node) {
-			key := randomKey()
+		c.Chaos(t, sim.ChaosConfig{}, func(ctx context.Context, n *node.Node, r *rand.Rand) {
+			key := randomKey(r)
 			if _, err := increment.Call(ctx, n, nil, rpc.Key(key)); err == nil || !rpc.NotExecuted(err) {
 				locked(func() { calls[key]++ })
 			}

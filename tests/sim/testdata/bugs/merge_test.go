@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -70,8 +71,8 @@ func TestMerge(t *testing.T) {
 		var last atomic.Int64
 		acknowledged := map[string][]int{}
 		faults := []sim.Fault{sim.FaultJoin, sim.FaultPause, sim.FaultPartition, sim.FaultCut, sim.FaultLoss, sim.FaultLatency}
-		c.Chaos(t, sim.ChaosConfig{Faults: faults}, func(ctx context.Context, n *node.Node) {
-			key, visitor := randomKey(), int(last.Add(1))
+		c.Chaos(t, sim.ChaosConfig{Faults: faults}, func(ctx context.Context, n *node.Node, r *rand.Rand) {
+			key, visitor := randomKey(r), int(last.Add(1))
 			if _, err := visit.Call(ctx, n, &visitor, rpc.Key(key)); err == nil {
 				locked(func() { acknowledged[key] = append(acknowledged[key], visitor) })
 			}

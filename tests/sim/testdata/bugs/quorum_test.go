@@ -47,8 +47,8 @@ func TestQuorum(t *testing.T) {
 		}
 		registers := make([]register, 3)
 		faults := []sim.Fault{sim.FaultPause, sim.FaultPartition, sim.FaultCut, sim.FaultLoss, sim.FaultLatency}
-		c.Chaos(t, sim.ChaosConfig{Faults: faults}, func(ctx context.Context, n *node.Node) {
-			key := rand.N(len(registers))
+		c.Chaos(t, sim.ChaosConfig{Faults: faults}, func(ctx context.Context, n *node.Node, random *rand.Rand) {
+			key := random.IntN(len(registers))
 			r := &registers[key]
 			if !r.inUse.TryLock() {
 				return

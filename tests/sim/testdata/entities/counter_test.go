@@ -31,8 +31,8 @@ func countThroughCrashes(t *testing.T, counters entity.Kind[int]) {
 	}
 	entitytest.Test(t, sim.Config{Nodes: 3}, serve, func(t *testing.T, c *sim.Cluster) {
 		var acknowledged [10]atomic.Int64 // by key
-		c.Chaos(t, sim.ChaosConfig{Faults: []sim.Fault{sim.FaultCrash}}, func(ctx context.Context, n *node.Node) {
-			key := rand.N(len(acknowledged))
+		c.Chaos(t, sim.ChaosConfig{Faults: []sim.Fault{sim.FaultCrash}}, func(ctx context.Context, n *node.Node, r *rand.Rand) {
+			key := r.IntN(len(acknowledged))
 			if _, err := add.Call(ctx, n, fmt.Sprint(key), new(1)); err == nil {
 				acknowledged[key].Add(1)
 			}
