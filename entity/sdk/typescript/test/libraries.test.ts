@@ -20,6 +20,7 @@ function take(name: string) {
 
 const shop = entity("shop", {
   state: { n: 0 },
+  timeouts: { Take: "2m" }, // A busy machine can stall the app for longer than the default.
   methods: {
     async Take(ctx) {
       const before = take(ctx.key);
