@@ -75,6 +75,32 @@ func TestSimTestSavesAFailureForGoTest(t *testing.T) {
 	}
 }
 
+// rareFailure fails only in its seventh run. Each run claims its number by creating a directory.
+const rareFailure = `package bugs
+import ("fmt"; "os"; "testing"; "github.com/meshnode/meshnode/sim")
+func TestRare(t *testing.T) {
+	run := 1
+	for ; run < 100 && os.Mkdir(fmt.Sprint("run-", run), 0o755) != nil; run++ {}
+	sim.Test(t, sim.Config{Nodes: 1}, func(t *testing.T, _ *sim.Cluster) {
+		if run == 7 {
+			t.Error("a rare race")
+		}
+	})
+}
+`
+
+func TestReplayFailsIfAnyRunFails(t *testing.T) {
+	dir := bugsModule(t)
+	addFile(t, dir, "rare_test.go", rareFailure)
+	file := addFile(t, dir, "rare.yaml", "{test: TestRare, seed: 1, nodes: 1, native-only: true}")
+	r := fixture.Execute(t, fixture.Standard.Binary(t), "sim", "test", dir, "--replay", file)
+	for _, want := range []string{"a rare race", "19 of 20 native runs passed", "the file says native-only"} {
+		if r.Status != 1 || !strings.Contains(r.Stdout, want) {
+			t.Errorf("want exit status 1 and %q, got %d\n%s%s", want, r.Status, r.Stdout, r.Stderr)
+		}
+	}
+}
+
 // The entities are in the user's test binary, so the standard build can search it too.
 func TestSimTestRunsEntities(t *testing.T) {
 	out := fixture.MustExecute(t, fixture.Standard.Binary(t), "sim", "test", entitiesModule(t), "--run", "TestDurable", "--runs", "2")

@@ -50,7 +50,7 @@ func transaction(ctx context.Context, n *node.Node, f func()) error {
 	return db.Call(ctx, n, func() error { f(); return nil })
 }
 
-// inspect reads the database after Chaos.
+// inspect runs f in the database, so that it does not race with the goroutines of the nodes.
 func inspect(t *testing.T, c *sim.Cluster, f func()) { must(transaction(t.Context(), c.Node(0), f)) }
 
 func keyOf(ctx context.Context) string {
