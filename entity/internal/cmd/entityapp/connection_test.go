@@ -327,12 +327,14 @@ func TestHotKeyIsPipelinedButRequestsAwaitCommits(t *testing.T) {
 		e.store = &slowStore{Store: e.store, delay: time.Second}
 		a := e.startSDK("a", 1)
 		var calls sync.WaitGroup
+		calls.Go(func() { a.call("Add", "other", "") })
+		time.Sleep(100 * time.Millisecond) // so that "other" commits before the calls to k, and not in one batch with them
 		for range 50 {
 			calls.Go(func() { a.call("Add", "k", "") })
 		}
 		time.Sleep(500 * time.Millisecond)
 		e.expect(a.call("Get", "k", ""), "0")
-		calls.Go(func() { a.call("Add", "other", "") }) // commits before the last calls to k
+		e.expect(a.call("Get", "other", ""), "0")
 		e.expect(a.call("Ask", "k", `"query": {"method": "counter.Get", "key": "other"}`), `"reply":1}`)
 		calls.Go(func() { a.call("Add", "k", "") })
 		time.Sleep(500 * time.Millisecond)
