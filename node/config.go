@@ -27,10 +27,11 @@ import (
 
 // Defaults of Config.
 const (
-	DefaultCluster      = "meshnode"
-	DefaultBind         = "127.0.0.1:0"
-	DefaultCallTimeout  = caller.DefaultTimeout // 5 s
-	DefaultDrainTimeout = 10 * time.Second
+	DefaultCluster       = "meshnode"
+	DefaultBind          = "127.0.0.1:0"
+	DefaultCallTimeout   = caller.DefaultTimeout // 5 s
+	DefaultDrainTimeout  = 10 * time.Second
+	DefaultEpochLifetime = 5 * time.Minute
 )
 
 // ErrConfig is wrapped by errors about an invalid Config. The message names the field and the fix.
@@ -79,6 +80,10 @@ type Config struct {
 	// Rebalance moves keys away from overloaded members. It applies to the whole cluster while any serving
 	// member sets it. See https://github.com/meshnode/meshnode/blob/main/docs/how-to/balance-load.md.
 	Rebalance bool
+	// EpochLifetime is the longest time for which an rpc.Info.Epoch lasts, and so the longest for which a cache that compares epochs
+	// can be stale. It matters if a node serves a key while it is cut off, and exits before it can say so. The ends are spread evenly
+	// over the partitions, and each costs one miss per cached key. At least 1 s. 0: DefaultEpochLifetime. Negative: no limit.
+	EpochLifetime time.Duration
 	// Profile tunes failure detection to the network. Zero: LAN.
 	Profile membership.Profile
 	// Gossip configures the encryption of gossip.
@@ -161,12 +166,10 @@ type Limits struct {
 	// twice its measured round-trip time, and more if that varies. Default 50 ms with the profiles LAN
 	// and Local, 500 ms with WAN. Negative: calls never fail over, but still cross relays.
 	ProbeTimeout time.Duration
-	// Damping is the longest hold-down of a flapping node, during which it owns no keys. The hold-down
+	// Damping is the longest hold-down of a flapping node, during which it is demoted; see router.Demotion. The hold-down
 	// is ten probe intervals when a node returns from its second failure within 600 intervals, and
 	// doubles with each further one. 600 intervals without a failure reset it. Default 5 min.
-	// Negative: no damping. A hold-down needs half of the members to have seen those failures, and ends early
-	// unless two thirds of the live servers of each of the node's services are serving. Any joining node counts as
-	// a live server, and a service with two servers is never damped.
+	// Negative: no damping. A hold-down needs half of the members to have seen those failures.
 	Damping time.Duration
 	// Connections is the number of connections to each peer over which keyed calls are spread, from 1
 	// (default) to 16. Calls to one key share a connection. One goroutine reads each connection, so
@@ -224,6 +227,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if n := c.Limits.Connections; n < 0 || n > maxConnections {
 		return c, bad("%d connections per peer; want 1 to %d", n, maxConnections)
+	}
+	if c.EpochLifetime = cmp.Or(c.EpochLifetime, DefaultEpochLifetime); c.EpochLifetime > 0 && c.EpochLifetime < time.Second {
+		return c, bad("an epoch lifetime of %v; want at least 1s", c.EpochLifetime)
 	}
 	if c.Limits.Memory < MinMemory {
 		return c, bad("a memory limit of %d bytes; want at least %d MiB", c.Limits.Memory, MinMemory>>20)

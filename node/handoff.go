@@ -91,7 +91,7 @@ func (n *core) OnHandoff(service string, h Handoff) error {
 	case extension.Of(n).MaxBody < handoff.MinBody(n.cfg.Table.Partitions):
 		return fmt.Errorf("node: a Handoff needs a Limits.Transport.MaxBody of at least %d bytes", handoff.MinBody(n.cfg.Table.Partitions))
 	}
-	n.announcer.NeverWithhold(service)
+	n.announcer.MarkStateful(service)
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
 	if n.handoffs.Of(wire.ServiceID(service)) != nil {

@@ -81,7 +81,7 @@ func (n *core) collectState(s *metrics.Sink) {
 		s.Family(g.name, g.help)
 		s.Gauge(g.value)
 	}
-	s.Family("meshnode_member_loss_ratio", "Share of a member's probes that its own network loses, from 0 to 1. A node lists itself, and the other members that report a loss.", "member")
+	s.Family("meshnode_member_loss_ratio", "Share of a member's probes that get lost, from 0 to 1, while the links among its peers are clean. A node lists itself, and the other members that report a loss.", "member")
 	for _, m := range v.Members.Members {
 		if m.LossPercent > 0 || m.Name == n.cfg.Name {
 			s.Gauge(float64(m.LossPercent)/100, m.Name)

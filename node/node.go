@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
@@ -17,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/gossip"
@@ -172,7 +174,7 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		OnUnreachableInbound: n.yieldKeys,
 		OnResume:             n.handoffs.Resumed, OnAnswer: func(name string) { n.epochs.Flush(name) },
 		Services:   func() []string { return n.announcer.Services() },
-		WhyWaiting: func(v *routing.View) string { return cmp.Or(n.joiner.WhyWaiting(v), n.syncer.WhyWaiting()) },
+		WhyWaiting: func() string { return cmp.Or(n.joiner.WhyWaiting(), n.syncer.WhyWaiting()) },
 		Seed:       seed, Hooks: hooks, Log: n.log, Stats: n.stats,
 	})
 	if err != nil {
@@ -181,17 +183,17 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	n.epochs = epoch.New(n.ctx, epoch.Config{
 		Caller: n, Router: n.router, Name: cfg.Name, Boot: n.boot,
 		OnNotice:     func(service uint64, partition uint32) { n.server.ReopenFollowed(service, partition) },
-		ProbeTimeout: pingTimeout,
+		ProbeTimeout: pingTimeout, Lifetime: cfg.EpochLifetime,
 	})
-	n.announcer = announce.New(n.router, announce.Config{Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer})
+	n.announcer = announce.New(n.router, announce.Config{Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer, Level: levelOf(hooks)})
 	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{
-		OnFailure: n.fail, OnRefute: func() { n.epochs.Reset() }, BeforeServing: func(ctx context.Context) error { return n.syncer.Fetch(ctx) },
+		OnFailure: n.fail, OnReconnect: n.epochs.Reset, BeforeServing: func(ctx context.Context) error { return n.syncer.Fetch(ctx) },
 	})
 	n.server = server.New(n.ctx, n.router, server.Config{
 		Name: cfg.Name, TLS: cfg.TLS != nil, Interceptors: cfg.Interceptors.Server, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout), Spill: cfg.Calls.Spill,
 		Handoffs: &n.handoffs, Epochs: n.epochs, Invoke: n.Invoke, Budget: n.budget, Codec: codec, Guard: n.guard, Stats: n.stats, Log: n.log,
 		Announce: n.announcer.AddService,
-		Memory:   n.memory.Account(membudget.Calls),
+		Memory:   admission.NewMemory(n.memory.Account(membudget.Calls)),
 		GatewayLimits: mprpc.Limits{
 			MaxMessage: limits.Transport.MaxBody,
 			MaxCalls:   min(limits.Transport.MaxCalls, mprpc.DefaultMaxCalls),
@@ -208,12 +210,20 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		KeyIDs: n.keyring.IDs, Handler: n.server, Logger: n.log, TLS: cfg.TLS,
 		Limits: mux.Limits(limits.Transport), RandSeed: seed, Budget: n.budget,
 		Liveness: mux.Liveness{After: pingTimeout, Yield: n.caller.MayYield},
-		IsMember: n.router.IsMember, AllowExpired: n.router.Vouches, Relays: n.router,
+		IsMember: n.router.IsMember, AllowExpired: n.router.Vouches, Relays: n.router, OnOrderlyClose: n.router.Links.NoteOrderlyClose,
 	})
 	if err == nil {
 		codec.Limit = n.router.Endpoint.Limits().MaxBody
 	}
 	return err
+}
+
+// levelOf returns the level of this release, or that of the older one that the simulator has asked for.
+func levelOf(hooks *simhook.Hooks) member.Level {
+	if hooks.NewestVersion() < clusterversion.Newest {
+		return member.BaseLevel
+	}
+	return member.DemotionLevel
 }
 
 func (n *core) Invoke(ctx context.Context, call *rpc.Call) error {

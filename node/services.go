@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -24,7 +25,7 @@ func (n *core) HandleService(service string, fn ServiceFunc) error {
 }
 
 func (n *core) SetNodeServing(can bool) error {
-	return n.announcer.SetServing(can)
+	return n.announcer.Set(member.Standby, !can)
 }
 
 func (n *core) SetServiceServing(service string, can bool) error {
@@ -86,7 +87,7 @@ func (n *core) yieldKeys(unreachableInbound bool, withdrawn []string) {
 			d.Resumed() // The other members open its partitions as if this node were dead.
 		}
 	}
-	n.announcer.SetUnreachableInbound(unreachableInbound, withdrawn)
+	n.announcer.SetUnreachable(unreachableInbound, withdrawn)
 }
 
 func (n *core) warnings() []adminrpc.MeshWarning {

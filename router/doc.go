@@ -36,6 +36,8 @@
 // owner comes from such a zone. After that, the remaining members follow in plain rank order.
 // Members that name no zone count as one zone together.
 //
+// A member can ask for a [Demotion]. Primaries, plans and zones are then computed without it, and it is appended to each list of owners.
+//
 // [Table.WithPlan] adjusts the result, to balance load or to roll out a version.
 //
 // All ordering decisions use integer arithmetic, so tables are identical on every processor
@@ -45,7 +47,7 @@
 // # Versions
 //
 // Members of one cluster must run the same algorithm. [Table.Fingerprint] covers the version of the
-// algorithm, the members, their weights and zones, and the parameters. Equal fingerprints mean
+// algorithm, the members, their weights, zones and demotions, and the parameters. Equal fingerprints mean
 // equal tables.
 //
 // # Concurrency

@@ -20,7 +20,7 @@ func (f Fingerprint) String() string {
 	return hex.EncodeToString(binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(f)))
 }
 
-// Fingerprint returns the fingerprint of the table. It covers the names, zones and rounded weights
+// Fingerprint returns the fingerprint of the table. It covers the names, zones, rounded weights and demotions
 // of the members, the parameters, and the version of the algorithm. It does not force a table from
 // WithLazy to compute its owners.
 func (t *Table) Fingerprint() Fingerprint { return t.fingerprint }
@@ -45,6 +45,11 @@ func fingerprint(members []Member, weights []uint32, params Params) Fingerprint 
 		buf = binary.BigEndian.AppendUint32(buf, weights[i])
 		d.Write(buf) //nolint:errcheck // a digest accepts every write
 		buf = buf[:0]
+	}
+	for i, m := range members { // These come last, so that a table without demotions has the fingerprint that it had in 0.5.
+		if m.Demotion != NotDemoted {
+			buf = append(binary.BigEndian.AppendUint16(buf, uint16(i)), byte(m.Demotion))
+		}
 	}
 	d.Write(buf)
 	return Fingerprint(d.Sum64())

@@ -7,7 +7,6 @@ import (
 	"math"
 	"math/bits"
 	"slices"
-	"strings"
 )
 
 // Limits and defaults of members and parameters.
@@ -57,6 +56,9 @@ type Member struct {
 	// Weight is the share of the member relative to others, from MinWeight to MaxWeight, rounded to
 	// thousandths. 0 means 1.
 	Weight float64
+	// Demotion, unless it is zero, asks the table to give the member no partition. In a Member that a Table returns, it is zero
+	// unless the table has granted that.
+	Demotion Demotion
 }
 
 // Params are the settings that all members of a cluster must share. The zero value is ready to use
@@ -90,14 +92,14 @@ func (p Params) WithDefaults() Params {
 	return p
 }
 
-// normalise returns a copy of members, sorted by name and with rounded weights. It also returns
-// those weights in thousandths.
+// normalise returns a copy of members, sorted by name, with rounded weights and only the granted demotions. It also returns
+// the weights in thousandths.
 func normalise(members []Member) ([]Member, []uint32, error) {
 	if len(members) > MaxMembers {
 		return nil, nil, fmt.Errorf("%w: %d, at most %d", errTooManyMembers, len(members), MaxMembers)
 	}
 	sorted := slices.Clone(members)
-	slices.SortFunc(sorted, func(a, b Member) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(sorted, byName)
 	weights := make([]uint32, len(sorted))
 	for i := range sorted {
 		m := &sorted[i]
@@ -114,6 +116,7 @@ func normalise(members []Member) ([]Member, []uint32, error) {
 		weights[i] = w
 		m.Weight = float64(w) / thousandths
 	}
+	limitDemotions(sorted)
 	return sorted, weights, nil
 }
 

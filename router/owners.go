@@ -8,7 +8,7 @@ const fewOwners = 8
 
 // Owners appends to dst the names of the first n owners of a partition and returns the result. The
 // first is the primary. The fallback owners follow in the partition's rank order: first members of
-// zones that have no owner yet, while there are such zones, then the rest. No name appears twice,
+// zones that have no owner yet, while there are such zones, then the rest, and then the demoted members. No name appears twice,
 // and a shorter list is always a prefix of a longer one. The result has fewer than n names if the
 // table has fewer members, and none if there is no such partition.
 //
@@ -20,6 +20,7 @@ func (t *Table) Owners(partition uint32, n int, dst []string) []string {
 	if n <= 0 || uint64(partition) >= uint64(len(primary)) {
 		return dst
 	}
+	demoted := n - len(t.members)
 	n = min(n, len(t.members))
 	var few [fewOwners]int
 	chosen := append(few[:0], int(primary[partition]))
@@ -34,7 +35,7 @@ func (t *Table) Owners(partition uint32, n int, dst []string) []string {
 	for _, member := range chosen {
 		dst = append(dst, t.members[member].Name)
 	}
-	return dst
+	return t.demoted.appendRanked(dst, partition, demoted)
 }
 
 // pickFew extends chosen, which holds the primary, to n members. It adds the best member of each

@@ -8,8 +8,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Plan adjusts the owners that hashing has chosen. Entries for members or partitions that are not in
-// the table are ignored, and percentages are clamped to 0 to 100. The zero value changes nothing.
+// Plan adjusts the owners that hashing has chosen. Entries for demoted members, and for members or partitions that are not in
+// the table, are ignored, and percentages are clamped to 0 to 100. The zero value changes nothing.
 type Plan struct {
 	// Weights lowers the weights of members, by name, to a percentage. Such a member rejects the rest
 	// of its partitions, and each goes to the next member in its rank. No other partition moves.
@@ -53,7 +53,7 @@ func (t *Table) WithPlan(plan Plan) *Table {
 		return t
 	}
 	next := &Table{
-		params: t.params, shift: t.shift, members: t.members, rank: t.rank, zones: t.zones, zoneCount: t.zoneCount, bounds: t.bounds,
+		memberSet: t.memberSet, demoted: t.demoted, params: t.params, shift: t.shift, zones: t.zones, zoneCount: t.zoneCount, bounds: t.bounds,
 		fingerprint: fingerprint, plan: o,
 	}
 	p := &placement{primary: slices.Clone(hashed.place().primary)}

@@ -24,7 +24,7 @@ type Share struct {
 	Load float64
 }
 
-// Shares returns the share of every member, sorted by name. The caller owns the slice.
+// Shares returns the share of every member, sorted by name. That of a demoted member is zero. The caller owns the slice.
 func (t *Table) Shares() []Share {
 	var total uint64
 	for _, w := range t.rank.weights {
@@ -44,6 +44,10 @@ func (t *Table) Shares() []Share {
 			Load:       held / fair,
 		}
 	}
+	for _, m := range t.demoted.members {
+		shares = append(shares, Share{Member: m})
+	}
+	slices.SortFunc(shares, func(a, b Share) int { return byName(a.Member, b.Member) })
 	return shares
 }
 
@@ -63,7 +67,7 @@ func (t *Table) Spread() float64 {
 func (t *Table) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "table %v: %d members, %d zones, %d partitions, slack %d permille, spread %.3f\n",
-		t.fingerprint, len(t.members), t.zoneCount, t.params.Partitions, t.params.SlackPermille, t.Spread())
+		t.fingerprint, t.Len(), t.zoneCount, t.params.Partitions, t.params.SlackPermille, t.Spread())
 	shares := t.Shares()
 	if len(shares) == 0 {
 		return b.String()

@@ -11,10 +11,11 @@ import (
 
 // Table maps each partition of the key space to its owners. It is immutable.
 type Table struct {
+	memberSet           // the members that are not demoted; every index of a member refers to these
+	demoted   memberSet // empty if there are no other members
+
 	params      Params
-	shift       uint8 // from a hash of 64 bits to a partition
-	members     []Member
-	rank        ranking
+	shift       uint8    // from a hash of 64 bits to a partition
 	zones       []uint16 // by member, the index of its zone
 	zoneCount   int
 	bounds      []uint32 // by member, its capacity in partitions
@@ -57,13 +58,14 @@ func newTable(members []Member, params Params) (*Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &Table{params: params.WithDefaults(), members: sorted}
+	t := &Table{params: params.WithDefaults()}
+	t.memberSet = selectMembers(sorted, weights, false)
+	t.demoted = selectMembers(sorted, weights, true)
 	t.shift = uint8(64 - bits.TrailingZeros32(t.params.Partitions))
-	t.zones, t.zoneCount = indexZones(sorted)
-	t.rank = newRanking(sorted, weights)
+	t.zones, t.zoneCount = indexZones(t.members)
 	t.fingerprint = fingerprint(sorted, weights, t.params)
 	if len(sorted) > 0 {
-		t.bounds = capacities(weights, t.params)
+		t.bounds = capacities(t.rank.weights, t.params)
 	}
 	return t, nil
 }
@@ -136,34 +138,44 @@ func (t *Table) Lookup(key string) (partition uint32, owner string) {
 	return partition, t.Owner(partition)
 }
 
-// Len returns the number of members.
-func (t *Table) Len() int { return len(t.members) }
+// Len returns the number of members, including the demoted ones.
+func (t *Table) Len() int { return len(t.members) + len(t.demoted.members) }
 
 // Params returns the parameters, with zeros replaced by the defaults.
 func (t *Table) Params() Params { return t.params }
 
-// Members returns the members sorted by name, with rounded weights. The slice is a copy that the
+// Members returns all members sorted by name, with rounded weights. The slice is a copy that the
 // caller owns.
-func (t *Table) Members() []Member { return slices.Clone(t.members) }
+func (t *Table) Members() []Member {
+	all := slices.Concat(t.members, t.demoted.members)
+	if len(t.demoted.members) > 0 {
+		slices.SortFunc(all, byName)
+	}
+	return all
+}
+
+func byName(a, b Member) int { return strings.Compare(a.Name, b.Name) }
 
 // Member returns the named member, with its rounded weight, and whether it exists.
 func (t *Table) Member(name string) (Member, bool) {
-	i, ok := t.find(name)
-	if !ok {
-		return Member{}, false
+	if i, ok := t.find(name); ok {
+		return t.members[i], true
 	}
-	return t.members[i], true
+	if i, ok := t.demoted.find(name); ok {
+		return t.demoted.members[i], true
+	}
+	return Member{}, false
 }
 
-// Has reports whether the table has a member of that name.
+// Has reports whether the table has a member of that name, which may be demoted.
 func (t *Table) Has(name string) bool {
-	_, ok := t.find(name)
+	_, ok := t.Member(name)
 	return ok
 }
 
 // Capacity returns the largest number of partitions that a member may hold: partitions * weight /
 // total weight * (1 + slack), rounded to the nearest and at least 1. If these bounds do not add up
-// to all partitions, they are rounded up instead. Capacity returns 0 for a name that is not in the
+// to all partitions, they are rounded up instead. Capacity returns 0 for a name that is demoted or not in the
 // table.
 func (t *Table) Capacity(name string) int {
 	i, ok := t.find(name)
@@ -174,7 +186,7 @@ func (t *Table) Capacity(name string) int {
 }
 
 // Owned returns the partitions whose primary owner is the named member, in ascending order. It
-// returns nil for a name that is not in the table. The caller owns the slice.
+// returns nil for a name that is demoted or not in the table. The caller owns the slice.
 func (t *Table) Owned(name string) []uint32 {
 	i, ok := t.find(name)
 	if !ok {
@@ -191,8 +203,8 @@ func (t *Table) Owned(name string) []uint32 {
 }
 
 // find returns the index of the named member, and whether it exists.
-func (t *Table) find(name string) (int, bool) {
-	return slices.BinarySearchFunc(t.members, name, func(m Member, name string) int {
+func (s *memberSet) find(name string) (int, bool) {
+	return slices.BinarySearchFunc(s.members, name, func(m Member, name string) int {
 		return strings.Compare(m.Name, name)
 	})
 }
@@ -210,8 +222,8 @@ type rejection struct {
 
 // Memory returns the approximate size of the table in bytes, without the names of the members.
 func (t *Table) Memory() int {
-	const perMember = 40 + 8 + 4 + 2 + 4 + 4 // Member, seed, weight, zone, bound, count
+	const perMember = 48 + 8 + 4 + 2 + 4 + 4 // Member, seed, weight, zone, bound, count
 	const perRejection = 8
 	p := t.place()
-	return 2*len(p.primary) + perRejection*len(p.rejections) + perMember*len(t.members)
+	return 2*len(p.primary) + perRejection*len(p.rejections) + perMember*t.Len()
 }

@@ -40,10 +40,16 @@ const (
 	FaultPartition Fault = scenario.Partition
 	// FaultCut blocks the link between two nodes, in one direction or in both.
 	FaultCut Fault = scenario.Cut
-	// FaultLoss drops 10 to 50 % of the packets between one node and the others.
+	// FaultLoss drops 10 to 50 % of the packets between one node, or several behind one uplink, and the others.
 	FaultLoss Fault = scenario.Loss
 	// FaultLatency delays the traffic between one node and the others, by up to a second each way.
 	FaultLatency Fault = scenario.Latency
+	// FaultFirewall filters the traffic between one node and one or all others. It blocks UDP, or passes only open connections, or
+	// rejects new connections or all TCP, as iptables does with REJECT.
+	FaultFirewall Fault = scenario.Firewall
+	// FaultSidecar ends the proxy through which a node's TCP connections pass, as in a service mesh. Open connections are closed, and new
+	// ones are refused, or accepted and closed. UDP passes.
+	FaultSidecar Fault = scenario.Sidecar
 	// FaultOutage makes one of Config.Dependencies fail or hang for some nodes; see Cluster.Outage.
 	FaultOutage Fault = scenario.Outage
 )

@@ -40,6 +40,12 @@ func (ctl Control) Reaches(from, to int) bool {
 	return c.net.Reaches(c.Member(from).host, c.Member(to).host)
 }
 
+// Link returns the current properties of the link from one node to another.
+func (ctl Control) Link(from, to int) simnet.Link {
+	c := ctl.cluster
+	return c.net.LinkOf(c.Member(from).host, c.Member(to).host)
+}
+
 // Ready reports whether node i has joined, and when it last did.
 func (ctl Control) Ready(i int) (bool, time.Time) {
 	c := ctl.cluster
@@ -144,8 +150,9 @@ func (ctl Control) Injector(o inject.Observer) *inject.Injector {
 // faultTarget adapts a Cluster to inject.Cluster.
 type faultTarget struct{ *Cluster }
 
-func (c faultTarget) Reset(i, j int)    { c.Link(i, j).Reset() }
-func (c faultTarget) HalfOpen(i, j int) { c.Link(i, j).HalfOpen() }
+func (c faultTarget) Reset(i, j int)        { c.Link(i, j).Reset() }
+func (c faultTarget) CloseStreams(i, j int) { c.Link(i, j).Close() }
+func (c faultTarget) HalfOpen(i, j int)     { c.Link(i, j).HalfOpen() }
 
 func (c faultTarget) Change(from, to []int, apply func(*simnet.Link)) (undo func()) {
 	return c.change(from, to, apply)

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sort"
 	"strings"
 	"time"
@@ -15,7 +16,7 @@ import (
 const convergePoll = 20 * time.Millisecond
 
 // WaitConverged waits until all running nodes are ready and have the same members, plans, rollouts
-// and tables, with one owner per node that is not an observer. It ignores paused nodes, which must
+// and tables, with one owner per node that is not an observer, and none held down. It ignores paused nodes, which must
 // have left the table. It returns how long it waited. If ctx is done first, the error says which
 // nodes differ.
 func (c *Cluster) WaitConverged(ctx context.Context) (time.Duration, error) {
@@ -63,6 +64,8 @@ func (c *Cluster) divergence() string {
 		return "tables differ: " + describeGroups(tables)
 	case last != nil && last.Len() != running:
 		return fmt.Sprintf("all tables have %d owners, but %d nodes run", last.Len(), running)
+	case last != nil && slices.ContainsFunc(last.Members(), func(m router.Member) bool { return last.IsDemoted(m.Name) }):
+		return "a flapping node is still demoted"
 	case len(digests) > 1:
 		return "tables match, but membership digests differ: " + describeGroups(digests)
 	case len(placements) > 1:

@@ -1,10 +1,13 @@
 package sim_test
 
 import (
+	"sync/atomic"
 	"errors"
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/values"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/control/extension"
@@ -13,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// owns reports whether all live nodes have node i in their tables, and whether any has.
+// owns reports whether all live nodes have node i as a primary in their tables, and whether any has.
 func owns(c *sim.Cluster, i int) (all, any bool) {
 	all = true
 	for j := range c.Len() {
@@ -21,7 +24,7 @@ func owns(c *sim.Cluster, i int) (all, any bool) {
 		if n == nil {
 			continue
 		}
-		has := n.ClusterTable().Has(c.Member(i).Name)
+		has := len(n.ClusterTable().Owned(c.Member(i).Name)) > 0
 		all, any = all && has, any || has
 	}
 	return all, any
@@ -145,10 +148,37 @@ func TestIsolatedNodeIsDampedOnceItSeesTheOthers(t *testing.T) {
 			c.Heal()
 		}
 		c.Eventually(t, time.Minute, func() error {
-			if m, _ := c.Node(0).Members().Find("n003"); m.State != membership.StateStandby {
+			if !c.Node(0).ClusterTable().IsDemoted("n003") {
 				return errors.New("it is not held down")
 			}
 			return nil
 		})
+	})
+}
+
+// In 0.5, the first two crashes and the first return moved the member's share, and so did its return after the last hold-down.
+func TestCrashLoopMovesPrimariesOnlyAtItsStartAndEnd(t *testing.T) {
+	testsim.Test(t, sim.Config{Nodes: 5, Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
+		var moves atomic.Int64
+		c.Node(0).OnOwnership("values", func(change node.OwnershipChange) {
+			if change.Old.Len() > 0 && change.Moved > 0 {
+				moves.Add(1)
+			}
+		})
+		var before []string
+		for round := range 8 {
+			c.Crash(4)
+			time.Sleep(7 * time.Second)
+			_ = c.Boot(4)
+			if time.Sleep(3 * time.Second); round == 4 {
+				before = values.Epochs(t, c.Node(0))
+			}
+		}
+		if misses := values.Misses(t, c.Node(0), before); misses > 200 { // Their lifetime ends a tenth.
+			t.Errorf("three crashes of a demoted member have ended %d of 1,000 epochs", misses)
+		}
+		if c.MustConverge(t, time.Hour); moves.Load() > 4 {
+			t.Errorf("primaries have moved %d times", moves.Load())
+		}
 	})
 }

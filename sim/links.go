@@ -126,6 +126,12 @@ func (l *LinkControl) Reset() *LinkControl {
 	return l
 }
 
+// Close ends the existing connections between the two nodes in order, as a sidecar between them does when it exits.
+func (l *LinkControl) Close() *LinkControl {
+	l.c.net.Close(l.hosts())
+	return l
+}
+
 // HalfOpen makes the existing connections between the two nodes stop carrying data. Neither end is
 // notified.
 func (l *LinkControl) HalfOpen() *LinkControl {

@@ -1,6 +1,7 @@
 package sim_test
 
 import (
+	"strings"
 	"context"
 	"fmt"
 	"testing"
@@ -34,8 +35,13 @@ func lossOf(c *sim.Cluster, i int) int {
 // wantPromptCalls checks that node 0 reaches all keys without a retransmission or a failover.
 func wantPromptCalls(t *testing.T, c *sim.Cluster) {
 	t.Helper()
+	wantPromptCallsFrom(t, c, c.Node(0))
+}
+
+func wantPromptCallsFrom(t *testing.T, c *sim.Cluster, from rpc.Caller) {
+	t.Helper()
 	began := time.Now()
-	if values.SetAll(t, c.Node(0), 1); time.Since(began) > 40*time.Millisecond {
+	if values.SetAll(t, from, 1); time.Since(began) > 40*time.Millisecond {
 		t.Fatalf("calls took %v; the servers are %v", time.Since(began), c.Node(0).TableOf("values").Members())
 	}
 }
@@ -45,15 +51,22 @@ func TestLossyMemberGivesUpItsKeysAndReturns(t *testing.T) {
 		for _, share := range testkit.Size([]float64{0.3}, []float64{0.3, 0.5}) {
 			t.Run(fmt.Sprint(nodes, " nodes, ", share), func(t *testing.T) {
 				testsim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+					client, err := c.Client(t.Context(), 0)
+					if err != nil {
+						t.Fatal(err)
+					}
+					defer client.Close()
+					values.SetAll(t, client, 1)
 					repair := lose(c, share, 1)
 					time.Sleep(time.Minute)
 					for range 30 {
 						wantPromptCalls(t, c)
+						wantPromptCallsFrom(t, c, client)
 						time.Sleep(2 * time.Second)
 					}
 					repair()
 					time.Sleep(time.Minute)
-					wantServers(t, c, nodes)
+					wantPrimaries(t, c, nodes)
 				})
 			})
 		}
@@ -70,56 +83,145 @@ func TestLossyMemberKeepsHandoffsAndShardGroups(t *testing.T) {
 		lose(c, 0.2, 1)
 		time.Sleep(time.Minute)
 		own := c.Node(1)
-		if lossOf(c, 1) == 0 || !own.TableOf("values").Has(own.Name()) || !own.TableOf("jobs").Has(own.Name()) {
+		if lossOf(c, 1) == 0 || len(own.TableOf("values").Owned(own.Name())) == 0 || len(own.TableOf("jobs").Owned(own.Name())) == 0 {
 			t.Errorf("with a loss of %d%%, the servers are %v and %v", lossOf(c, 1), own.TableOf("values").Members(), own.TableOf("jobs").Members())
 		}
 	})
 }
 
-func TestLossWithholdsAtMostAThirdOfTheServers(t *testing.T) {
+// primaries returns how many servers own keys by node 0's table.
+func primaries(c *sim.Cluster) (count int) {
+	for _, share := range c.Node(0).TableOf("values").Shares() {
+		count += min(share.Partitions, 1)
+	}
+	return count
+}
+
+func wantPrimaries(t *testing.T, c *sim.Cluster, want int) {
+	t.Helper()
+	if primaries(c) != want {
+		t.Fatalf("the servers are %v; want %d primaries", c.Node(0).TableOf("values").Members(), want)
+	}
+}
+
+// demote makes node 1 lose packets, and waits until node 0 has demoted it.
+func demote(t *testing.T, c *sim.Cluster, share float64) {
+	t.Helper()
+	lose(c, share, 1)
+	testkit.Eventually(t, time.Hour, "it is demoted", func() bool { return c.Node(0).TableOf("values").IsDemoted("n001") })
+}
+
+func TestLossDemotesAtMostAThirdOfTheServers(t *testing.T) {
 	testsim.Test(t, sim.Config{Nodes: 6, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		lose(c, 0.15, 1, 2)
 		time.Sleep(90 * time.Second)
-		wantServers(t, c, 4)
+		wantPrimaries(t, c, 4)
 		_ = c.Node(5).SetNodeServing(false)
 		time.Sleep(10 * time.Second)
 		for range 20 {
 			wantServers(t, c, 5)
+			wantPrimaries(t, c, 4)
 			time.Sleep(time.Second)
 		}
 	})
 }
 
-func TestLossyMemberReturnsOnlyIfItsPeersMissAServerToo(t *testing.T) {
-	testsim.Test(t, sim.Config{Nodes: 3, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
-		lossy := c.Node(1)
-		serves := func() bool { return lossy.TableOf("values").Has(lossy.Name()) }
-		sees := func(i int) bool {
-			_, ok := lossy.Members().Find(c.Member(i).Name)
-			return ok
+func TestDemotedReplicaKeepsAQuorumAfterACrash(t *testing.T) {
+	cfg := sim.Config{Nodes: 4, Table: testTable, Setup: func(i int, n *node.Node) {
+		if i > 0 {
+			values.Serve(i, n)
 		}
-		lose(c, 0.5, 1)
-		testkit.Eventually(t, time.Hour, "it gives up its keys", func() bool { return !serves() })
-
-		c.Link(1, 2).Cut() // Only node 0 can now confirm that node 2 is alive, and many of those answers are lost.
-		wasWithheld := false
-		testkit.Eventually(t, 24*time.Hour, "it declares node 2 dead", func() bool {
-			if sees(0) == sees(2) {
-				wasWithheld = sees(0) && !serves()
-			}
-			return wasWithheld && !sees(2)
-		})
-		for range 100 {
-			if time.Sleep(10 * time.Millisecond); !sees(0) {
-				break
-			}
-			if serves() && lossOf(c, 1) > 0 {
-				t.Fatal("it has taken its keys back, although node 2 serves")
-			}
-		}
-
+	}}
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		demote(t, c, 0.12)
 		c.Crash(2)
-		testkit.Eventually(t, 5*time.Minute, "it serves beside the last other server", serves)
+		for range 20 {
+			if _, err := values.Get.Gather(t.Context(), c.Node(0), nil, rpc.Owners("alice", 3), rpc.Quorum(2), rpc.Timeout(time.Minute)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(300 * time.Millisecond)
+		}
+	})
+}
+
+func TestJoiningMemberOfAnotherServiceEndsNoDemotion(t *testing.T) {
+	cfg := sim.Config{Nodes: 3, Table: testTable, Setup: func(i int, n *node.Node) {
+		if i < 3 {
+			values.Serve(i, n)
+		}
+	}}
+	cfg.Node = func(i int, cfg *node.Config) {
+		if i == 3 {
+			cfg.Join.MinMembers = 100 // It stays in the state Joining for a while.
+		}
+	}
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		demote(t, c, 0.2)
+		_, _ = c.Add()
+		testkit.Eventually(t, time.Minute, "it is listed", func() bool { return len(c.Node(0).Members().Members) == 4 })
+		for range 100 {
+			time.Sleep(100 * time.Millisecond)
+			wantPrimaries(t, c, 2)
+		}
+	})
+}
+
+func TestAnyPrefersOtherServersAndGatherReachesADemotedOne(t *testing.T) {
+	name := rpc.NewMethod[struct{}, string]("values.Name", rpc.Idempotent())
+	cfg := sim.Config{Nodes: 4, Table: testTable, Setup: func(i int, n *node.Node) {
+		if i == 1 || i == 2 {
+			name.Handle(n, func(context.Context, *struct{}) (*string, error) { return new(n.Name()), nil })
+		}
+	}}
+	testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		demote(t, c, 0.12)
+		wantAny := func(want string) {
+			t.Helper()
+			for range 5 {
+				if got, err := name.Call(t.Context(), c.Node(0), nil, rpc.Any(rpc.RoundRobin), rpc.Timeout(time.Minute)); err != nil || *got != want {
+					t.Fatalf("got %v, %v; want %s", got, err, want)
+				}
+			}
+		}
+		wantAny("n002")
+		if all, err := name.Gather(t.Context(), c.Node(0), nil, rpc.Timeout(time.Minute)); err != nil || len(all) != 2 {
+			t.Errorf("got %v, %v", all, err)
+		}
+		c.Crash(2)
+		began := time.Now()
+		if wantAny("n001"); time.Since(began) > 3900*time.Millisecond {
+			t.Errorf("the calls have waited for gossip, for %v", time.Since(began))
+		}
+	})
+}
+
+func TestNoDemotionBesideAMemberThatDoesNotSupportIt(t *testing.T) {
+	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+		demote(t, c, 0.2)
+		for size := 512; c.Node(2).SetLabels(longLabels(size)) != nil; size-- { // The longest labels leave no room for the level.
+		}
+		testkit.Eventually(t, time.Minute, "all servers are primaries", func() bool { return primaries(c) == 4 })
+		_ = c.Node(2).SetLabels(nil)
+		testkit.Eventually(t, time.Minute, "it is demoted again", func() bool { return primaries(c) == 3 })
+	})
+}
+
+func longLabels(bytes int) map[string]string {
+	labels := map[string]string{}
+	for i := 0; bytes > 0; i, bytes = i+1, bytes-50 {
+		labels[fmt.Sprint("k", i)] = strings.Repeat("v", min(bytes, 50))
+	}
+	return labels
+}
+
+func TestLossOnASharedUplinkIsReportedWithItsLinks(t *testing.T) {
+	testsim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+		c.Link(0, 1).Loss(0.2)
+		c.Link(0, 2).Loss(0.2)
+		testkit.Eventually(t, time.Hour, "the healthy member reports loss", func() bool { return lossOf(c, 0) > 0 })
+		if paths, err := adminrpc.CheckMTU.Call(t.Context(), c.Node(0), nil, rpc.Peer("n000")); err != nil || fmt.Sprint(paths.Lossy) != "[n001 n002]" {
+			t.Errorf("got %v, %v", paths, err)
+		}
 	})
 }
 

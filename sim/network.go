@@ -19,6 +19,12 @@ type Link struct {
 	NoPackets bool  // blocks UDP
 	NoStreams bool  // blocks TCP
 	NoDials   bool  // blocks new connections, as a stateful firewall does
+	// RefuseDials refuses new connections, as a dead sidecar or a firewall with REJECT does.
+	RefuseDials bool
+	// CloseDials accepts new connections and closes them at once, as a proxy without its upstream does.
+	CloseDials bool
+	// ResetStreams answers data on an open connection with a reset, as a firewall with REJECT does. The other end is not told.
+	ResetStreams bool
 }
 
 // DefaultLink returns a link within a data centre.
@@ -27,13 +33,18 @@ func DefaultLink() Link {
 }
 
 func fromSimnet(l *simnet.Link) Link {
-	return Link{Dist{l.Latency}, l.Loss, l.Duplicate, l.Reorder, l.Jitter, l.Bandwidth, l.Cut, l.NoPackets, l.NoStreams, l.NoDials}
+	return Link{
+		Dist{l.Latency},
+		l.Loss, l.Duplicate, l.Reorder, l.Jitter, l.Bandwidth,
+		l.Cut, l.NoPackets, l.NoStreams, l.NoDials, l.RefuseDials, l.CloseDials, l.ResetStreams,
+	}
 }
 
 func (l *Link) toSimnet() simnet.Link {
 	return simnet.Link{
 		Latency: l.Latency.d, Loss: l.Loss, Duplicate: l.Duplicate, Reorder: l.Reorder, Jitter: l.Jitter, Bandwidth: l.Bandwidth,
 		Cut: l.Cut, NoPackets: l.NoPackets, NoStreams: l.NoStreams, NoDials: l.NoDials,
+		RefuseDials: l.RefuseDials, CloseDials: l.CloseDials, ResetStreams: l.ResetStreams,
 	}
 }
 
@@ -47,7 +58,7 @@ type Event struct {
 	//	full     a datagram was dropped by a full queue
 	//	segment  bytes were written to a stream
 	//	dial     a connection was attempted
-	//	refused  a connection was refused, because nothing listens there
+	//	refused  a connection was refused, because nothing listens there or by Link.RefuseDials
 	//	reset    a stream was reset
 	//	host     a host changed state; To names the transition
 	Kind     string

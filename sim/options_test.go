@@ -76,8 +76,10 @@ func TestLongBacklogKeepsItsLease(t *testing.T) {
 	}
 }
 
+func noEpochLifetime(_ int, cfg *node.Config) { cfg.EpochLifetime = -1 }
+
 func TestCrashEndsOnlyTheEpochsThatItsNodeCouldServe(t *testing.T) {
-	testsim.Test(t, sim.Config{Nodes: 20, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: 20, Setup: values.Serve, Node: noEpochLifetime}, func(t *testing.T, c *sim.Cluster) {
 		time.Sleep(time.Minute)
 		table := c.Node(0).TableOf("values")
 		before := values.Epochs(t, c.Node(0))
@@ -146,7 +148,7 @@ func TestDampingLeavesAServiceTwoThirdsOfItsServers(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 		}
-		testkit.Eventually(t, 5*time.Second, "four replicas serve", func() bool { return c.Node(0).TableOf("values").Len() >= 4 })
+		testkit.Eventually(t, 5*time.Second, "four replicas serve", func() bool { return primaries(c) >= 4 })
 		if _, err := values.Get.Gather(t.Context(), c.Node(0), nil, rpc.Owners("alice", 3), rpc.Quorum(2)); err != nil {
 			t.Error(err)
 		}

@@ -128,7 +128,7 @@ func TestLeasesDoNoHarm(t *testing.T) {
 }
 
 func TestEpochChangesOnlyIfAnotherNodeHasServed(t *testing.T) {
-	testsim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Table: testTable, Node: noEpochLifetime, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		var epochs sync.Map
 		wantChanges := func(owner string) {
 			t.Helper()

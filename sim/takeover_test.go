@@ -22,7 +22,14 @@ func TestSecondOfTwoServersTakesOverAfterACrash(t *testing.T) {
 		testsim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Setup: serveOnTwo}, func(t *testing.T, c *sim.Cluster) {
 			values.SetAll(t, c.Node(0), 1)
 			c.Crash(1)
-			wantPromptCalls(t, c)
+			began := time.Now()
+			if values.SetAll(t, c.Node(0), 1); time.Since(began) > 70*time.Millisecond { // The pings take 50 ms.
+				t.Fatalf("calls took %v", time.Since(began))
+			}
+			for range 30 { // Later calls wait for no ping.
+				time.Sleep(100 * time.Millisecond)
+				wantPromptCalls(t, c)
+			}
 		})
 	}
 }
@@ -83,10 +90,58 @@ func testFailingDials(t *testing.T, err error, f func(*testing.T, *sim.Cluster))
 
 func TestFirewallThatRefusesConnectionsCausesNoTakeover(t *testing.T) {
 	testFailingDials(t, syscall.ECONNREFUSED, func(t *testing.T, c *sim.Cluster) {
-		c.Link(0, 1).Reset()
+		c.Link(0, 1).Reset().Set(func(l *sim.Link) { l.NoPackets = true })
 		time.Sleep(10 * time.Millisecond)
 		values.WantAll(t, c.Node(0), 1)
 	})
+}
+
+// valuesKeyOf returns a key that node i owns in the table of the service values.
+func valuesKeyOf(c *sim.Cluster, i int) string {
+	table := c.Node(i).TableOf("values")
+	for key := "k"; ; key += "x" {
+		if _, owner := table.Lookup(key); owner == c.Member(i).Name {
+			return key
+		}
+	}
+}
+
+func rejectTCP(l *sim.Link) { l.RefuseDials, l.ResetStreams = true, true }
+
+func TestServerWithADeadSidecarTakesOverNothing(t *testing.T) {
+	testsim.Test(t, sim.Config{Table: testTable, Setup: serveOnTwo}, func(t *testing.T, c *sim.Cluster) {
+		key := valuesKeyOf(c, 0)
+		values.SetAll(t, c.Node(1), 1)
+		c.Link(0, 1).Set(rejectTCP).Close()
+		c.Link(2, 1).Set(rejectTCP).Close()
+		for range 10 {
+			if _, err := values.Set.Call(t.Context(), c.Node(1), new(2), rpc.Key(key)); err == nil {
+				t.Fatal("it has served the key of a live server")
+			}
+		}
+	})
+}
+
+func TestRetrySkipsItsLeaseOnlyAfterAnExit(t *testing.T) {
+	for name, tc := range map[string]struct {
+		fault func(*sim.Cluster)
+		waits bool
+	}{
+		"firewall": {func(c *sim.Cluster) { c.Link(0, 1).Set(rejectTCP).Reset() }, true},
+		"crash":    {func(c *sim.Cluster) { c.Crash(1) }, false},
+	} {
+		testsim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+			key := ownedBy(c, 1, 1)[0]
+			values.SetAll(t, c.Node(0), 1)
+			values.SetAll(t, c.Node(1), 1)
+			began := time.Now()
+			time.AfterFunc(time.Microsecond, func() { tc.fault(c) })
+			_, err := values.Set.Call(t.Context(), c.Node(0), new(2), rpc.Key(key))
+			if took := time.Since(began); err != nil || took >= 50*time.Millisecond != tc.waits {
+				t.Errorf("%s: got %v after %v", name, err, took)
+			}
+		})
+	}
 }
 
 func TestRetryWaitsForItsLeaseAfterALocalDialError(t *testing.T) {

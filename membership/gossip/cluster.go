@@ -44,6 +44,7 @@ type Cluster struct {
 	damping    *damping.Damper
 	publish    publisher
 	loss       lossMonitor
+	silence    silence
 	awakeUntil atomic.Pointer[time.Time] // time of the last pause check plus MaxPause; see Paused
 
 	// Queues of the background goroutines.

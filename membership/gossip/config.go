@@ -80,8 +80,11 @@ type Events struct {
 	OnSuspect func(name string)
 	// OnAck is called when a member has answered one of this node's probes directly. It must not block.
 	OnAck func(name string, roundTrip time.Duration)
-	// OnRefute is called when this node refutes a report that it is suspect or dead. It must not block.
-	OnRefute func()
+	// OnReconnect is called when this node refutes a report that it is suspect or dead, after it has heard no member for longer
+	// than Profile.MaxPause. The others may have removed it meanwhile. It must not block.
+	OnReconnect func()
+	// OnLoss is called after each change of this node's Meta.LossPercent, with whether that is above 0. Calls are serial.
+	OnLoss func(isLossy bool)
 	// OnRejoin is called when a node that bootstrapped a cluster, which no other node has joined,
 	// discovers an existing cluster. The node returns to joining: Joined is false, and Join blocks
 	// again.

@@ -115,6 +115,9 @@ func (d delegate) OnTCPOnly(name string) {
 
 func (d delegate) OnSuspect(name string) {
 	pause.Wake(d.c.probeFailed)
+	if m, isLive := d.c.roster.Get(name); isLive {
+		d.c.queueSuspicion(suspicion{process: member.Identity{Name: name, Boot: m.Boot}})
+	}
 	pause.Wake(d.c.loss.missed)
 	if d.c.cfg.Events.OnSuspect != nil {
 		d.c.cfg.Events.OnSuspect(name)
@@ -124,12 +127,12 @@ func (d delegate) OnSuspect(name string) {
 func (d delegate) OnRefute() {
 	d.c.updates.add(refuted)
 	pause.Wake(d.c.loss.missed)
-	if d.c.cfg.Events.OnRefute != nil {
-		d.c.cfg.Events.OnRefute()
+	if d.c.silence.take(time.Now(), d.c.tune.MaxPause()) && d.c.cfg.Events.OnReconnect != nil {
+		d.c.cfg.Events.OnReconnect()
 	}
 }
 
-// OnPacket records the arrival for flap damping, and makes an unknown sender a join candidate if
+// OnPacket records the arrival, and makes an unknown sender a join candidate if
 // its packet is authentic. Packets of members are not checked here, to avoid decrypting them twice.
 func (d delegate) OnPacket(from netip.AddrPort, packet []byte, now time.Time) {
 	c := d.c
@@ -137,7 +140,9 @@ func (d delegate) OnPacket(from netip.AddrPort, packet []byte, now time.Time) {
 		return
 	}
 	c.damping.RecordPacket(c.roster, c.cfg.Name, now)
-	if _, ok := c.roster.At(from); !ok && c.list.Authentic(packet) {
+	if _, isMember := c.roster.At(from); isMember {
+		c.silence.hear(now, c.tune.MaxPause())
+	} else if c.list.Authentic(packet) {
 		c.discovery.AddCandidate(from, 0)
 	}
 }
@@ -152,5 +157,6 @@ func newMember(n swim.Node) (member.Info, error) {
 		Protocol: meta.Protocol, Params: meta.Params, Services: meta.Services, AppUnhealthy: meta.AppUnhealthy,
 		Deduplicated: meta.Deduplicated, Attributes: meta.Attributes,
 		Placement: meta.Placement, Labels: meta.Labels, LossPercent: meta.LossPercent,
+		Level: meta.Level, Reasons: meta.Reasons, Demoted: meta.Demoted,
 	}, err
 }

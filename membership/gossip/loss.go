@@ -21,16 +21,14 @@ type lossMonitor struct {
 	mu       sync.Mutex
 	detector loss.Detector
 	lastAck  time.Time
-	// peerMembers is the Members of the latest answer.
-	peerMembers int
 }
 
-// MembersSeenByPeer returns how many live members a peer has seen when it last answered a probe for loss. It is current only
-// while this member's LossPercent is above 0.
-func (c *Cluster) MembersSeenByPeer() int {
+// LossyLinks returns the peers whose links have lost packets in the latest measurement, sorted. It is current only while this
+// member's LossPercent is above 0.
+func (c *Cluster) LossyLinks() []string {
 	c.loss.mu.Lock()
 	defer c.loss.mu.Unlock()
-	return c.loss.peerMembers
+	return c.loss.detector.LossyPeers()
 }
 
 // noteAck wakes lossLoop if two direct acks are too far apart. memberlist does not report a probe that has succeeded only
@@ -103,11 +101,15 @@ func (c *Cluster) publishLoss(percent int) {
 	case was == percent:
 		return
 	case was == 0:
-		c.log.Warn().Int("loss_percent", percent).Msg("this node loses many packets, and its peers do not; check its network interface and its link")
+		c.log.Warn().Int("loss_percent", percent).Strs("peers", c.LossyLinks()).
+			Msg("most links of this node lose packets, and those among its peers do not; the fault is on this side, or on a path that those peers share")
 	case percent == 0:
 		c.log.Info().Msg("this node no longer loses more packets than its peers")
 	}
 	_ = c.UpdateMeta(func(m *member.Meta) { m.LossPercent = percent }) // fails only after the node has left
+	if c.cfg.Events.OnLoss != nil {
+		c.cfg.Events.OnLoss(percent > 0)
+	}
 }
 
 // sendLossMessage sends only to the addresses of live members, so a forged probe cannot direct an answer elsewhere.
@@ -121,6 +123,10 @@ func (c *Cluster) sendLossMessage(msg loss.Message, to ...string) {
 }
 
 func (d delegate) OnMessage(b []byte) {
+	if len(b) > 0 && b[0] == askAlive {
+		d.c.answerAskAlive(string(b[1:]))
+		return
+	}
 	msg, ok := loss.Decode(b)
 	if _, isLive := d.c.roster.Get(msg.From); !ok || !isLive { // such as a beacon, or a message of a later release
 		return
@@ -136,7 +142,6 @@ func (m *lossMonitor) receive(msg loss.Message) (answer loss.Message, isDue bool
 	defer m.mu.Unlock()
 	if msg.Type == loss.Answer {
 		m.detector.Record(msg)
-		m.peerMembers = int(msg.Members)
 		return loss.Message{}, false
 	}
 	if msg.Type == loss.ProbeForReport {

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 )
 
@@ -65,4 +66,22 @@ func (c *Cluster) afterPause(gap time.Duration, random *rand.Rand) {
 	if c.cfg.Events.OnPaused != nil {
 		c.cfg.Events.OnPaused(false)
 	}
+}
+
+// silence notices that this node has heard no member for some time, because it was paused or cut off. It is safe for concurrent use.
+type silence struct {
+	heardAt  atomic.Int64 // in Unix nanoseconds, because the monotonic clock stops during system sleep
+	hasEnded atomic.Bool  // a long silence has ended since the last take
+}
+
+// hear records a member's packet.
+func (s *silence) hear(now time.Time, limit time.Duration) {
+	if last := s.heardAt.Swap(now.UnixNano()); last != 0 && now.Sub(time.Unix(0, last)) > limit {
+		s.hasEnded.Store(true)
+	}
+}
+
+// take reports whether a silence longer than limit has ended since the last take, or still lasts.
+func (s *silence) take(now time.Time, limit time.Duration) bool {
+	return s.hasEnded.Swap(false) || now.Sub(time.Unix(0, s.heardAt.Load())) > limit
 }

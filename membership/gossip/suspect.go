@@ -19,9 +19,11 @@ const suspicionBacklog = 64
 // suspicionFanout is how many members are sent a suspicion directly.
 const suspicionFanout = 3
 
+// suspicion is one that this node has raised.
 type suspicion struct {
-	name string
-	boot uint64
+	process member.Identity
+	// isReported means that it comes from Suspect, so that memberlist does not know it yet.
+	isReported bool
 }
 
 // Suspect reports that the process with this name and boot id is unresponsive, so that suspicion
@@ -31,44 +33,61 @@ type suspicion struct {
 // Suspect never blocks. It ignores this node, processes that are not live members, and repeated
 // calls for the same process within a probe interval.
 func (c *Cluster) Suspect(name string, boot uint64) {
+	if name != c.cfg.Name {
+		c.queueSuspicion(suspicion{process: member.Identity{Name: name, Boot: boot}, isReported: true})
+	}
+}
+
+func (c *Cluster) queueSuspicion(s suspicion) {
 	select {
-	case c.suspicions <- suspicion{name, boot}:
+	case c.suspicions <- s:
 	default:
 	}
 }
 
+// suspectLoop spreads the reported suspicions, and resends all suspicions of this node.
 func (c *Cluster) suspectLoop() {
-	reported := make(map[suspicion]time.Time)
+	reported := make(map[member.Identity]time.Time)
 	random := c.random(forSuspicions)
+	resends := resender{c: c, pending: map[string]swim.Node{}}
 	for {
 		select {
 		case s := <-c.suspicions:
 			now := time.Now()
-			maps.DeleteFunc(reported, func(_ suspicion, at time.Time) bool { return now.Sub(at) >= c.tune.ProbeInterval })
-			m, live := c.roster.Get(s.name)
-			if _, again := reported[s]; again || !live || m.Boot != s.boot || s.name == c.cfg.Name {
+			maps.DeleteFunc(reported, func(_ member.Identity, at time.Time) bool { return now.Sub(at) >= c.tune.ProbeInterval })
+			if _, again := reported[s.process]; again && s.isReported || !c.isLive(s.process) {
 				continue
 			}
-			reported[s] = now
-			c.gossipSuspicion(m, random)
+			suspect, states, ok := c.list.Lookup(s.process.Name, s.process.Boot)
+			if !ok {
+				continue
+			}
+			if s.isReported {
+				reported[s.process] = now
+				c.gossipSuspicion(suspect, states, random)
+			}
+			resends.add(suspect)
+		case <-resends.due:
+			resends.send()
 		case <-c.ctx.Done():
 			return
 		}
 	}
 }
 
-// gossipSuspicion makes memberlist suspect m, and also sends the suspicion directly to a few random
+func (c *Cluster) isLive(process member.Identity) bool {
+	m, ok := c.roster.Get(process.Name)
+	return ok && m.Boot == process.Boot
+}
+
+// gossipSuspicion makes memberlist suspect a member, and also sends the suspicion directly to a few random
 // healthy members. memberlist forwards only the latest message about each member, so when all nodes
 // suspect a silent host at once, gossip alone would lose most confirmations.
-func (c *Cluster) gossipSuspicion(m member.Info, random *rand.Rand) {
-	suspect, states, ok := c.list.Lookup(m.Name, m.Boot)
-	if !ok {
-		return
-	}
+func (c *Cluster) gossipSuspicion(suspect swim.Node, states []swim.Node, random *rand.Rand) {
 	c.list.InjectSuspect(suspect)
-	c.log.Info().Str("member", m.Name).Msg("suspecting an unresponsive member")
+	c.log.Info().Str("member", suspect.Name).Msg("suspecting an unresponsive member")
 	others := slices.DeleteFunc(states, func(n swim.Node) bool {
-		return n.Health != member.HealthAlive || n.Name == c.cfg.Name || n.Name == m.Name
+		return n.Health != member.HealthAlive || n.Name == c.cfg.Name || n.Name == suspect.Name
 	})
 	random.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	for _, other := range others[:min(len(others), suspicionFanout)] {

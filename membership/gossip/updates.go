@@ -175,14 +175,12 @@ func (c *Cluster) Neighbors() []member.Info {
 // covers lost packets.
 func (c *Cluster) sendMeta() {
 	neighbors := c.Neighbors()
-	if len(neighbors) == 0 {
-		return
-	}
 	states, _ := c.list.LocalState(c.ctx) // none if the node has stopped
 	own := slices.IndexFunc(states, func(s swim.Node) bool { return s.Name == c.cfg.Name && s.Live() })
 	if own < 0 {
 		return
 	}
+	c.own.alive.Store(new(states[own]))
 	addrs := make([]netip.AddrPort, len(neighbors))
 	for i, m := range neighbors {
 		addrs[i] = m.Addr

@@ -61,6 +61,9 @@ type Info struct {
 	Deduplicated Services // see Meta
 	Attributes   string   // see Meta
 	LossPercent  int      // see Meta
+	Level        Level    // see Meta
+	Reasons      Reasons  // see Meta
+	Demoted      Services // see Meta
 	Placement    Placement
 	// Since is when this node first saw the process or, for a member that is dead or left, when it
 	// learned of the departure. It is zero if unknown.
@@ -79,8 +82,8 @@ type Snapshot struct {
 	Self string
 	// Members are sorted by name, without duplicates.
 	Members []Info
-	// Digest is a hash of the members and all that they publish except Labels, LossPercent, AppUnhealthy, Deduplicated, Attributes and
-	// Placement, including boot ids and addresses.
+	// Digest is a hash of the members: their names, boot ids, addresses, zones, weights, states, protocols, table parameters
+	// and services.
 	// Equal members have equal digests on every node, whatever the order in
 	// which the node learned of them. Different members have equal digests with a probability of
 	// about 2^-64.

@@ -42,9 +42,15 @@ type Meta struct {
 	Attributes string
 	Placement  Placement
 	Labels     Labels
-	// LossPercent is 0 unless the member has found that its own network loses packets. It is then the share of its probes
-	// that get no answer, up to 100.
+	// LossPercent is 0 unless most of the member's links lose packets, and the other links of its peers do not. It is then the
+	// share of its probes that get no answer, up to 100.
 	LossPercent int
+	// Level is what the member supports. At BaseLevel, the remaining fields are not sent.
+	Level Level
+	// Reasons says why State, Services or Demoted keep the member from serving.
+	Reasons Reasons
+	// Demoted are those of Services for which the member asks to be demoted; see router.Demotion.
+	Demoted Services
 }
 
 // Placement is a member's part in balancing and rollouts.
@@ -86,16 +92,35 @@ func NewServices(names ...string) Services {
 // WithDown returns a copy of s in which the named services are marked as unavailable. Names that
 // are not in s are ignored.
 func (s Services) WithDown(names ...string) Services {
+	return s.WithAvailability(NewServices(names...), false)
+}
+
+// WithAvailability returns a copy of s in which the elements of subset are marked as available, or as unavailable.
+func (s Services) WithAvailability(subset Services, available bool) Services {
 	set := []byte(s)
-	for _, name := range names {
-		at := 0
-		for id := range s.All() {
-			if at += serviceBytes; id == wire.ServiceID(name) {
-				set[at-1] |= 1
-			}
+	end := 0
+	for id := range s.All() {
+		end += serviceBytes
+		switch found, _ := subset.Has(id); {
+		case found && available:
+			set[end-1] &^= 1
+		case found:
+			set[end-1] |= 1
 		}
 	}
 	return Services(set)
+}
+
+// Filter returns the elements whose ids keep accepts.
+func (s Services) Filter(keep func(id uint64) bool) (subset Services) {
+	rest := s
+	for id := range s.All() {
+		if keep(id) {
+			subset += rest[:serviceBytes]
+		}
+		rest = rest[serviceBytes:]
+	}
+	return subset
 }
 
 // All iterates over the ids in ascending order, each with whether the service is available.

@@ -20,7 +20,7 @@ const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
 // partitions and slack. A reserved empty string, Services, AppUnhealthy, the mask of Deduplicated, Attributes, the
-// three of Placement, Labels and LossPercent follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
+// three of Placement, Labels, LossPercent, Level, Reasons and the mask of Demoted follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
 // validate it before they check the version. Errors: ErrBadMeta for an invalid field, and
 // ErrMetaTooLarge.
 func (m Meta) Encode() ([]byte, error) {
@@ -43,6 +43,32 @@ func (m Meta) Encode() ([]byte, error) {
 	_ = enc.EncodeUint(uint64(m.Protocol))
 	_ = enc.EncodeUint(uint64(m.Params.Partitions))
 	_ = enc.EncodeUint(uint64(m.Params.SlackPermille))
+	m.encodeServices(enc, fields)
+	if fields > metaFields+8 {
+		const stringHeader = 3
+		if room := metaLimit - buf.Len() - stringHeader; len(m.Labels.text) > room {
+			return nil, fmt.Errorf("%w: the labels take %d bytes, and there is room for %d beside the zone and %d services",
+				ErrMetaTooLarge, len(m.Labels.text), max(room, 0), m.Services.Len())
+		}
+		_ = enc.EncodeString(m.Labels.text)
+	}
+	if fields > metaFields+9 {
+		_ = enc.EncodeUint(uint64(m.LossPercent))
+	}
+	if fields > metaFields+10 {
+		_ = enc.EncodeUint(uint64(m.Level))
+		_ = enc.EncodeUint(uint64(m.Reasons))
+		_ = enc.EncodeString(m.Services.Mask(m.Demoted))
+	}
+	if buf.Len() > metaLimit {
+		return nil, fmt.Errorf("%w: %d bytes, of which the zone is %d and the services are %d; the limit is %d, "+
+			"so shorten the zone or the services by %d", ErrMetaTooLarge, buf.Len(), len(m.Zone), len(m.Services), metaLimit, buf.Len()-metaLimit)
+	}
+	return buf.Bytes(), nil
+}
+
+// encodeServices writes those elements of an array of that many fields that lie between the first metaFields and the labels.
+func (m *Meta) encodeServices(enc *msgpack.Encoder, fields int) {
 	if fields > metaFields {
 		_ = enc.EncodeString("")
 		_ = enc.EncodeString(string(m.Services))
@@ -59,27 +85,13 @@ func (m Meta) Encode() ([]byte, error) {
 		_ = enc.EncodeBool(m.Placement.Rebalance)
 		_ = enc.EncodeUint(m.Placement.Digest)
 	}
-	if fields > metaFields+8 {
-		const stringHeader = 3
-		if room := metaLimit - buf.Len() - stringHeader; len(m.Labels.text) > room {
-			return nil, fmt.Errorf("%w: the labels take %d bytes, and there is room for %d beside the zone and %d services",
-				ErrMetaTooLarge, len(m.Labels.text), max(room, 0), m.Services.Len())
-		}
-		_ = enc.EncodeString(m.Labels.text)
-	}
-	if fields > metaFields+9 {
-		_ = enc.EncodeUint(uint64(m.LossPercent))
-	}
-	if buf.Len() > metaLimit {
-		return nil, fmt.Errorf("%w: %d bytes, of which the zone is %d and the services are %d; the limit is %d, "+
-			"so shorten the zone or the services by %d", ErrMetaTooLarge, buf.Len(), len(m.Zone), len(m.Services), metaLimit, buf.Len()-metaLimit)
-	}
-	return buf.Bytes(), nil
 }
 
 // fieldCount returns the number of elements up to the last that is not zero.
 func (m *Meta) fieldCount() int {
 	switch {
+	case m.Level != BaseLevel:
+		return metaFields + 13
 	case m.LossPercent != 0:
 		return metaFields + 10
 	case m.Labels != Labels{}:
@@ -123,6 +135,28 @@ func DecodeMeta(b []byte) (Meta, error) {
 			SlackPermille: uint16(in.uint("slack", math.MaxUint16)),
 		},
 	}
+	in.optionalFields(&m, n)
+	if in.err == nil && n <= metaFields+13 && in.r.Len() > 0 {
+		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
+	}
+	if in.err == nil {
+		in.err = m.validate()
+	}
+	if in.err != nil {
+		return Meta{Protocol: m.Protocol}, in.err
+	}
+	return m, nil
+}
+
+// metaReader reads elements one by one and keeps the first error.
+type metaReader struct {
+	r   *bytes.Reader
+	dec *msgpack.Decoder
+	err error
+}
+
+// optionalFields reads those elements of an array of n that follow the first metaFields.
+func (in *metaReader) optionalFields(m *Meta, n int) {
 	if n > metaFields {
 		in.text("the reserved element")
 	}
@@ -146,23 +180,11 @@ func DecodeMeta(b []byte) (Meta, error) {
 	if n > metaFields+9 {
 		m.LossPercent = int(in.uint("loss", 100))
 	}
-	if in.err == nil && n <= metaFields+10 && in.r.Len() > 0 {
-		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
+	if n > metaFields+10 {
+		m.Level = Level(in.uint("level", math.MaxUint8))
+		m.Reasons = Reasons(in.uint("reasons", math.MaxUint32))
+		m.Demoted = m.Services.Select(in.text("demoted services"))
 	}
-	if in.err == nil {
-		in.err = m.validate()
-	}
-	if in.err != nil {
-		return Meta{Protocol: m.Protocol}, in.err
-	}
-	return m, nil
-}
-
-// metaReader reads elements one by one and keeps the first error.
-type metaReader struct {
-	r   *bytes.Reader
-	dec *msgpack.Decoder
-	err error
 }
 
 func (in *metaReader) fail(problem string) {

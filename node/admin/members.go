@@ -47,8 +47,14 @@ type (
 		Reach string `json:"reach,omitempty"`
 		// AppUnhealthy reports whether the member is live and has an unhealthy app.
 		AppUnhealthy bool `json:"app_unhealthy,omitempty"`
-		// LossPercent is 0 unless the member has found that its own network loses packets. It is then the share of its probes
-		// that get no answer, up to 100. A probe crosses the network twice.
+		// Reasons says why a live member does not serve some or all of its services: "standby", "cordoned", "service down",
+		// "store unavailable", "store mismatch", "unreachable", "cut off", "drained", "packet loss" or "flapping". The last two
+		// ask for a demotion. Later releases may add reasons, and a member of 0.5 gives none.
+		Reasons []string `json:"reasons,omitempty"`
+		// Demoted reports whether the table of any service has granted that demotion; see router.Demotion.
+		Demoted bool `json:"demoted,omitempty"`
+		// LossPercent is 0 unless most links of the member lose packets, and those among its peers do not. It is then the
+		// share of its probes that get no answer, up to 100. A probe crosses the network twice.
 		LossPercent int `json:"loss_percent,omitempty"`
 		// OverMemory reports whether the member's in-memory entities exceed their share of its memory
 		// limit, as they may after a handoff. It is set with MembersRequest.Check.

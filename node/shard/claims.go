@@ -3,6 +3,7 @@ package shard
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -19,7 +20,18 @@ type view struct {
 	peers     []string // the other members
 	joiners   []string // the members that have not announced their services yet; set only if peers is empty
 	hasQuorum bool
+	quorum    int // how many members that takes
+	// leaseExpiry is set while a process that the view lacks may still run keys on a lease from this node.
+	leaseExpiry time.Time
 }
+
+func (v *view) equals(other *view) bool {
+	return v.id == other.id && v.hasQuorum == other.hasQuorum && slices.Equal(v.joiners, other.joiners) && v.leaseExpiry.Equal(other.leaseExpiry)
+}
+
+// mayOpen reports whether the members' confirmations prove that a majority's keys run nowhere else. The answers of members that
+// have left do not count, because those confirm nothing.
+func (v *view) mayOpen() bool { return v.leaseExpiry.IsZero() && len(v.peers)+1 >= v.quorum }
 
 // claims decides which keys this node may run. It is pure. The rules are:
 //
@@ -28,6 +40,7 @@ type view struct {
 //  3. An owner opens a partition once all other members have confirmed its view. Without other members, the joiners must
 //     confirm notServing instead, because two nodes that start together may each see the other as a joiner.
 //  4. It starts the keys of its open partitions, except those that a member named in its latest confirmation.
+//  5. While a process outside the view may hold a lease from this node, the node neither confirms the view nor opens a partition.
 //
 // Invariant: no node opens a partition that one of its members has open. A partition stays open through later views, so a
 // silent member delays only the partitions that move.
@@ -80,7 +93,7 @@ func (c *claims) confirm(peer string, held []uint64) {
 }
 
 func (c *claims) openIfConfirmed() {
-	if len(c.unconfirmed) > 0 {
+	if len(c.unconfirmed) > 0 || !c.view.mayOpen() {
 		return
 	}
 	for p := range c.open {

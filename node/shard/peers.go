@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -20,7 +19,7 @@ var (
 	// confirm asks a member of a group to confirm a view. The member waits up to confirmWait until it has that view
 	// and runs none of the caller's keys.
 	confirm = rpc.NewMethod[confirmRequest, confirmReply]("mesh.ShardConfirm", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
-	// heartbeat succeeds if a member has the named group.
+	// heartbeat succeeds if a member has the named group, and lists the caller. The answer is a lease.
 	heartbeat = rpc.NewMethod[string, struct{}]("mesh.ShardHeartbeat", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 )
 
@@ -52,7 +51,7 @@ func (g *Group) followViews(ctx context.Context, applied view, quorumChanges <-c
 	var hasKeys, announced bool
 	for ctx.Err() == nil {
 		v, changed := g.currentView(hasQuorum)
-		if v.id != applied.id || v.hasQuorum != applied.hasQuorum || !slices.Equal(v.joiners, applied.joiners) {
+		if !v.equals(&applied) {
 			applied = v
 			stopAsking() // Pending confirmations are stale even if the same view returns.
 			g.update(func() {
@@ -73,8 +72,13 @@ func (g *Group) followViews(ctx context.Context, applied view, quorumChanges <-c
 			announced = canWork
 			_ = g.node.SetServiceServing(g.name, canWork) // fails only after the node has left
 		}
+		var leaseExpired <-chan time.Time
+		if !v.leaseExpiry.IsZero() {
+			leaseExpired = time.After(time.Until(v.leaseExpiry))
+		}
 		select {
 		case <-changed:
+		case <-leaseExpired:
 		case <-g.keysSet:
 			hasKeys = true
 		case hasQuorum = <-quorumChanges:
@@ -86,9 +90,12 @@ func (g *Group) followViews(ctx context.Context, applied view, quorumChanges <-c
 
 func (g *Group) currentView(hasQuorum bool) (v view, changed <-chan struct{}) {
 	service := extension.Of(g.node).ViewOf(wire.ServiceID(g.name))
-	v = view{table: service.Table, hasQuorum: hasQuorum}
+	v = view{table: service.Table, hasQuorum: hasQuorum, quorum: g.quorum}
 	if !service.Ready {
 		return v, service.Changed
+	}
+	if expiry := g.leaseExpiry(service.Members); time.Now().Before(expiry) {
+		v.leaseExpiry = expiry
 	}
 	described := []byte(v.table.Fingerprint().String())
 	for _, m := range service.Members {
@@ -136,7 +143,7 @@ func (g *Group) answer(ctx context.Context, asker string, view uint64) *confirmR
 	defer cancel()
 	var reply confirmReply
 	g.await(ctx, func() bool {
-		reply = confirmReply{Agrees: g.claims.view.id == view}
+		reply = confirmReply{Agrees: g.claims.view.id == view && g.claims.view.leaseExpiry.IsZero()}
 		for key := range g.workers {
 			if reply.Agrees && g.claims.ownerOf(key) == asker {
 				reply.Held = append(reply.Held, hashOf(key))

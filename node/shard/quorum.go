@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/control/extension"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -16,14 +18,51 @@ type sharedHeartbeats struct {
 	mu sync.Mutex
 	heartbeats
 	answered chan struct{} // closed and replaced after each answer
+	leases   leases        // this node's answers to the others
 }
 
 func newSharedHeartbeats(timeout time.Duration) *sharedHeartbeats {
-	return &sharedHeartbeats{heartbeats: heartbeats{timeout: timeout, peers: map[process]*peerBeats{}}, answered: make(chan struct{})}
+	return &sharedHeartbeats{
+		heartbeats: heartbeats{timeout: timeout, peers: map[process]*peerBeats{}},
+		answered:   make(chan struct{}),
+		leases:     newLeases(timeout),
+	}
+}
+
+// grant answers a heartbeat. It waits briefly for a sender that gossip has not announced here yet.
+func (s *sharedHeartbeats) grant(ctx context.Context, n *node.Node, to process) error {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout/stepsPerTimeout)
+	defer cancel()
+	for {
+		changed := n.Changed()
+		s.mu.Lock()
+		// The members are read under the lock, so latestExpiry misses no lease of a process that it finds missing.
+		isGranted := s.leases.grant(time.Now(), to, n.Members())
+		s.mu.Unlock()
+		if isGranted {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return rpc.Errorf(rpc.FailedPrecondition, "node %s does not list %s as a live member", n.Name(), to.name)
+		}
+	}
+}
+
+// leaseExpiry returns until when a process that is missing from the group's members may count on this node for its quorum.
+func (g *Group) leaseExpiry(members []membership.Member) time.Time {
+	if g.quorum == 1 {
+		return time.Time{}
+	}
+	g.heartbeats.mu.Lock()
+	defer g.heartbeats.mu.Unlock()
+	return g.heartbeats.leases.latestExpiry(g.name, members, g.node.Members())
 }
 
 // watchQuorum reports each gain and loss of the group's quorum, until ctx is done.
-func (g *Group) watchQuorum(ctx context.Context, shared *sharedHeartbeats, changes chan<- bool) {
+func (g *Group) watchQuorum(ctx context.Context, changes chan<- bool) {
+	shared := g.heartbeats
 	var expiry time.Time
 	hasQuorum := false
 	for ctx.Err() == nil {
@@ -38,7 +77,7 @@ func (g *Group) watchQuorum(ctx context.Context, shared *sharedHeartbeats, chang
 			go g.sendHeartbeat(ctx, shared, p, now)
 		}
 
-		expiry = later(expiry, plan.expiry) // The answer of a member that has left still counts.
+		expiry = later(expiry, plan.expiry) // The answer of a member that has left keeps keys running, but starts none; see view.mayOpen.
 		if now.Before(expiry) != hasQuorum {
 			if hasQuorum = !hasQuorum; !hasQuorum {
 				g.log.Warn().Int("quorum", g.quorum).Msg("too few members answer; stopping the work of a shard group")

@@ -39,8 +39,8 @@ import (
 type Option func(*Group)
 
 // Quorum makes a node stop its work while it reaches fewer than n members that have the group, including itself.
-// The node stops its work within 4 s (LAN), 30 s (WAN) or 1 s (Local), which is the earliest that other members
-// can declare the node dead. Only an n above half of the members keeps two sides of a partition from both working.
+// The node stops its work within 4 s (LAN), 30 s (WAN) or 1 s (Local), and the members that have
+// answered it start none of its keys earlier. Only an n above half of the members keeps two sides of a partition from both working.
 func Quorum(n int) Option { return func(g *Group) { g.quorum = n } }
 
 // Group is one node's part in running a set of keys. It works until the node stops, and is safe for concurrent use.
@@ -49,13 +49,14 @@ type Group struct {
 	// function has returned.
 	//
 	// claims.go decides when a key may start, peers.go asks the other members, workers.go runs the functions,
-	// heartbeats.go and quorum.go keep the quorum, and idle.go finds the keys that run nowhere.
+	// heartbeats.go, leases.go and quorum.go keep the quorum, and idle.go finds the keys that run nowhere.
 
-	name   string
-	run    func(ctx context.Context, key string) error
-	quorum int
-	node   *node.Node
-	log    zerolog.Logger
+	name       string
+	run        func(ctx context.Context, key string) error
+	quorum     int
+	node       *node.Node
+	heartbeats *sharedHeartbeats
+	log        zerolog.Logger
 
 	keysSet  chan struct{} // signaled by Set
 	failures atomic.Uint64
@@ -99,6 +100,7 @@ func New(n *node.Node, name string, run func(ctx context.Context, key string) er
 	g.claims = newClaims(n.Name(), first)
 
 	all := extension.Attach(n, func() *registry { return newRegistry(n) })
+	g.heartbeats = all.heartbeats
 	if _, exists := all.groups.LoadOrStore(name, g); exists {
 		return nil, fmt.Errorf("shard: node %s has a group %s already", n.Name(), name)
 	}
@@ -108,7 +110,7 @@ func New(n *node.Node, name string, run func(ctx context.Context, key string) er
 		all.groups.Delete(name)
 		return nil, fmt.Errorf("shard: %s: %w", name, err)
 	}
-	inside.Announcer.NeverWithhold(name)
+	inside.Announcer.MarkStateful(name)
 	// Stop fails by its drain timeout if a function does not return.
 	n.OnDrain(func(ctx context.Context) { _ = g.awaitIdle(ctx) })
 	inside.OnCordon(g.awaitIdle)
@@ -116,7 +118,7 @@ func New(n *node.Node, name string, run func(ctx context.Context, key string) er
 	go g.followViews(inside.Lifetime, first, quorumChanges)
 	go g.audit(inside.Lifetime)
 	if g.quorum > 1 {
-		go g.watchQuorum(inside.Lifetime, all.heartbeats, quorumChanges)
+		go g.watchQuorum(inside.Lifetime, quorumChanges)
 	}
 	return g, nil
 }

@@ -182,6 +182,30 @@ func TestOnlyTheMajorityWorks(t *testing.T) {
 	}
 }
 
+func TestNodeWithOnlyItsOpenConnectionsRunsNoKeyTwice(t *testing.T) {
+	for seed := range testkit.Size[uint64](3, 40) {
+		l := newLedger(60, shard.Quorum(3))
+		l.test(t, sim.Config{Nodes: 5, Seed: seed + 1, Setup: l.setup}, func(t *testing.T, c *sim.Cluster) {
+			l.awaitRunning(t, 2*time.Second, 60, 0, 1, 2, 3, 4)
+			onlyOpen := func(l *sim.Link) { l.NoDials, l.NoPackets = true, true }
+			c.Change(nil, []int{4}, onlyOpen)
+			c.Change([]int{4}, nil, onlyOpen)
+			l.awaitRunning(t, time.Minute, 60, 0, 1, 2, 3)
+		})
+	}
+}
+
+func TestRestartAtTheSameAddressAwaitsNoLease(t *testing.T) {
+	l := newLedger(60, shard.Quorum(2))
+	l.test(t, sim.Config{Setup: l.setup}, func(t *testing.T, c *sim.Cluster) {
+		l.awaitRunning(t, 2*time.Second, 60, 0, 1, 2)
+		c.Crash(2)
+		time.Sleep(200 * time.Millisecond)
+		must(t, c.Boot(2))
+		l.awaitRunning(t, 2*time.Second, 60, 0, 1, 2)
+	})
+}
+
 func TestCutLinkAndShortStallStopNoWork(t *testing.T) {
 	l := newLedger(60, shard.Quorum(3))
 	l.test(t, sim.Config{Setup: l.setup}, func(t *testing.T, c *sim.Cluster) {

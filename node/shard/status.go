@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
@@ -98,9 +99,12 @@ func newRegistry(n *node.Node) *registry {
 		g.compareKeys(req, reply)
 		return reply, nil
 	})
-	heartbeat.Handle(n, func(_ context.Context, name *string) (*struct{}, error) {
-		_, err := find(*name)
-		return nil, err
+	heartbeat.Handle(n, func(ctx context.Context, name *string) (*struct{}, error) {
+		if _, err := find(*name); err != nil {
+			return nil, err
+		}
+		info, _ := rpc.InfoFrom(ctx)
+		return nil, r.heartbeats.grant(ctx, n, process{info.Peer, inbound.Of(info).Sender()})
 	})
 	extension.Of(n).ReportShards(r.report)
 	extension.Of(n).Metrics.Add(r.collect)

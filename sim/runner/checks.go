@@ -127,11 +127,11 @@ func (c *dampingDeadline) extend(until time.Time) {
 	}
 }
 
-// maxLossHoldDown is how long a member withholds services after its packet loss has ended: the rest of one period of
+// maxLossHoldDown is how long a member stays demoted after its packet loss has ended: the rest of one period of
 // measurement, and four clean periods.
 const maxLossHoldDown = 20 * time.Second
 
-// noteLossHoldDown treats a member that withholds services as damped, for up to maxLossHoldDown after the last fault.
+// noteLossHoldDown treats a member that reports loss as damped, for up to maxLossHoldDown after the last fault.
 func (r *run) noteLossHoldDown(n *node.Node, now time.Time) {
 	self, _ := n.Members().Find(n.Name())
 	if since, quiet := r.truth.quietSince(); self.LossPercent > 0 && quiet && now.Sub(since) <= maxLossHoldDown {

@@ -15,7 +15,7 @@ const halfOpenTimeout = 30 * time.Second
 
 // isProcessFault reports whether a kind of fault affects processes rather than links.
 func isProcessFault(do string) bool {
-	return !slices.Contains([]string{"partition", "isolate", "cut", "link", "reset", "half-open"}, do)
+	return !slices.Contains([]string{"partition", "isolate", "cut", "link", "reset", "half-open", scenario.Sidecar}, do)
 }
 
 // begin applies and records one fault. It returns the function that ends a lasting one, or else nil.

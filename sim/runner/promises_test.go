@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"os"
 	"runtime"
 	"testing"
 	"time"
@@ -25,9 +26,14 @@ func TestMeshKeepsItsPromises(t *testing.T) {
 	}
 }
 
-// In seed 282, clients return from a partition, and send their backlog through their contact nodes to a queue with little memory.
+// Clients return from a partition, and send their backlog through their contact nodes to a queue with little memory.
 func TestBacklogOfReturningCallersFailsNoOtherCaller(t *testing.T) {
-	result, err := Run(scenario.RandomMesh(282), Options{StopOnViolation: true})
+	text, _ := os.ReadFile("testdata/returning-callers.yaml")
+	s, err := scenario.ParseWith(text, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	result, err := Run(s, Options{StopOnViolation: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -278,7 +278,7 @@ func (t *tables) onConverged(now *router.Table) {
 	isReweighted := func(name string) bool {
 		before, _ := old.Member(name)
 		after, _ := now.Member(name)
-		return before.Weight != after.Weight
+		return before.Weight != after.Weight || before.Demotion != after.Demotion
 	}
 	required := 0
 	for _, m := range moves {

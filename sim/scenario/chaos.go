@@ -21,17 +21,19 @@ const (
 	Cut            = "cut"
 	Loss           = "loss"
 	Latency        = "latency"
+	Firewall       = "firewall"
+	Sidecar        = "sidecar"
 	Outage         = "outage"
 )
 
 // ChaosKinds returns all kinds of faults that Chaos can inject.
 func ChaosKinds() []string {
-	return []string{Join, Leave, RollingRestart, Crash, PowerLoss, Pause, Partition, Cut, Loss, Latency, Outage}
+	return []string{Join, Leave, RollingRestart, Crash, PowerLoss, Pause, Partition, Cut, Loss, Latency, Firewall, Sidecar, Outage}
 }
 
 // NeedsPeer reports whether one of ChaosKinds needs at least two nodes.
 func NeedsPeer(kind string) bool {
-	return slices.Contains([]string{Partition, Cut, Loss, Latency}, kind)
+	return slices.Contains([]string{Partition, Cut, Loss, Latency, Firewall, Sidecar}, kind)
 }
 
 // MinChaos is the shortest duration for RandomTimeline.
@@ -113,6 +115,17 @@ func (g *chaosGenerator) draw(kind string, at Duration) Fault {
 	case Loss:
 		f.Do = "link"
 		f.Link.Loss = float64(1+rnd.IntN(5)) / 10
+		if sharesUplink := rnd.IntN(4) == 0; sharesUplink {
+			f.Nodes = nodesOf(shuffled[:1+rnd.IntN(len(shuffled)-1)])
+		}
+	case Firewall:
+		f.Do = "link"
+		f.Link = firewallRule(rnd)
+		if rnd.IntN(3) == 0 {
+			f.To = nodesOf(shuffled[1:2])
+		}
+	case Sidecar:
+		f.Link.CloseDial = rnd.IntN(2) == 0
 	case Latency:
 		f.Do = "link"
 		f.Link.Latency = simnet.Uniform(time.Millisecond, logUniform(rnd, 20*time.Millisecond, time.Second).D())
@@ -136,7 +149,9 @@ func (g *chaosGenerator) duration() Duration {
 	if isLong := g.rnd.IntN(max(4, g.faults/2)) == 0; isLong {
 		return uniform(g.rnd, min(usual, longest/2), longest)
 	}
-	switch g.rnd.IntN(3) {
+	switch g.rnd.IntN(4) {
+	case 3:
+		return nearMiss(g.rnd, g.script.Profile)
 	case 0: // Only calls notice the fault.
 		return logUniform(g.rnd, 100*time.Millisecond, 2*time.Second)
 	case 1: // A member is declared dead.
@@ -178,7 +193,9 @@ func chaosKindsOf(f Fault) []string {
 		return []string{Loss}
 	case f.Do == "link" && !f.Link.Latency.IsZero():
 		return []string{Latency}
-	case f.Do == Crash, f.Do == Pause, f.Do == Partition, f.Do == Cut, f.Do == Outage:
+	case f.Do == "link" && (f.Link.NoUDP || f.Link.FiltersTCP()):
+		return []string{Firewall}
+	case f.Do == Sidecar, f.Do == Crash, f.Do == Pause, f.Do == Partition, f.Do == Cut, f.Do == Outage:
 		return []string{f.Do}
 	}
 	return nil

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/sim/simnet"
 )
 
@@ -82,4 +84,27 @@ func (s *Scenario) randomNetworkFault(rnd *rand.Rand, kind string, f Fault) Faul
 		}
 	}
 	return f
+}
+
+// firewallRule draws what a firewall does to a link.
+func firewallRule(rnd *rand.Rand) Link {
+	return oneOf(rnd,
+		Link{NoUDP: true},
+		Link{NoUDP: true, NoDial: true},                     // Only open connections pass, as with a new network policy or a full conntrack table.
+		Link{NoUDP: true, RefuseDial: true},                 // The same with REJECT.
+		Link{RefuseDial: true},                              // REJECT for new TCP connections.
+		Link{RefuseDial: true, ResetTCP: true},              // REJECT for all TCP.
+		Link{RefuseDial: true, ResetTCP: true, NoUDP: true}, // REJECT for everything.
+	)
+}
+
+// MaxSafeOutage returns the longest outage of a member's network after which no member may declare it dead.
+func MaxSafeOutage(profile membership.Profile) time.Duration {
+	return gossip.Profile(profile).MaxPause() * 4 / 5
+}
+
+// nearMiss draws the length of an outage that ends just before a member would be declared dead.
+func nearMiss(rnd *rand.Rand, profile membership.Profile) Duration {
+	longest := MaxSafeOutage(profile)
+	return uniform(rnd, longest*3/4, longest)
 }

@@ -3,6 +3,7 @@ package scenario
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"time"
 
@@ -42,6 +43,9 @@ func RandomMesh(seed uint64) *Scenario {
 		}
 		f.At = at
 		g.Timeline = append(g.Timeline, f)
+		if endsByRestart := f.Times == 0 && f.isOfLinks() && g.rnd.IntN(2) == 0; endsByRestart { // as an operator or a liveness probe would
+			g.Timeline = append(g.Timeline, Fault{At: at + f.For*9/10, Do: "crash", Nodes: f.Nodes[:1], For: f.For / 5})
+		}
 		g.Duration = max(g.Duration, at+f.For+f.Every*Duration(f.Times)+Duration(18*g.unit))
 		at += g.between(0.1, 25)
 	}
@@ -52,10 +56,14 @@ func RandomMesh(seed uint64) *Scenario {
 	default:
 		g.addLastingFaults()
 	}
-	if g.rnd.IntN(4) == 0 {
+	if g.rnd.IntN(3) == 0 {
 		g.addLossOrLookalike()
 	}
 	return g.Scenario
+}
+
+func (f *Fault) isOfLinks() bool {
+	return slices.Contains([]string{"link", Sidecar, "isolate", Partition}, f.Do)
 }
 
 func oneOf[T any](rnd *rand.Rand, values ...T) T { return values[rnd.IntN(len(values))] }
@@ -98,7 +106,7 @@ func (g meshGenerator) someNodes(count int) (nodes Nodes) {
 }
 
 // passingKinds is the number of cases of passingFault. Those that share a fault make it more likely.
-const passingKinds = 15
+const passingKinds = 23
 
 // passingFault returns a fault without its time.
 func (g meshGenerator) passingFault(kind int) Fault {
@@ -128,6 +136,14 @@ func (g meshGenerator) passingFault(kind int) Fault {
 		return Fault{Do: "partition", Nodes: g.someNodes(max(g.Nodes/3, 1)), For: length, Times: 2 + times, Every: length + g.between(2, 4)}
 	case 12, 13: // a deploy, whose leaves may overlap
 		return Fault{Do: "stop", Nodes: g.someNodes(min(3, g.Nodes-1)), For: g.between(0.5, 2), Each: g.between(0.3, 3)}
+	case 15, 16, 21:
+		return Fault{Do: "link", Nodes: one, To: oneOf(g.rnd, nil, nil, nil, pair[1:]), Link: firewallRule(g.rnd), For: g.between(4, 20)}
+	case 17:
+		return Fault{Do: Sidecar, Nodes: one, Link: Link{CloseDial: g.rnd.IntN(3) == 0}, For: g.between(0.3, 15)}
+	case 18, 19:
+		return Fault{Do: oneOf(g.rnd, "isolate", "isolate", Cut), Nodes: one, OneWay: true, For: nearMiss(g.rnd, g.Profile), Times: times, Every: g.between(5, 7)}
+	case 20, 22:
+		return Fault{Do: "isolate", Nodes: one, For: g.between(8, 25)}
 	case 8:
 		return Fault{Do: []string{"reset", "half-open"}[g.rnd.IntN(2)], Nodes: one}
 	}
@@ -168,22 +184,32 @@ func (g meshGenerator) addBridge() {
 	})
 }
 
-// addLossOrLookalike ends the script with a member that loses packets, or with a fault that no member may take for that. It lasts
-// long enough for a verdict.
+// addLossOrLookalike adds members that lose packets, or a fault that no member may take for that. It lasts long enough for a
+// verdict, and for the later faults to meet that verdict.
 func (g meshGenerator) addLossOrLookalike() {
-	const length = Duration(40 * time.Second)
+	const verdictTime = Duration(30 * time.Second)
 	pair := g.someNodes(2)
 	one := pair[:1]
-	lossy := Link{Loss: oneOf(g.rnd, 0.1, 0.3, 0.5)}
-	f := oneOf(g.rnd,
-		Fault{Do: "link", Nodes: one, Link: lossy},
-		Fault{Do: "link", Nodes: Nodes{"all"}, To: Nodes{"all"}, Link: lossy},
-		Fault{Do: "link", Nodes: one, To: pair[1:], Link: lossy},
-		Fault{Do: "partition", Nodes: g.someNodes(1 + g.rnd.IntN(g.Nodes/2))},
-		Fault{Do: "slow", Nodes: one, Work: logUniform(g.rnd, 2*time.Millisecond, 50*time.Millisecond)},
-	)
+	lossy := Link{Loss: oneOf(g.rnd, 0.12, 0.12, 0.3, 0.5)}
+	f := Fault{Do: "link", Nodes: one, Link: lossy}
+	if g.rnd.IntN(2) == 0 {
+		f = oneOf(g.rnd,
+			Fault{Do: "link", Nodes: g.someNodes(max(g.Nodes/2, min(2, g.Nodes-1))), Link: lossy}, // behind one uplink
+			Fault{Do: "link", Nodes: Nodes{"all"}, To: Nodes{"all"}, Link: lossy},
+			Fault{Do: "link", Nodes: one, To: pair[1:], Link: lossy},
+			Fault{Do: "partition", Nodes: g.someNodes(1 + g.rnd.IntN(g.Nodes/2))},
+			Fault{Do: "slow", Nodes: one, Work: logUniform(g.rnd, 2*time.Millisecond, 50*time.Millisecond)},
+		)
+	}
 	f.At = g.Duration
-	f.For = length
+	f.For = verdictTime * 4 / 3
+	if overlaps := f.Do == "link" && g.rnd.IntN(4) > 0; overlaps {
+		for i := range g.Timeline {
+			g.Timeline[i].At += verdictTime
+		}
+		f.At = g.between(0.5, 1)
+		f.For = verdictTime + g.Duration - f.At
+	}
 	g.Timeline = append(g.Timeline, f)
-	g.Duration += length + Duration(18*g.unit)
+	g.Duration = f.At + f.For + Duration(18*g.unit)
 }

@@ -213,6 +213,9 @@ func (l *Link) Apply(to *simnet.Link) {
 	to.NoPackets = to.NoPackets || l.NoUDP
 	to.NoStreams = to.NoStreams || l.NoTCP
 	to.NoDials = to.NoDials || l.NoDial
+	to.RefuseDials = to.RefuseDials || l.RefuseDial
+	to.CloseDials = to.CloseDials || l.CloseDial
+	to.ResetStreams = to.ResetStreams || l.ResetTCP
 }
 
 // ParseWith is Parse with overrides. Each entry of set is KEY=VALUE, where KEY is a path such as

@@ -39,7 +39,7 @@ func faultKinds() map[string]faultKind {
 			kinds[name] = kind
 		}
 	}
-	add(faultKind{nodes: true, lasting: true}, "crash", "power-off", "stop", "pause", "slow", "slow-disk", "isolate", "clock", "partition", "cut", "link")
+	add(faultKind{nodes: true, lasting: true}, "crash", "power-off", "stop", "pause", "slow", "slow-disk", "isolate", "clock", "partition", "cut", "link", Sidecar)
 	add(faultKind{nodes: true}, "restart", "move", "reset", "half-open")
 	add(faultKind{}, "add")
 	add(faultKind{ofTest: true, nodes: true, lasting: true}, Outage)

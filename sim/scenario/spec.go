@@ -60,15 +60,23 @@ type Scenario struct {
 
 // Link describes one direction between two hosts.
 type Link struct {
-	Latency   simnet.Dist `yaml:"latency,omitempty"`   // one way
-	Loss      float64     `yaml:"loss,omitempty"`      // fraction of packets lost, 0 to 1
-	Duplicate float64     `yaml:"duplicate,omitempty"` // fraction of packets duplicated, 0 to 1
-	Reorder   float64     `yaml:"reorder,omitempty"`   // fraction of packets reordered, 0 to 1
-	Jitter    Duration    `yaml:"jitter,omitempty"`    // how long reordered packets are held back
-	Bandwidth int64       `yaml:"bandwidth,omitempty"` // bytes per second; 0 means no limit
-	NoUDP     bool        `yaml:"no-udp,omitempty"`    // drop all packets
-	NoTCP     bool        `yaml:"no-tcp,omitempty"`    // block all streams
-	NoDial    bool        `yaml:"no-dial,omitempty"`   // block new connections, but not the answers to those from the other side
+	Latency    simnet.Dist `yaml:"latency,omitempty"`     // one way
+	Loss       float64     `yaml:"loss,omitempty"`        // fraction of packets lost, 0 to 1
+	Duplicate  float64     `yaml:"duplicate,omitempty"`   // fraction of packets duplicated, 0 to 1
+	Reorder    float64     `yaml:"reorder,omitempty"`     // fraction of packets reordered, 0 to 1
+	Jitter     Duration    `yaml:"jitter,omitempty"`      // how long reordered packets are held back
+	Bandwidth  int64       `yaml:"bandwidth,omitempty"`   // bytes per second; 0 means no limit
+	NoUDP      bool        `yaml:"no-udp,omitempty"`      // drop all packets
+	NoTCP      bool        `yaml:"no-tcp,omitempty"`      // block all streams
+	NoDial     bool        `yaml:"no-dial,omitempty"`     // block new connections, but not the answers to those from the other side
+	RefuseDial bool        `yaml:"refuse-dial,omitempty"` // refuse new connections
+	CloseDial  bool        `yaml:"close-dial,omitempty"`  // accept new connections, and close them at once
+	ResetTCP   bool        `yaml:"reset-tcp,omitempty"`   // answer data on open connections with a reset
+}
+
+// FiltersTCP reports whether the link blocks or rejects connections, or only new ones.
+func (l *Link) FiltersTCP() bool {
+	return l.NoTCP || l.NoDial || l.RefuseDial || l.CloseDial || l.ResetTCP
 }
 
 // LinkRule describes links that differ from Scenario.Link. It applies in both directions unless

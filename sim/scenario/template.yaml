@@ -27,6 +27,7 @@ link:
   # jitter: 5ms
   # bandwidth: 1000000   # bytes a second
   # no-udp: true         # no packet passes; no-tcp: no stream passes; no-dial: no new one
+  # refuse-dial: true    # new streams are refused; close-dial: accepted and closed; reset-tcp: open ones are reset
 
 # Links that differ, both ways unless one-way is true. Nodes are named by numbers, names and
 # ranges (3, n003, 0-4), first, last, a part of all (1/3: the last third), zone:a, random:2
@@ -67,6 +68,7 @@ workload:
 #   partition, isolate     cut nodes off from to (all others); each off from everybody
 #   cut, link              between nodes and to: nothing passes; links become as link says
 #   reset, half-open       the connections between nodes and to
+#   sidecar                closes those connections, and refuses new ones; with link.close-dial, it accepts and closes them
 # and with workload.shop, each at most once, with for and without nodes:
 #   deploy, migrate        restart all nodes with new code; with a new schema, and convert the data
 #   canary, abort          roll out a new schema by percentage; return to 0 % halfway

@@ -40,6 +40,9 @@ func (s *Stack) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		if !pause.Sleep(ctx, a.wait) {
 			return fail(dialError(ctx.Err()))
 		}
+		if a.refused {
+			return fail(os.NewSyscallError("connect", syscall.ECONNREFUSED))
+		}
 		if a.answered {
 			c, err := s.connect(to, a.number)
 			if err != nil {
@@ -81,6 +84,7 @@ func dialError(err error) error {
 type attempt struct {
 	wait     time.Duration // a round trip, if there is an answer
 	answered bool
+	refused  bool   // by Link.RefuseDials
 	number   uint64 // of this attempt on its link
 }
 
@@ -103,6 +107,10 @@ func (s *Stack) attempt(to netip.AddrPort) (attempt, error) {
 	n.traceLocked(EventDial, s.host.name, host.name, number, nil)
 	lost := chance(there.rules.Loss, roll(there.hash, number, rollOpenLoss)) ||
 		chance(back.rules.Loss, roll(back.hash, number, rollAcceptLoss))
+	if there.rules.RefuseDials && !there.rules.Cut {
+		n.traceLocked(EventRefused, s.host.name, to.String(), 0, nil)
+		return attempt{wait: there.rules.Latency.Draw(roll(there.hash, number, rollOpen)), refused: true}, nil
+	}
 	if lost || there.rules.NoDials || host.poweredOff || !n.openLocked(s.host, host) || !n.openLocked(host, s.host) {
 		return attempt{}, nil
 	}
@@ -137,10 +145,15 @@ func (s *Stack) connect(to netip.AddrPort, number uint64) (net.Conn, error) {
 	near, far := n.pairLocked(s, l.stack, netip.AddrPortFrom(s.host.addr, s.freePortLocked()), to, number)
 	s.conns = append(s.conns, near)
 	l.stack.conns = append(l.stack.conns, far)
+	closes := n.linkLocked(s.host, host).rules.CloseDials
 	n.mu.Unlock()
+	if closes {
+		far.abandon(kernelCloses)
+		return near, nil
+	}
 	if !l.offer(far) {
-		far.abandon(false)
-		near.abandon(false)
+		far.abandon(vanishes)
+		near.abandon(vanishes)
 		return nil, nil
 	}
 	return near, nil
@@ -241,15 +254,15 @@ func (l *listener) Close() error {
 		delete(l.stack.listeners, l.addr.Port())
 	}
 	n.mu.Unlock()
-	if !l.shut(true) {
+	if !l.shut(kernelResets) {
 		return opError("close", "tcp", l.Addr(), nil, net.ErrClosed)
 	}
 	return nil
 }
 
-// shut closes the listener and reports whether it was still open. If sendReset is true, the streams
-// in the accept queue are reset.
-func (l *listener) shut(sendReset bool) bool {
+// shut closes the listener and reports whether it was still open. The streams
+// in the accept queue end as how says.
+func (l *listener) shut(how ending) bool {
 	l.mu.Lock()
 	if l.closed {
 		l.mu.Unlock()
@@ -261,7 +274,7 @@ func (l *listener) shut(sendReset bool) bool {
 	l.stopLocked()
 	l.mu.Unlock()
 	for _, c := range waiting {
-		c.abandon(sendReset)
+		c.abandon(how)
 	}
 	return true
 }

@@ -29,7 +29,7 @@
 // the interval doubles each time, up to a minute. A reset discards data that has not been read yet,
 // as TCP allows.
 //
-// A killed host resets its streams. A powered-off host sends no reset; its peers learn of the loss
+// A killed host closes its streams, and resets those with unread data. A powered-off host sends nothing; its peers learn of the loss
 // only when it is back at the same address. A reset that is lost in a cut is not sent again. The
 // other end learns of it when it next sends something itself.
 //

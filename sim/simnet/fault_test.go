@@ -91,15 +91,14 @@ func TestNoResetThroughCut(t *testing.T) {
 	})
 }
 
-func TestKillResets(t *testing.T) {
+func TestKillClosesAnIdleStream(t *testing.T) {
 	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		w.send(far, "last words")
 		w.b.host.Kill()
 		w.expectReadError(far, net.ErrClosed, 0)
 		w.expectRead(near, "last words", oneWay)
-		w.expectReadError(near, reset, 1)
-		w.expectWriteError(near, reset)
+		w.expectReadError(near, io.EOF, 0)
 		w.expectDialError(w.Context(), w.a, "10.0.0.2:7", errRefused, 2*oneWay)
 		if w.b.host.Running() || w.net.Reaches(w.a.host, w.b.host) {
 			w.Error("it runs")
@@ -107,11 +106,55 @@ func TestKillResets(t *testing.T) {
 	})
 }
 
-// If a process dies behind a cut, its peer learns of it when it sends something after the cut has
-// healed.
+// leaveUnread sends a byte that nobody reads, so that the receiver's exit resets the stream.
+func (w *testNet) leaveUnread(c net.Conn) {
+	w.send(c, "?")
+	time.Sleep(oneWay)
+}
+
+func TestKillResetsAStreamWithUnreadData(t *testing.T) {
+	runTestNet(t, slowLink, func(w *testNet) {
+		near, _ := w.connect(w.a, w.b)
+		w.leaveUnread(near)
+		w.b.host.Kill()
+		w.expectReadError(near, reset, oneWay)
+		w.expectWriteError(near, reset)
+	})
+}
+
+func TestRejectingLinks(t *testing.T) {
+	runTestNet(t, slowLink, func(w *testNet) {
+		set := func(apply func(*Link)) RuleID {
+			return w.net.AddRule(Rule{Match: func(*Host, *Host) bool { return true }, Apply: apply})
+		}
+		near, far := w.connect(w.a, w.b)
+		w.net.Close(w.a.host, w.b.host)
+		w.expectReadError(near, io.EOF, 0)
+		w.expectReadError(far, io.EOF, 0)
+
+		addr := w.listen(w.b).Addr().String()
+		rule := set(func(l *Link) { l.CloseDials = true })
+		accepted, err := w.a.Dial(w.Context(), addr)
+		if err != nil {
+			w.Fatal(err)
+		}
+		w.expectReadError(accepted, io.EOF, oneWay)
+		w.net.RemoveRule(rule)
+
+		near, far = w.connect(w.b, w.a)
+		set(func(l *Link) { l.RefuseDials, l.ResetStreams = true, true })
+		w.expectDialError(w.Context(), w.a, addr, errRefused, oneWay)
+		w.send(near, "x")
+		w.expectReadError(near, reset, oneWay)
+		w.expectNoData(far, time.Minute)
+	})
+}
+
+// If a reset is lost in a cut, the peer learns of the exit when it sends something after the cut has healed.
 func TestKillBehindCut(t *testing.T) {
 	runTestNet(t, slowLink, func(w *testNet) {
 		near, _ := w.connect(w.a, w.b)
+		w.leaveUnread(near)
 		heal := w.cut(w.b, w.a)
 		w.b.host.Kill()
 		w.expectNoData(near, time.Minute)
@@ -247,6 +290,7 @@ func TestReset(t *testing.T) {
 func TestResetComesLast(t *testing.T) {
 	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
+		w.leaveUnread(near)
 		w.send(far, "slow")
 		w.net.AddRule(Rule{Match: func(*Host, *Host) bool { return true }, Apply: func(l *Link) { l.Latency = Dist{} }})
 		w.b.host.Kill()

@@ -83,10 +83,10 @@ func (h *Host) Move(addr netip.Addr) {
 	h.net.byAddr[addr] = h
 }
 
-// Kill kills the host's process, if any. Its streams are reset, and packets to it are lost.
+// Kill kills the host's process, if any. Its streams are closed, or reset if they have unread data. Packets to it are lost.
 func (h *Host) Kill() { h.terminate(false) }
 
-// PowerOff turns the machine off. Unlike Kill, it sends no resets.
+// PowerOff turns the machine off. Unlike Kill, it does not end its streams.
 func (h *Host) PowerOff() { h.terminate(true) }
 
 func (h *Host) terminate(poweredOff bool) {
@@ -103,7 +103,7 @@ func (h *Host) terminate(poweredOff bool) {
 	}
 	h.net.mu.Unlock()
 	if s != nil {
-		s.closeAll(!poweredOff)
+		s.closeAll(poweredOff)
 	}
 	h.Resume() // after closeAll, so that a paused process cannot send anything more
 }
@@ -228,12 +228,15 @@ func (s *Stack) Dead() bool {
 	return s.dead
 }
 
-// closeAll marks the stack dead and closes its sockets. If sendReset is true, the kernel is still
-// running and resets the streams.
-func (s *Stack) closeAll(sendReset bool) {
+// closeAll marks the stack dead and closes its sockets. Unless the machine is powered off, its kernel notifies the peers.
+func (s *Stack) closeAll(poweredOff bool) {
+	waiting, open := kernelResets, kernelCloses
+	if poweredOff {
+		waiting, open = vanishes, vanishes
+	}
 	s.host.net.mu.Lock()
 	s.dead = true
-	s.poweredOff = !sendReset
+	s.poweredOff = poweredOff
 	listeners := s.listeners
 	packets := s.packets
 	conns := s.conns
@@ -242,13 +245,13 @@ func (s *Stack) closeAll(sendReset bool) {
 	s.conns = nil
 	s.host.net.mu.Unlock()
 	for _, l := range listeners {
-		l.shut(sendReset)
+		l.shut(waiting)
 	}
 	for _, p := range packets {
 		p.shut()
 	}
 	for _, c := range conns {
-		c.abandon(sendReset)
+		c.abandon(open)
 	}
 }
 

@@ -17,6 +17,12 @@ type Link struct {
 	NoPackets bool  // blocks UDP
 	NoStreams bool  // blocks TCP
 	NoDials   bool  // blocks new connections, as a stateful firewall does
+	// RefuseDials refuses new connections, as a dead sidecar or a firewall with REJECT does.
+	RefuseDials bool
+	// CloseDials accepts new connections and closes them at once, as a proxy without its upstream does.
+	CloseDials bool
+	// ResetStreams answers data on an open connection with a reset, as a firewall with REJECT does. The other end is not told.
+	ResetStreams bool
 }
 
 // Rule changes the links that it matches. Later rules override earlier ones.
@@ -76,6 +82,13 @@ func (n *Net) Reaches(from, to *Host) bool {
 	return n.openLocked(from, to) && to.stack != nil
 }
 
+// LinkOf returns the current properties of the link from one host to another.
+func (n *Net) LinkOf(from, to *Host) Link {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.linkLocked(from, to).rules
+}
+
 // linkLocked returns the state of a direction, with the current rules applied.
 func (n *Net) linkLocked(from, to *Host) *link {
 	key := linkKey{from, to}
@@ -107,7 +120,7 @@ func (n *Net) resolveLocked(from, to *Host) Link {
 // openLocked reports whether the link from one host to another carries streams.
 func (n *Net) openLocked(from, to *Host) bool {
 	rules := &n.linkLocked(from, to).rules
-	return !rules.Cut && !rules.NoStreams && rules.Loss < 1
+	return !rules.Cut && !rules.NoStreams && !rules.ResetStreams && rules.Loss < 1
 }
 
 // occupyLocked reserves bandwidth for size bytes. It returns their queueing plus transmission
@@ -137,6 +150,14 @@ func (n *Net) Reset(a, b *Host) {
 	for _, c := range n.between(a, b) {
 		c.out.reset()
 		c.in.reset()
+	}
+}
+
+// Close ends the existing streams between two hosts in order, at both ends, as a proxy between them does when it exits.
+func (n *Net) Close(a, b *Host) {
+	for _, c := range n.between(a, b) {
+		c.out.endInTransit()
+		c.in.endInTransit()
 	}
 }
 

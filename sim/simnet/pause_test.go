@@ -24,8 +24,8 @@ func TestPause(t *testing.T) {
 			_ = near.Close()
 			w.expectReadError(far, io.EOF, frozen)
 		},
-		"reset": func(w *testNet, near, far net.Conn) {
-			w.a.host.Kill()
+		"reset": func(w *testNet, _, far net.Conn) {
+			w.net.Reset(w.a.host, w.b.host)
 			w.expectReadError(far, reset, frozen)
 		},
 		"read deadline": func(w *testNet, _, far net.Conn) {

@@ -208,3 +208,12 @@ func (p *pipe) reset() {
 	p.failReader(syscall.ECONNRESET, now)
 	p.failWriter(syscall.ECONNRESET, now)
 }
+
+// endInTransit drops all in-flight and future segments, and makes the reader see the end of the stream instead.
+func (p *pipe) endInTransit() {
+	p.blackhole()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.queue = append(p.queue, segment{due: time.Now()})
+	p.cond.Broadcast()
+}

@@ -61,6 +61,7 @@ type flow struct {
 	read     int
 	ended    bool // closed by its writer
 	shut     bool // closed by its reader
+	killed bool // closed by the kernel of its writer
 	harmed   bool // something happened that may reset the stream or lose its data
 }
 
@@ -93,6 +94,9 @@ func (m *machine) step() {
 	case 11:
 		m.toggleCut(i, j)
 	case 12:
+		for _, f := range m.flows {
+			f.killed = f.killed || f.from == m.hosts[i]
+		}
 		m.restart(i, host.Kill)
 	case 13:
 		m.restart(i, host.PowerOff)
@@ -192,7 +196,7 @@ func (m *machine) take(f *flow, b []byte) bool {
 	}
 	f.read += n
 	if err == io.EOF {
-		if !f.ended || f.read != f.sent {
+		if !f.ended && !f.killed || f.read != f.sent {
 			m.Fatalf("flow %d ended after %d of %d bytes; closed: %v", f.id, f.read, f.sent, f.ended)
 		}
 		return false

@@ -50,6 +50,8 @@ func (p *pipe) putLocked(b []byte, now time.Time) (refused time.Time) {
 	p.size += len(b)
 	switch {
 	case p.blackholed:
+	case len(b) > 0 && n.linkLocked(p.from.host, p.to.host).rules.ResetStreams:
+		return p.resetLocked(now)
 	case len(p.held) > 0 || !n.passesLocked(p):
 		p.holdLocked(now, s)
 	case p.peerClosedLocked():

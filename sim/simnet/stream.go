@@ -64,16 +64,24 @@ func (c *conn) closed() bool {
 	return c.in.reader.closed
 }
 
-// abandon closes a stream whose process has exited or that was never accepted. If sendReset is
-// true, the peer gets a reset.
-func (c *conn) abandon(sendReset bool) {
+// ending is what the peer sees of a stream that no process has closed.
+type ending uint8
+
+const (
+	vanishes     ending = iota // nothing, as after a power loss
+	kernelResets               // a reset
+	kernelCloses               // the end of the stream, or a reset if data was left unread, as on Linux
+)
+
+// abandon closes a stream whose process has exited or that was never accepted.
+func (c *conn) abandon(how ending) {
 	c.untrack()
-	c.in.closeReader()
-	if sendReset {
-		c.out.closeWriter(true)
+	unread, _ := c.in.closeReader()
+	if how == vanishes {
+		c.out.powerOff()
 		return
 	}
-	c.out.powerOff()
+	c.out.closeWriter(unread || how == kernelResets)
 }
 
 func (c *conn) untrack() {

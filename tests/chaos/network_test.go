@@ -25,14 +25,14 @@ func testLoss(t *testing.T, network *fixture.Network, share float64) {
 	const timeout = 5 * time.Minute // A node that waits for a processor starts its measurement again.
 	c := startValues(t, network, 6, "-values", "plain")
 	victim := c.Node(3)
-	isOwner := func() bool { return c.Local.TableOf("values").Has(victim.Name) }
+	isOwner := func() bool { return len(c.Local.TableOf("values").Owned(victim.Name)) > 0 }
 	repair := fault.LosePackets(c, victim, share)
 	t.Log("it gives up its keys after", testkit.Eventually(t, timeout, "the member gives up its keys", func() bool {
 		m, _ := c.Local.Members().Find(victim.Name)
 		return m.LossPercent > 0 && !isOwner()
 	}))
 	c.Node(0).Await("members", 0, "% loss")
-	c.Node(0).Await("doctor --timeout 3s", 1, "the network of "+victim.Name+" loses")
+	c.Node(0).Await("doctor --timeout 3s", 1, victim.Name+" loses")
 
 	var slowest time.Duration
 	for range testkit.Size(10, 600) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -233,8 +234,16 @@ func (c *Conn) ioFailed(err error) {
 		err = refused
 	} else if why := c.activity.retireErr.Load(); why != nil {
 		err = *why
+	} else if notify := c.ep.cfg.OnOrderlyClose; notify != nil && c.isOrderlyClose(err) {
+		notify(c.peer)
 	}
 	c.fail(err)
+}
+
+// isOrderlyClose reports whether err is the end of a direct connection that neither side has announced.
+func (c *Conn) isOrderlyClose(err error) bool {
+	isEOF := err == io.EOF || err == io.ErrUnexpectedEOF
+	return isEOF && c.carrier == nil && !c.goaway.Load() && !c.isClosed()
 }
 
 // closeError returns the error for calls on the closed connection. It wraps ErrClosed and the

@@ -55,7 +55,10 @@ type Config struct {
 	// certificate has expired, because the caller has other proof of the peer's identity. It must
 	// not block. If it is nil or returns false, the peer is sent a goaway.
 	AllowExpired func(Identity) bool
-	Liveness     Liveness
+	// OnOrderlyClose runs when a peer has closed a direct connection in order (FIN) without a goaway, as the kernel does for a
+	// process that exits. It runs before the connection's calls fail, must not block, and may be nil.
+	OnOrderlyClose func(Identity)
+	Liveness       Liveness
 	// Relays lets the endpoint use relays, and be one. It may be nil.
 	Relays Relays
 	// Budget limits inbound connections across a node's listeners. It may be nil.

@@ -75,6 +75,7 @@ func TestEmbeddedMeshUpgradesAndRollsBack(t *testing.T) {
 			n.Worker = []string{program, "-load"}
 			n.Start()
 			n.Await("health --ready", 0)
+			c.AwaitConverged()
 		}
 		awaitShardKeys(t, running)
 		awaitLoad(t, c.Nodes())

@@ -56,7 +56,7 @@ func (c Call) Refused() bool { return c.state.Refused() }
 // SchemaForwarded reports whether this node serves the call for its key's owner; see outbound.SchemaForward.
 func (c Call) SchemaForwarded() bool { return c.state.SchemaForwarded }
 
-// Sender returns the value for admission.Work.Sender.
+// Sender returns the value for admission.Work.Sender. For a member's own call, that is its boot id.
 func (c Call) Sender() uint64 { return c.state.Sender }
 
 // MarkOrdered records that the call has its place among those of its key: it has the turn, or waits for it.

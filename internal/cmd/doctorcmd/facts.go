@@ -40,12 +40,13 @@ type answer[T any] struct {
 // member has the answers of one member. They are complete unless err is set.
 type member struct {
 	admin.MemberInfo
-	err      error
-	ping     *adminrpc.PingReply
-	expiry   time.Time      // of its certificate; zero without TLS
-	info     *nodeinfo.Info // nil if it is no daemon
-	warnings []adminrpc.MeshWarning
-	wrongMTU []string // the members whose path from this one drops large packets; it may be set despite err
+	err        error
+	ping       *adminrpc.PingReply
+	expiry     time.Time      // of its certificate; zero without TLS
+	info       *nodeinfo.Info // nil if it is no daemon
+	warnings   []adminrpc.MeshWarning
+	wrongMTU   []string // the members whose path from this one drops large packets; it may be set despite err
+	lossyLinks []string // likewise, those on whose paths it has measured its LossPercent
 }
 
 func gather(ctx context.Context, c rpc.Caller, clientCert string, timeout rpc.CallOption) (*facts, error) {
@@ -88,6 +89,7 @@ func (m *member) ask(ctx context.Context, c rpc.Caller, hasTLS bool, opts ...rpc
 	// This comes before any large reply, which a wrong MTU would drop.
 	if paths, err := adminrpc.CheckMTU.Call(ctx, c, nil, opts...); err == nil {
 		m.wrongMTU = paths.Dropping
+		m.lossyLinks = paths.Lossy
 	} else if !errors.Is(err, rpc.PermissionDenied) {
 		return err
 	}

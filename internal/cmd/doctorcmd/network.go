@@ -1,6 +1,7 @@
 package doctorcmd
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -8,12 +9,18 @@ import (
 	"github.com/meshnode/meshnode/internal/cmd/render"
 )
 
+// checkLoss blames no member. If most members share a bad uplink, the healthy one measures the loss.
 func (f *facts) checkLoss(c *check) {
 	for _, m := range f.members {
-		if m.LossPercent > 0 {
-			c.add(failed, fmt.Sprintf("the network of %s loses %d%% of its probes; it keeps only the services with a handoff, a shard group or too few other servers", m.Name, m.LossPercent),
-				"repair its interface or its link; to move those services too, run 'meshnode drain "+render.ShellQuote(m.Name)+"', which is slow on that link")
+		if m.LossPercent == 0 {
+			continue
 		}
+		peers := cmp.Or(render.Join(m.lossyLinks, render.MaxNames), "most of its peers")
+		finding := fmt.Sprintf("%s loses %d%% of its probes to %s, which lose none among themselves", m.Name, m.LossPercent, peers)
+		if m.Demoted {
+			finding += "; it is demoted, except for services with a handoff or a shard group"
+		}
+		c.add(failed, finding, "the fault may be on either side: test the interface and the link of "+m.Name+", and any uplink that those peers share")
 	}
 }
 

@@ -44,6 +44,10 @@ func (f *facts) checkMembers(c *check) {
 			c.add(failed, "the app on "+m.Name+" is unhealthy: "+m.ping.App.Reason, "see the app's output in the node's log")
 		case m.Reach != "" && m.Reach != adminrpc.ReachOK:
 			c.add(warning, "the reachability of "+m.Name+" is: "+m.Reach, "open "+m.Addr+" to all nodes, for both TCP and UDP")
+		case len(m.Reasons) > 0 && m.Demoted:
+			c.add(warning, m.Name+" is demoted: "+strings.Join(m.Reasons, ", "), "see its log; the demotion ends by itself once the member is healthy")
+		case len(m.Reasons) > 0:
+			c.add(warning, m.Name+" announces a reason not to serve: "+strings.Join(m.Reasons, ", "), "see its log, and 'meshnode members --help'")
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/render"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -27,8 +28,11 @@ SERVING   the member's own status: joining, serving, draining, standby (temporar
           that the member's app is unhealthy; the member still routes calls, and
           'meshnode health --addr' shows the reason. "over memory" means that a handoff has
           given it more in-memory entities than its --memory-limit allows, so none can grow.
-          "40% loss" (loss_percent) means that the member's own network loses that share of
-          its probes, so it leaves its keys to other servers where it can.
+          "demoted" means that it is only a last fallback owner, because of its REASON.
+REASON    why the member does not serve some or all of its services: "40% loss" (of its
+          probes; loss_percent in JSON), flapping, unreachable (nobody can connect to it),
+          "cut off" (nor can it), "service down", "store unavailable", "store mismatch",
+          or drained (it is about to leave).
 SHARE     the member's fraction of the key space in the queried node's routing table.
           If services have other shares, a second table lists those.
 AGE       the member's uptime by its own clock, or - if it is dead or has left.
@@ -82,6 +86,7 @@ func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
 	hasBuild := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Build != "" })
 	hasAppVersion := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.AppVersion != "" })
 	hasLabels := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return len(m.Labels) > 0 })
+	hasReason := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return reasonsText(&m) != "" })
 	columns := []struct {
 		head  string
 		shown bool
@@ -91,6 +96,7 @@ func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
 		{"ADDRESS", true, func(m *admin.MemberInfo) string { return m.Addr }},
 		{"STATE", true, func(m *admin.MemberInfo) string { return m.State }},
 		{"SERVING", true, func(m *admin.MemberInfo) string { return render.Dash(servingText(m)) }},
+		{"REASON", hasReason, func(m *admin.MemberInfo) string { return render.Dash(reasonsText(m)) }},
 		{"ZONE", true, func(m *admin.MemberInfo) string { return render.Dash(render.OneLine(m.Zone)) }},
 		{">WEIGHT", wide || !unreached, func(m *admin.MemberInfo) string { return strconv.FormatFloat(m.Weight, 'f', -1, 64) }},
 		{">SHARE", true, func(m *admin.MemberInfo) string { return render.Percent(m.Share) }},
@@ -127,13 +133,27 @@ func servingText(m *admin.MemberInfo) string {
 	if m.AppUnhealthy && m.Serving == statusServing {
 		return render.AppDown
 	}
-	if m.LossPercent > 0 && m.Serving == statusServing {
-		return fmt.Sprintf("%d%% loss", m.LossPercent)
+	if m.Demoted && m.Serving == statusServing {
+		return "demoted"
 	}
 	if m.OverMemory && m.Serving == statusServing {
 		return "over memory"
 	}
 	return m.Serving
+}
+
+// reasonsText omits the reason that the column SERVING already shows.
+func reasonsText(m *admin.MemberInfo) string {
+	var reasons []string
+	if m.LossPercent > 0 { // A member of 0.5 announces only this.
+		reasons = append(reasons, fmt.Sprintf("%d%% loss", m.LossPercent))
+	}
+	for _, reason := range m.Reasons {
+		if reason != m.Serving && reason != member.PacketLoss.String() {
+			reasons = append(reasons, render.OneLine(reason))
+		}
+	}
+	return strings.Join(reasons, ", ")
 }
 
 // memberAge returns the age of a member's process, or - if the member is dead or has left.

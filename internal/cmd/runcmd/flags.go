@@ -1,6 +1,7 @@
 package runcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,15 +41,16 @@ type runFlags struct {
 	config     configFile
 	unknownEnv []string // see cli.UnknownEnv
 
-	damping    time.Duration
-	clusterSet bool // --cluster was set
-	store      EntityLayer
-	faults     bool
-	tls        cli.TLSFlags
-	labels     []string // name=value
-	http       httpFlags
-	app        AppFlags
-	log        cli.LogFlags
+	damping       time.Duration
+	epochLifetime time.Duration
+	clusterSet    bool // --cluster was set
+	store         EntityLayer
+	faults        bool
+	tls           cli.TLSFlags
+	labels        []string // name=value
+	http          httpFlags
+	app           AppFlags
+	log           cli.LogFlags
 }
 
 // add defines the flags in the order of the help, which moves the essential ones to the top.
@@ -122,7 +124,9 @@ func (f *runFlags) addCluster(cmd *cobra.Command) {
 	flags.SetNormalizeFunc(resolveAlias)
 	profileFlag(cmd, &c.Profile)
 	cli.Flag(cmd, &f.damping, "damping", "", "5m",
-		"withhold keys from a flapping node for up to this `duration` after it rejoins; 0 disables damping", cli.ParseDuration)
+		"demote a flapping node for up to this `duration` after it rejoins; 0 disables damping", cli.ParseDuration)
+	cli.Flag(cmd, &f.epochLifetime, "epoch-lifetime", "", "5m",
+		"change each key's epoch at least once in this `duration`, which bounds how long your app's cache can be stale; 0 sets no limit", cli.ParseDuration)
 }
 
 func resolveAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {
@@ -156,6 +160,7 @@ func nodeConfig(ctx context.Context, a *cli.App, f *runFlags) (node.Config, erro
 		cfg.Logger = cfg.Logger.Level(zerolog.TraceLevel)
 	}
 	cfg.Labels = labelsOf(f.labels...)
+	cfg.EpochLifetime = cmp.Or(f.epochLifetime, -1)
 	if cfg.Limits.Damping = f.damping; f.damping == 0 {
 		cfg.Limits.Damping = -1
 	}

@@ -8,6 +8,8 @@ var CheckMTU = rpc.NewMethod[struct{}, CheckMTUReply]("mesh.CheckMTU", rpc.Idemp
 // CheckMTUReply names the members whose path passes only small packets.
 type CheckMTUReply struct {
 	Dropping []string `json:"dropping,omitempty"`
+	// Lossy are the members on whose paths the node has measured its admin.MemberInfo.LossPercent, if that is above 0.
+	Lossy []string `json:"lossy,omitempty"`
 }
 
 // MeshWarning is a fault that one node has observed, and that does not change its readiness.

@@ -23,7 +23,7 @@ type (
 		Gone       []string      `json:"gone,omitempty"`
 		// Records are the new plans and rollouts; with All, every one.
 		Records []placement.Record `json:"records,omitempty"`
-		// Fingerprint is that of the cluster-wide table after the change, 16 hex digits.
+		// Fingerprint is that of the cluster-wide table after the change, without its demotions: 16 hex digits.
 		Fingerprint string `json:"fingerprint"`
 	}
 	// WatchMember is a live member.
@@ -37,5 +37,11 @@ type (
 		Services     []byte  `json:"services,omitempty"`     // service ids, encoded as member.Services
 		Deduplicated []byte  `json:"deduplicated,omitempty"` // a member.Services.Mask
 		Version      uint32  `json:"version,omitempty"`      // see placement.VersionID
+		// Demoted is a member.Services.Mask of the services whose tables have demoted the member. Services marks those as
+		// unavailable, although they are not. Lossy says that the reason is packet loss.
+		Demoted []byte `json:"demoted,omitempty"`
+		Lossy   bool   `json:"lossy,omitempty"`
+		// Flapping says that the cluster-wide table has demoted the member.
+		Flapping bool `json:"flapping,omitempty"`
 	}
 )

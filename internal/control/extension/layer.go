@@ -30,8 +30,8 @@ type Announcement struct {
 type Announcer interface {
 	// AddService announces a service. It fails if gossip has no room for it.
 	AddService(service string) error
-	// NeverWithhold makes the node keep a service while it loses packets, because a move would have to cross the bad link.
-	NeverWithhold(service string)
+	// MarkStateful says that a service has a handoff or a shard group. Packet loss does not demote the node for such a service.
+	MarkStateful(service string)
 	// SetLayer sets the node's one layer.
 	SetLayer(Layer)
 	// Announce asks the layer for its announcement again, and gossips any change. It fails once the node has left.

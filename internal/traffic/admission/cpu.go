@@ -30,7 +30,7 @@ type Processors struct {
 }
 
 // NewProcessors returns a window whose waiters count towards memory, which may be nil.
-func NewProcessors(memory Memory) *Processors {
+func NewProcessors(memory *Memory) *Processors {
 	p := &Processors{starts: newQueue(fixed(runtime.GOMAXPROCS(0)), memory)}
 	p.background = newQueue(&byCPU{slots: unlimited, starved: &p.starved}, memory)
 	return p

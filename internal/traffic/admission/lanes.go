@@ -23,10 +23,8 @@ const (
 // laneOrder is the order in which the lanes are served.
 var laneOrder = [laneCount]Lane{NestedLane, CriticalLane, DefaultLane, SheddableLane, BackgroundLane}
 
-// precedes reports whether l is served before other.
-func (l Lane) precedes(other Lane) bool {
-	return slices.Index(laneOrder[:], l) < slices.Index(laneOrder[:], other)
-}
+// rank is lower for a lane that is served earlier.
+func (l Lane) rank() int { return slices.Index(laneOrder[:], l) }
 
 // backgroundTurn is how often the background lane goes first while other lanes wait too.
 const backgroundTurn = 8
@@ -39,12 +37,12 @@ type Waiter struct {
 	work    Work
 	arrived time.Duration // since the queue was created
 	ready   chan struct{}
+	charge  *list.Element // in its sender's backlog; nil unless it counts towards the Memory, whose lock guards it
 
 	// The queue's mu guards the fields below.
 
 	slot    Slot
 	err     error
-	charge  *list.Element // in its sender's backlog; nil unless it counts towards the Memory
 	expiry  *time.Timer   // rejects it when it is too late to start; nil without a deadline
 	startBy time.Duration // when that is
 	flow    *flow
@@ -184,7 +182,7 @@ func (l *lanes) ahead(work Work) int {
 		sameLane += min(f.waiters.Len(), own+1)
 	}
 	earlierLanes := 0
-	for _, lane := range laneOrder[:slices.Index(laneOrder[:], work.Lane)] {
+	for _, lane := range laneOrder[:work.Lane.rank()] {
 		earlierLanes += l.count(lane)
 	}
 

@@ -20,7 +20,7 @@ type Method struct {
 }
 
 // NewMethod returns the limits of a method that declares no concurrency. log names the method.
-func NewMethod(memory Memory, timeout time.Duration, log zerolog.Logger) *Method {
+func NewMethod(memory *Memory, timeout time.Duration, log zerolog.Logger) *Method {
 	m := &Method{Handlers: newQueue(new(safetyNet), memory), Processors: NewProcessors(memory), Background: NewBackgroundQueue(memory, 0)}
 	m.Handlers.log = log
 	m.Declare(0, timeout)

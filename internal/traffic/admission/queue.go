@@ -51,7 +51,8 @@ type Queue struct {
 	limit   atomic.Int64
 
 	created time.Time
-	memory  Memory // nil: unbounded
+	memory  *Memory // nil: unbounded
+	bytes   int     // of the waiters; memory guards it
 	log     zerolog.Logger
 
 	timeout      atomic.Int64 // of its method, or of its longest step so far
@@ -65,8 +66,6 @@ type Queue struct {
 	lanes     lanes
 	parked    map[Lease]*parkedWaiters
 	arrivals  uint64 // of waiters, so far
-	bytes     int    // of the waiters
-	backlogs  map[backlogKey]*backlog
 	pace      pace
 	overload  overload
 	busySince time.Duration // work has been waiting since then
@@ -78,7 +77,7 @@ type Queue struct {
 const noBudget = 24 * time.Hour
 
 // NewBackgroundQueue returns a queue for work with a Timeout. memory may be nil. maxSlots is as for SetMax.
-func NewBackgroundQueue(memory Memory, maxSlots int) *Queue {
+func NewBackgroundQueue(memory *Memory, maxSlots int) *Queue {
 	return newQueue(&byThroughput{declared: maxSlots}, memory)
 }
 
@@ -86,10 +85,10 @@ func NewBackgroundQueue(memory Memory, maxSlots int) *Queue {
 // process has not started yet.
 func NewWindow() *Queue { return newQueue(newStartWindow(), nil) }
 
-func newQueue(p policy, memory Memory) *Queue {
+func newQueue(p policy, memory *Memory) *Queue {
 	q := &Queue{
 		created: time.Now(), memory: memory, policy: p,
-		cohorts: map[time.Duration]*cohort{}, parked: map[Lease]*parkedWaiters{}, backlogs: map[backlogKey]*backlog{},
+		cohorts: map[time.Duration]*cohort{}, parked: map[Lease]*parkedWaiters{},
 	}
 	q.limit.Store(int64(p.limit(pressure{})))
 	return q
@@ -215,6 +214,13 @@ func (q *Queue) Acquire(ctx context.Context, work Work) (Slot, error) {
 // Enqueue is Acquire for a caller that waits for other events too.
 func (q *Queue) Enqueue(work Work) *Waiter {
 	w := &Waiter{queue: q, work: work, arrived: time.Since(q.created), ready: make(chan struct{})}
+	rejectDisplaced(q.enqueue(w))
+	return w
+}
+
+// enqueue gives w a slot, a place or a rejection. It returns the waiters whose memory w has taken.
+func (q *Queue) enqueue(w *Waiter) (displaced []*Waiter) {
+	work := w.work
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -224,16 +230,16 @@ func (q *Queue) Enqueue(work Work) *Waiter {
 	q.dispatchLocked(w.arrived) // The limit may have expired.
 	if q.waiting.Load() == 0 && !w.hasLapsed() && q.grantLocked(w, w.arrived) {
 		close(w.ready)
-		return w
+		return nil
 	}
 	q.lastBusy = w.arrived
 
 	if !work.Deadline.IsZero() {
 		maxWait := q.maxWaitLocked(work)
 		w.startBy = w.arrived + maxWait
-		if w.err = q.reserveLocked(w); w.err != nil {
+		if displaced, w.err = q.reserveLocked(w); w.err != nil {
 			close(w.ready)
-			return w
+			return nil
 		}
 		w.expiry = time.AfterFunc(maxWait, func() {
 			q.mu.Lock()
@@ -246,7 +252,7 @@ func (q *Queue) Enqueue(work Work) *Waiter {
 	}
 	q.pushLocked(w, nil, w.arrived)
 	q.dispatchLocked(w.arrived) // A Release may have missed the new waiter.
-	return w
+	return displaced
 }
 
 // pushLocked adds w to the lanes; see lanes.push.
@@ -278,7 +284,7 @@ func (q *Queue) removeLocked(w *Waiter, err error) {
 	if w.expiry != nil {
 		w.expiry.Stop()
 	}
-	q.refundLocked(w)
+	q.memory.refund(w)
 	w.err = err
 	close(w.ready)
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // fullQueue returns a queue with one slot, and that slot.
-func fullQueue(memory Memory) (*Queue, Slot) {
+func fullQueue(memory *Memory) (*Queue, Slot) {
 	q := NewBackgroundQueue(memory, 1)
 	slot, _ := q.TryAcquire(Work{})
 	return q, slot
@@ -56,7 +56,7 @@ func TestWaitersAreServedByLaneAndFlow(t *testing.T) {
 	}
 }
 
-// account is a Memory with a limit in bytes.
+// account is an Account with a limit in bytes.
 type account struct {
 	limit int64
 	used  atomic.Int64
@@ -75,8 +75,9 @@ func (a *account) Reserve(bytes int) bool {
 func TestWaitersAreBoundedInBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		memory := &account{limit: 10 << 20}
-		large, _ := fullQueue(memory)
-		small, _ := fullQueue(memory)
+		shared := NewMemory(memory)
+		large, _ := fullQueue(shared)
+		small, _ := fullQueue(shared)
 		deadline := time.Now().Add(callTimeout)
 		for range 100 {
 			large.Enqueue(Work{Bytes: 1<<20 - waiterBytes, Deadline: deadline})
@@ -84,6 +85,29 @@ func TestWaitersAreBoundedInBytes(t *testing.T) {
 		small.Enqueue(Work{Bytes: 100, Deadline: deadline})
 		if large.Stats().Waiting != 10 || small.Stats().Waiting != 1 {
 			t.Errorf("%+v and %+v; want 10 large waiters, and the small one in the other queue", large.Stats(), small.Stats())
+		}
+		if time.Sleep(callTimeout); memory.used.Load() != 0 {
+			t.Errorf("%d bytes are still counted", memory.used.Load())
+		}
+	})
+}
+
+func TestPrioritiesHoldAcrossQueuesAndSenders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		memory := &account{limit: 10 << 20}
+		shared := NewMemory(memory)
+		batch, _ := fullQueue(shared)
+		urgent, _ := fullQueue(shared)
+		offer := func(q *Queue, lane Lane, calls, senders int) {
+			for i := range calls {
+				q.Enqueue(Work{Lane: lane, Bytes: 1<<20 - waiterBytes, Sender: uint64(i % senders), Deadline: time.Now().Add(callTimeout)})
+			}
+		}
+		offer(batch, SheddableLane, 20, 20)
+		offer(urgent, CriticalLane, 7, 1)
+		offer(batch, SheddableLane, 20, 20)
+		if batch.Stats().Waiting != 3 || urgent.Stats().Waiting != 7 || memory.used.Load() > memory.limit {
+			t.Errorf("%d sheddable and %d critical calls wait, in %d bytes", batch.Stats().Waiting, urgent.Stats().Waiting, memory.used.Load())
 		}
 		if time.Sleep(callTimeout); memory.used.Load() != 0 {
 			t.Errorf("%d bytes are still counted", memory.used.Load())
@@ -185,7 +209,7 @@ func TestGroupIsBounded(t *testing.T) {
 func TestFullQueueSharesMemoryAmongSenders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		memory := &account{limit: 10 << 20}
-		q, _ := fullQueue(memory)
+		q, _ := fullQueue(NewMemory(memory))
 		var waiters []*Waiter
 		for _, sender := range "aaaaaaaaaaaabbbbbbbca" {
 			waiters = append(waiters, q.Enqueue(Work{Sender: uint64(sender), Bytes: 1<<20 - waiterBytes, Deadline: time.Now().Add(callTimeout)}))
@@ -202,15 +226,15 @@ func TestFullQueueSharesMemoryAmongSenders(t *testing.T) {
 		for _, w := range waiters {
 			w.Cancel()
 		}
-		if memory.used.Load() != 0 || len(q.backlogs) != 0 {
-			t.Errorf("%d bytes and %d backlogs remain", memory.used.Load(), len(q.backlogs))
+		if memory.used.Load() != 0 || len(q.memory.backlogs) != 0 {
+			t.Errorf("%d bytes and %d backlogs remain", memory.used.Load(), len(q.memory.backlogs))
 		}
 	})
 }
 
 func TestFullQueueEvictsNoWorkOfAHigherPriority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, _ := fullQueue(&account{limit: 10 << 20})
+		q, _ := fullQueue(NewMemory(&account{limit: 10 << 20}))
 		var critical []*Waiter
 		for range 10 {
 			critical = append(critical, enqueueMebibyte(t, q, 1, CriticalLane))
@@ -228,7 +252,7 @@ func TestFullQueueEvictsNoWorkOfAHigherPriority(t *testing.T) {
 
 func TestFullQueueEvictsBesideALargerBacklogOfAHigherPriority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, _ := fullQueue(&account{limit: 10 << 20})
+		q, _ := fullQueue(NewMemory(&account{limit: 10 << 20}))
 		for range 6 {
 			enqueueMebibyte(t, q, 1, CriticalLane)
 		}

@@ -55,8 +55,8 @@ func (q *Queue) remainingWaitLocked(w *Waiter, now time.Duration) time.Duration 
 	return min(timeout, deadline-now-needed)
 }
 
-// reserveLocked counts the memory of a new waiter, or returns why it must not wait.
-func (q *Queue) reserveLocked(w *Waiter) error {
+// reserveLocked counts the memory of a new waiter, or returns why it must not wait. See Memory.charge for displaced.
+func (q *Queue) reserveLocked(w *Waiter) (displaced []*Waiter, _ error) {
 	stats := q.stats()
 	timeout := q.remainingWaitLocked(w, w.arrived)
 	// A queue that stays full would serve all work at the last moment, and any delay would make it late.
@@ -64,14 +64,18 @@ func (q *Queue) reserveLocked(w *Waiter) error {
 		timeout /= 2
 	}
 	if err := q.checkWaitLocked(q.lanes.ahead(w.work), w.arrived, timeout); err != nil {
-		return err
+		return nil, err
 	}
 	crowded := stats.Waiting >= max(2*stats.Limit, minBackgroundWaiters)
 	brief := q.pace.samples > 0 && stats.Waiting < maxBriefWaiters && q.pace.timeFor(stats.Waiting, stats.Limit) < briefWait
 	if w.work.MaxWait > 0 && crowded && !brief {
-		return q.rejectionLocked("%d others wait for its %d slots", stats.Waiting, stats.Limit)
+		return nil, q.rejectionLocked("%d others wait for its %d slots", stats.Waiting, stats.Limit)
 	}
-	return q.chargeLocked(w)
+	displaced, fits := q.memory.charge(w)
+	if !fits {
+		return nil, q.rejectionLocked(memoryFull)
+	}
+	return displaced, nil
 }
 
 // checkWaitLocked returns a *Rejection if work behind that many others would wait for longer than timeout.

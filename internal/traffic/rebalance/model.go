@@ -44,6 +44,9 @@ func newModel(in *Input) *model {
 	m := &model{byName: map[string]*member{}, speeds: map[string]speed{}, partitions: make([]partition, in.Table.Params().Partitions)}
 	usual := usualTime(in.Reports)
 	for _, one := range in.Table.Members() {
+		if one.Demotion != router.NotDemoted { // A plan cannot give it a partition.
+			continue
+		}
 		r, reported := in.Reports[one.Name]
 		owner := &member{Member: one, canary: slices.Contains(in.Canaries, one.Name), reported: reported, busy: r.busy()}
 		owner.capacity = one.Weight

@@ -8,7 +8,7 @@
 //  3. If most links were lossy, the member keeps measuring, and asks the peers for reports. Each peer then measures too,
 //     and reports whether its other links are clean. Reports travel in the UDP answers, because TCP could stall.
 //  4. After lossyPeriods in a row, the member concludes that its own network is at fault, if the peers on the lossy
-//     links report that their other links are clean.
+//     links report that their other links are clean. An uplink that those peers share looks the same.
 //  5. The member withdraws that verdict after cleanPeriods in a row in which its links are clean, or those of its peers are lossy too.
 //     It also does so after silentPeriods without any answer.
 package loss
@@ -86,6 +86,19 @@ type Detector struct {
 
 // Percent returns how many of its probes this member loses by its own fault, or 0 if it does not blame itself.
 func (d *Detector) Percent() int { return d.percent }
+
+// LossyPeers returns the peers whose links have lost any probe in the latest period, sorted.
+func (d *Detector) LossyPeers() (peers []string) {
+	if len(d.history) > 0 {
+		for _, l := range d.history[len(d.history)-1] {
+			if l.gaps() > 0 {
+				peers = append(peers, l.peer)
+			}
+		}
+	}
+	slices.Sort(peers)
+	return peers
+}
 
 // Begin starts a period. It keeps the peers that have answered in the previous one, whose reports may be under way,
 // and adds the first candidates.

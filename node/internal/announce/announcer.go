@@ -1,5 +1,6 @@
 // Package announce decides what a node tells the cluster about itself: its state, weight and services, the
-// health of its app, and the announcement of the layer above.
+// health of its app, and the announcement of the layer above. announcement.go has the reasons for which a node does not
+// serve, and the table of their effects.
 package announce
 
 import (
@@ -7,9 +8,9 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/membership"
@@ -26,6 +27,7 @@ type Config struct {
 	Name, Zone string
 	Weight     float64
 	Observer   bool
+	Level      member.Level // the highest that the node announces
 }
 
 // Node is the part of routing.Router that an Announcer uses.
@@ -50,60 +52,7 @@ type Announcer struct {
 }
 
 func New(n Node, cfg Config) *Announcer {
-	return &Announcer{cfg: cfg, node: n, announced: announcement{weight: cfg.Weight}}
-}
-
-// announcement is the serving state that this node publishes through gossip.
-type announcement struct {
-	off    bool         // the application serves nothing
-	damped bool         // flap damping: the node owns no keys until its hold-down expires
-	served serviceNames // services with handlers
-	down   serviceNames // services that the application cannot serve now
-
-	unreachableInbound bool         // no member can call the node, so all its services count as down
-	withdrawn          serviceNames // services that it does not announce at all, because it cannot hand off their state
-	retired            serviceNames // likewise, because it is leaving and has nothing left of them
-
-	withheld      serviceNames // services that count as down because the node loses packets
-	neverWithheld serviceNames
-
-	appUnhealthy bool
-	cordoned     bool
-	labels       member.Labels
-	weight       float64
-	layer        extension.Announcement
-}
-
-// serviceNames is a set of names, sorted and separated by spaces. It is comparable.
-type serviceNames string
-
-func (s serviceNames) all() []string { return strings.Fields(string(s)) }
-
-// with returns a copy of the set that contains name if yes is true, and omits it otherwise.
-func (s serviceNames) with(name string, yes bool) serviceNames {
-	names := slices.DeleteFunc(s.all(), func(one string) bool { return one == name })
-	if yes {
-		names = append(names, name)
-		slices.Sort(names)
-	}
-	return serviceNames(strings.Join(names, " "))
-}
-
-// services returns the announced services in the form that gossip carries.
-func (a *announcement) services() member.Services {
-	served := slices.DeleteFunc(a.served.all(), a.layer.Hidden.HasName)
-	omitted := append(a.withdrawn.all(), a.retired.all()...)
-	served = slices.DeleteFunc(served, func(service string) bool { return slices.Contains(omitted, service) })
-	down := served
-	if !a.unreachableInbound {
-		down = slices.DeleteFunc(slices.Clone(served), a.isUp)
-	}
-	return member.NewServices(served...).WithDown(down...).WithDown(a.withheld.all()...)
-}
-
-// isUp reports whether neither the application nor the layer above keeps the node from serving a service.
-func (a *announcement) isUp(service string) bool {
-	return !slices.Contains(a.down.all(), service) && !a.layer.Down.HasName(service) && !a.layer.Hidden.HasName(service)
+	return &Announcer{cfg: cfg, node: n, announced: announcement{weight: cfg.Weight, level: cfg.Level}}
 }
 
 // AddService announces that this node has handlers for a service. It fails if the list of
@@ -147,7 +96,14 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 	if _, err := largest.Encode(); err != nil {
 		return false, err
 	}
-	next.layer = an.reviewLayerLocked(next.served)
+	largest.Level = an.cfg.Level
+	largest.Reasons = 1<<member.ReasonCount - 1
+	largest.LossPercent = 100
+	next.level = an.cfg.Level
+	if _, err := largest.Encode(); err != nil { // The services and labels that 0.5 accepts must still fit.
+		next.level = member.BaseLevel
+	}
+	next.setLayer(an.reviewLayerLocked(next.served))
 	changed = next != an.announced
 	an.announced = next
 	return changed, nil
@@ -158,68 +114,53 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 func (an *Announcer) Fill(m *member.Meta) {
 	an.mu.Lock()
 	defer an.mu.Unlock()
-	m.Services = an.announced.services()
-	m.AppUnhealthy = an.announced.appUnhealthy
-	m.Weight = an.announced.weight
-	m.Labels = an.announced.labels
-	m.Deduplicated = an.announced.layer.Deduplicated
-	m.Attributes = an.announced.layer.Attributes
+	an.announced.fill(m)
 	if m.State != membership.StateServing && !member.OwnsNothing(m.State) || an.node.Stopping() {
 		return
 	}
-	switch {
-	case an.cfg.Observer:
+	m.State = an.announced.state()
+	if an.cfg.Observer {
 		m.State = membership.StateObserver
-	case an.announced.cordoned:
-		m.State = membership.StateCordoned
-	case an.announced.off || an.announced.damped:
-		m.State = membership.StateStandby
-	default:
-		m.State = membership.StateServing
 	}
 }
 
-// SetServing announces whether the application can serve at all.
-func (an *Announcer) SetServing(can bool) error {
-	return an.publish(func(a *announcement) { a.off = !can })
+// Level returns the level that the node announces.
+func (an *Announcer) Level() member.Level { return an.announcement().level }
+
+// Set announces whether a reason applies to the whole node. It fails only after the node has left.
+func (an *Announcer) Set(reason member.Reason, applies bool) error {
+	return an.publish(func(a *announcement) { a.reasons[reason] = everythingIf(applies) })
 }
 
-// SetDamped records whether the node is held down, and reports whether that has changed. It gossips nothing.
-func (an *Announcer) SetDamped(damped bool) (changed bool) {
-	changed, _ = an.updateAnnouncement(func(a *announcement) { a.damped = damped }) // its size does not change
-	return changed
-}
-
-// SetUnreachableInbound announces whether no member can call this node. It then owns only the keys of services that no other
-// member can serve. withdrawn is sorted.
-func (an *Announcer) SetUnreachableInbound(unreachableInbound bool, withdrawn []string) {
+// Damp announces the reason Flapping until a time, unless it already lasts longer. Call Damp again at that time, to end it.
+// It reports whether the node is damped.
+func (an *Announcer) Damp(until time.Time) (isDamped bool) {
 	_ = an.publish(func(a *announcement) { // fails only after the node has left
-		a.unreachableInbound = unreachableInbound
-		a.withdrawn = serviceNames(strings.Join(withdrawn, " "))
-	})
-}
-
-// Withhold replaces the set of services that the node announces as down because it loses packets. It skips those of NeverWithhold. The names must be sorted.
-func (an *Announcer) Withhold(services []string) {
-	_ = an.publish(func(a *announcement) { // fails only after the node has left
-		a.withheld = serviceNames(strings.Join(services, " "))
-		for _, service := range a.neverWithheld.all() {
-			a.withheld = a.withheld.with(service, false)
+		if until.After(a.dampedUntil) {
+			a.dampedUntil = until
 		}
+		isDamped = time.Now().Before(a.dampedUntil)
+		a.reasons[member.Flapping] = everythingIf(isDamped)
+	})
+	return isDamped
+}
+
+// SetUnreachable announces whether no member can call this node. cutOff are the services, sorted, whose state it cannot hand off either.
+func (an *Announcer) SetUnreachable(isUnreachable bool, cutOff []string) {
+	_ = an.publish(func(a *announcement) { // fails only after the node has left
+		a.reasons[member.Unreachable] = everythingIf(isUnreachable)
+		a.reasons[member.CutOff] = namesOf(cutOff)
 	})
 }
 
-// NeverWithhold implements extension.Announcer.
-func (an *Announcer) NeverWithhold(service string) {
-	_ = an.publish(func(a *announcement) { // fails only after the node has left
-		a.neverWithheld = a.neverWithheld.with(service, true)
-		a.withheld = a.withheld.with(service, false)
-	})
+// MarkStateful implements extension.Announcer.
+func (an *Announcer) MarkStateful(service string) {
+	_ = an.publish(func(a *announcement) { a.stateful = a.stateful.with(service, true) }) // fails only after the node has left
 }
 
 // Retire stops announcing services of a leaving node, so that no member waits for it. The names must be sorted.
 func (an *Announcer) Retire(services []string) {
-	_ = an.publish(func(a *announcement) { a.retired = serviceNames(strings.Join(services, " ")) }) // fails only after the node has left
+	_ = an.publish(func(a *announcement) { a.reasons[member.Drained] = namesOf(services) }) // fails only after the node has left
 }
 
 // MarkJoined records that the node has seen the members, so that the layer above gets them. It gossips nothing.
@@ -227,12 +168,8 @@ func (an *Announcer) MarkJoined() {
 	_, _ = an.updateAnnouncement(func(*announcement) { an.joined = true }) // its size does not change
 }
 
-// SetCordoned announces whether an operator has taken this node's keys away.
-func (an *Announcer) SetCordoned(cordoned bool) error {
-	return an.publish(func(a *announcement) { a.cordoned = cordoned })
-}
-
-func (an *Announcer) Cordoned() bool { return an.announcement().cordoned }
+// Cordoned reports whether an operator has taken this node's keys away.
+func (an *Announcer) Cordoned() bool { return an.announcement().reasons[member.Cordoned] != "" }
 
 // SetWeight announces a new weight. The error is InvalidArgument if it is out of range.
 func (an *Announcer) SetWeight(weight float64) error {
@@ -264,7 +201,9 @@ func RoundWeight(weight float64) (float64, error) {
 
 // SetServiceServing announces whether the application can serve one service.
 func (an *Announcer) SetServiceServing(service string, can bool) error {
-	return an.publish(func(a *announcement) { a.down = a.down.with(service, !can) })
+	return an.publish(func(a *announcement) {
+		a.reasons[member.ServiceDown] = a.reasons[member.ServiceDown].with(service, !can)
+	})
 }
 
 // SetApp stores the status of the node's app, and gossips whether the app is healthy.
@@ -290,14 +229,13 @@ func (an *Announcer) Services() []string { return an.announcement().served.all()
 // Offered returns those of Services that the layer above does not hide.
 func (an *Announcer) Offered() []string {
 	a := an.announcement()
-	return slices.DeleteFunc(a.served.all(), a.layer.Hidden.HasName)
+	return slices.DeleteFunc(a.served.all(), a.reasons[member.StoreMismatch].has)
 }
 
-// CanServe reports whether the node is not an observer, on standby or marked down for a service. A node that is unreachable inbound can
-// still serve its own calls.
+// CanServe reports whether the node may serve its own calls to a service while no member is available.
 func (an *Announcer) CanServe(service string) bool {
 	a := an.announcement()
-	return !an.cfg.Observer && !a.off && !a.damped && !a.cordoned && a.isUp(service)
+	return !an.cfg.Observer && a.servesOwnCalls(service)
 }
 
 func (an *Announcer) announcement() announcement {

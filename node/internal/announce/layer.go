@@ -31,7 +31,7 @@ func (an *Announcer) ReviewMembers() {
 	an.mu.Lock()
 	defer an.mu.Unlock()
 	if next := an.reviewLayerLocked(an.announced.served); next != an.announced.layer {
-		an.announced.layer = next
+		an.announced.setLayer(next)
 		an.node.Go(func() { _ = an.node.Cluster().UpdateMeta(an.Fill) }) // fails only after the node has left
 	}
 }

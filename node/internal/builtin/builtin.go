@@ -83,7 +83,7 @@ func Register(ctx context.Context, cfg Config) {
 		return &adminrpc.MethodsReply{Node: cfg.Name, Methods: srv.Methods()}, nil
 	})
 	adminrpc.CheckMTU.Handle(srv, func(ctx context.Context, _ *struct{}) (*adminrpc.CheckMTUReply, error) {
-		return &adminrpc.CheckMTUReply{Dropping: cfg.Router.Links.CheckMTU(ctx)}, ctx.Err()
+		return cfg.Router.Links.CheckPaths(ctx), ctx.Err()
 	})
 	adminrpc.Stats.Handle(srv, func(context.Context, *adminrpc.StatsRequest) (*adminrpc.StatsReply, error) {
 		return &adminrpc.StatsReply{Counters: cfg.Counters()}, nil

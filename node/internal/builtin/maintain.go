@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
@@ -26,7 +27,7 @@ func (s *service) drain(ctx context.Context, _ *struct{}) (*struct{}, error) {
 	if err := s.checkOtherOwners(served); err != nil {
 		return nil, err
 	}
-	if err := s.Announcer.SetCordoned(true); err != nil {
+	if err := s.Announcer.Set(member.Cordoned, true); err != nil {
 		return nil, err
 	}
 	s.Log.Info().Msg("cordoned; giving up all keys")
@@ -36,7 +37,7 @@ func (s *service) drain(ctx context.Context, _ *struct{}) (*struct{}, error) {
 	for {
 		if err := s.checkOtherOwners(served); err != nil { // they were drained or have died meanwhile
 			s.Log.Info().Err(err).Msg("uncordoned")
-			return nil, cmp.Or(s.Announcer.SetCordoned(false), err)
+			return nil, cmp.Or(s.Announcer.Set(member.Cordoned, false), err)
 		}
 		if !s.Router.View().Table.Has(s.Name) && !s.Handoffs.HoldsState() {
 			return nil, s.AfterCordon(ctx)
@@ -62,7 +63,7 @@ func (s *service) checkOtherOwners(services []string) error {
 
 func (s *service) uncordon(context.Context, *struct{}) (*struct{}, error) {
 	s.Log.Info().Msg("uncordoning")
-	return nil, s.Announcer.SetCordoned(false)
+	return nil, s.Announcer.Set(member.Cordoned, false)
 }
 
 func (s *service) setWeight(_ context.Context, weight *float64) (*struct{}, error) {

@@ -49,6 +49,8 @@ func (s *service) describeMembers(ctx context.Context, req *admin.MembersRequest
 			one.Serving = m.State.String()
 			one.Share = shares[m.Name]
 			one.LossPercent = m.LossPercent
+			one.Reasons = m.Reasons.Names()
+			one.Demoted = v.IsDemoted(&m)
 			one.AppUnhealthy = m.AppUnhealthy
 			if m.State == membership.StateServing && excluded {
 				one.Serving = one.Identity

@@ -37,7 +37,7 @@ func (cc *clientCall) toAny(ctx context.Context) error {
 }
 
 // tryCandidates sends the call to the node that the balancer picks. If that node did not execute
-// the call, or the call may be retried, it tries the remaining nodes. The outcome is done, or
+// the call, or the call may be retried, it tries the remaining nodes, and at last the demoted ones. The outcome is done, or
 // unsent if a later attempt may succeed.
 func (cc *clientCall) tryCandidates(ctx context.Context, v *routing.View) (outcome, error) {
 	set, balancer, err := cc.caller.candidates(v, cc.call.Dest.Balancer, cc.call.Spec)
@@ -45,8 +45,10 @@ func (cc *clientCall) tryCandidates(ctx context.Context, v *routing.View) (outco
 		return done, err
 	}
 	cc.caller.trackLoadsFor(balancer)
+	demoted := v.Of(cc.call.Spec.ServiceID()).Demoted
 	if cc.isHedge {
 		set = cc.withoutTried(set)
+		demoted = nil
 	}
 	var unimplemented, lost error // from nodes without the method, and from unreachable nodes
 	for len(set.Nodes) > 0 {
@@ -66,6 +68,9 @@ func (cc *clientCall) tryCandidates(ctx context.Context, v *routing.View) (outco
 			cc.lastErr, lost = err, err
 		}
 		set = set.Without(cc.caller.cfg.Zone, func(i int) bool { return i == at })
+		if len(set.Nodes) == 0 && demoted != nil {
+			set, demoted = demoted, nil
+		}
 	}
 	switch {
 	case lost != nil:

@@ -193,7 +193,7 @@ func (cc *clientCall) abandon(ctx context.Context, t *attempt, cause error) erro
 	lease, cancel := context.WithDeadline(ctx, deadline.Earlier(failed.Abandoned.StartBy, cc.deadline))
 	defer cancel()
 	mayHaveCrashed := !t.relayed && rpcwire.BrokenByPeer(cause)
-	if mayHaveCrashed && cc.caller.router.Links.ProbeSince(lease, t.peer, t.connected).ProvesExit(t.boot) {
+	if mayHaveCrashed && cc.caller.router.Links.HasExitedSince(lease, t.peer, t.boot, t.connected) {
 		return nil
 	}
 	<-lease.Done()

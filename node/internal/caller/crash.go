@@ -69,7 +69,7 @@ func (c *Caller) seemsToHaveExited(ctx context.Context, p process) bool {
 		return true
 	}
 	probe := c.router.Links.ProbeSince(ctx, member, c.router.Now())
-	return probe.ProvesExit(p.boot) || probe.Outcome == reach.Dropped
+	return probe.SuggestsExit(p.boot) || probe.Outcome == reach.Dropped
 }
 
 // reportLoss fills in the CallState.Loss of a failed call. Its probe may outlast the call's deadline.

@@ -95,7 +95,10 @@ func (cc *clientCall) needsConfirmation(ctx context.Context, v *routing.View, ra
 	case rpcstate.OfCall(cc.call).ID.Sent(): // The store rejects a second writer.
 		return false
 	case servers == 2 && links.State(owner) == reach.Exited:
-		// A firewall refuses connections too, but a relay gets around it. Without a relay, that is a partition with two owners.
+		if !links.HasExited(ctx, owner) {
+			return true
+		}
+		// A firewall may block the pings too, but a relay gets around it. Without a relay, that is a partition with two owners.
 		_, err := links.Connect(ctx, owner, owner.Peer, mux.TryRelays)
 		return err == nil || ctx.Err() != nil
 	}

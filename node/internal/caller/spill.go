@@ -3,6 +3,7 @@ package caller
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -35,7 +36,7 @@ func (cc *clientCall) trySpill(ctx context.Context, v *routing.View, partition u
 		return 0, false, nil
 	}
 	placement := v.Of(cc.call.Spec.ServiceID())
-	names := placement.Owners(partition, routing.MaxOwners)
+	names := slices.DeleteFunc(placement.Owners(partition, routing.MaxOwners), placement.Table.IsDemoted)
 	set := &balance.Set{Of: placement.Set, Nodes: make([]*balance.Node, 0, routing.MaxOwners)}
 	for _, name := range names {
 		if p := v.Peers[name]; p != nil {

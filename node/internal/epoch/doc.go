@@ -4,10 +4,12 @@
 // A node has a stable epoch only for the partitions that its own table assigns to it. The node invalidates:
 //
 //   - the epoch of a partition that it loses, or that a peer's notice names;
-//   - if a member is gone without a final notice, the epochs of the partitions that had that member as a fallback owner;
+//   - if a member is gone or has withdrawn a service without a final notice, the epochs of the partitions that had that member as a fallback owner;
 //   - all epochs, if the lost member may have had another table: it was not serving, or the table has also changed
 //     otherwise within the detection time;
-//   - all epochs, if the cluster may have been split: this node has refuted a suspicion, or a lost process has returned.
+//   - all epochs, if the cluster may have been split: this node has refuted a suspicion after it had heard no member
+//     for long, or a lost process has returned;
+//   - each epoch after Config.Lifetime at the latest, because a node that is cut off may serve a key and never return to say so.
 //
 // A node sends a notice for a partition that it has served:
 //

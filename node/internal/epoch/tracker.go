@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/control/extension"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
@@ -23,6 +24,8 @@ type Config struct {
 	Boot   uint64
 	// ProbeTimeout is the shortest silence after which a fallback owner takes over. It is positive.
 	ProbeTimeout time.Duration
+	// Lifetime is the longest time for which an epoch lasts. If it is not positive, there is no limit.
+	Lifetime time.Duration
 	// OnNotice runs for each partition that another node reports to have served. It must not block.
 	OnNotice func(service uint64, partition uint32)
 }
@@ -35,6 +38,7 @@ type Tracker struct {
 	ctx        context.Context
 	tasks      sync.WaitGroup
 	issued     atomic.Uint64
+	expiring   sync.Once                 // starts expire
 	detecting  sync.Once                 // starts detectStalls
 	awakeUntil atomic.Pointer[time.Time] // after this time, the process counts as stalled
 
@@ -126,6 +130,9 @@ func (s *Service) issue(partition uint32) string {
 		s.epochs.Store(new(make([]atomic.Pointer[string], table.Params().Partitions)))
 	}
 	(*s.epochs.Load())[partition].Store(&epoch)
+	if t.cfg.Lifetime > 0 && t.ctx.Err() == nil {
+		t.expiring.Do(func() { t.tasks.Go(t.expire) })
+	}
 	s.served[partition] = t.cfg.Name
 	if s.forApp && table.Len() > 1 {
 		t.queueLocked(table.Owners(partition, 2, nil)[1], s.id, partition)
@@ -182,12 +189,16 @@ func (t *Tracker) onView(old, next *routing.View) {
 	defer t.mu.Unlock()
 	member.Diff(old.Members.Members, next.Members.Members, func(was, now *member.Info) {
 		if was != nil && now != nil && was.Boot == now.Boot {
+			if now.State != membership.StateDraining { // A leaving member withdraws only the services without a pending notice.
+				withdrawn := was.Services.Filter(func(id uint64) bool { stays, _ := now.Services.Has(id); return !stays })
+				t.endServableLocked(was.Name, withdrawn, old, next)
+			}
 			return
 		}
 		if was != nil {
 			if t.left[was.Name] != was.Boot {
 				t.lost = append(t.lost[max(len(t.lost)-maxLost+1, 0):], was.Boot)
-				t.endServableLocked(was, old, next)
+				t.endServableLocked(was.Name, was.Services, old, next)
 			}
 			delete(t.left, was.Name)
 		}
@@ -208,24 +219,25 @@ func (t *Tracker) onView(old, next *routing.View) {
 
 // endServableLocked ends the epochs of the partitions that a lost member may have served without reporting it. If that
 // member had this node's table, those are the partitions whose first routing.MaxOwners owners included it.
-func (t *Tracker) endServableLocked(lost *member.Info, old, next *routing.View) {
+func (t *Tracker) endServableLocked(lost string, services member.Services, old, next *routing.View) {
 	detection := t.cfg.Router.Config().Profile.DetectionTime(len(old.Members.Members))
 	others := func(table *router.Table) []router.Member {
-		return slices.DeleteFunc(slices.Clone(table.Members()), func(m router.Member) bool { return m.Name == lost.Name })
+		return slices.DeleteFunc(slices.Clone(table.Members()), func(m router.Member) bool { return m.Name == lost })
 	}
 	for id, s := range t.services {
-		if serves, _ := lost.Services.Has(id); !serves {
+		if serves, _ := services.Has(id); !serves {
 			continue
 		}
 		table := old.Announced(id)
 		changedOtherwise := time.Since(s.changedAt) <= detection || !slices.Equal(others(table), others(next.Announced(id)))
-		if changedOtherwise || !table.Has(lost.Name) {
+		// A demoted member is no primary by any recent table either, and in a crash loop it changes the table itself.
+		if changedOtherwise && !table.IsDemoted(lost) || !table.Has(lost) {
 			s.resetLocked()
 			continue
 		}
 		var owners []string
 		for partition := range s.served {
-			if owners = table.Owners(partition, routing.MaxOwners, owners[:0]); slices.Contains(owners, lost.Name) {
+			if owners = table.Owners(partition, routing.MaxOwners, owners[:0]); slices.Contains(owners, lost) {
 				s.endLocked(partition)
 			}
 		}

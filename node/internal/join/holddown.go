@@ -7,52 +7,39 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/membership/gossip"
-	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
-
-// mayWithhold reports whether all of this node's services have enough other servers.
-func (j *Joiner) mayWithhold(v *routing.View) bool {
-	for _, service := range append(j.announcer.Offered(), routing.MeshName) {
-		if !v.HasEnoughOtherServers(service) {
-			return false
-		}
-	}
-	return true
-}
-
-// holdDownLeft returns the remaining time for which flap damping keeps this node from owning keys. It waives the hold-down
-// if a service needs the node. That is final, or servers that return together would see each other, and all go on standby.
-func (j *Joiner) holdDownLeft(v *routing.View) time.Duration {
-	until := j.heldUntil.Load()
-	left := max(time.Until(time.Unix(0, until)), 0)
-	if left > 0 && !j.mayWithhold(v) {
-		j.heldUntil.CompareAndSwap(until, 0)
-		return 0
-	}
-	return left
-}
 
 // voteTimeout limits the wait for the members' answers in hasFlapped, beyond their latency.
 const voteTimeout = time.Second
 
 // confirmHoldDown starts the latest requested hold-down if the members agree. If not, it checks again after each of the delays.
 func (j *Joiner) confirmHoldDown(ctx context.Context, cluster *gossip.Cluster, delays ...time.Duration) {
-	until := cluster.DampedUntil()
-	if isNew := time.Now().Before(until) && j.requested.Swap(until.UnixNano()) != until.UnixNano(); !isNew {
+	requested := cluster.DampedUntil()
+	left := time.Until(requested)
+	if isNew := left > 0 && j.requested.Swap(requested.UnixNano()) != requested.UnixNano(); !isNew {
 		return
 	}
+	until := time.Now().Add(left) // on the monotonic clock
 	for _, delay := range append(delays, 0) {
-		if j.mayWithhold(j.router.View()) && j.hasFlapped(ctx) {
-			j.cfg.Log.Warn().Dur("for_ms", time.Until(until)).Msg("this node is flapping; it owns no keys until the hold-down expires")
-			j.heldUntil.Store(until.UnixNano())
+		if j.hasFlapped(ctx) {
+			j.holdDown(until)
 			return
 		}
 		pause.Sleep(ctx, delay)
 	}
-	if j.mayWithhold(j.router.View()) { // Otherwise it is waived, and further requests for it stay duplicates.
-		cluster.RejectHoldDown(until)
-	}
+	cluster.RejectHoldDown(requested)
+}
+
+// holdDown asks for this node's demotion until a time. It does not wait for that time.
+func (j *Joiner) holdDown(until time.Time) {
+	j.cfg.Log.Warn().Dur("for_ms", time.Until(until)).Msg("this node is flapping; it leaves its keys to other servers until the hold-down expires")
+	j.announcer.Damp(until)
+	j.router.Go(func() {
+		if pause.Sleep(j.ctx, time.Until(until)) && !j.announcer.Damp(until) {
+			j.cfg.Log.Info().Msg("hold-down ended; this node owns keys again")
+		}
+	})
 }
 
 // hasFlapped reports whether at least half of the members have seen this node flap. One member's request proves nothing,
@@ -68,60 +55,12 @@ func (j *Joiner) hasFlapped(ctx context.Context) bool {
 	return 2*votes >= len(j.router.View().Members.Members)
 }
 
-// waitHoldDown waits until this node's hold-down no longer applies, or ctx is done.
-func (j *Joiner) waitHoldDown(ctx context.Context) error {
-	for {
-		v := j.router.View()
-		left := j.holdDownLeft(v)
-		if left <= 0 {
-			return nil
-		}
-		select {
-		case <-time.After(left):
-		case <-v.Changed:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
-// onDamped starts a hold-down on a node that has joined. It works in the background, because
-// membership blocks on the callback. A joining node waits for its hold-down in joinOnce instead.
+// onDamped confirms a hold-down for a node that has joined. It works in the background, because
+// membership blocks on the callback. A joining node does so in joinOnce instead, before it announces that it serves.
 func (j *Joiner) onDamped() {
-	if j.router.View().Joined {
-		j.router.Go(j.holdDown)
-	}
-}
-
-// holdDown puts this node on standby until its hold-down expires or a service needs it.
-func (j *Joiner) holdDown() {
-	cluster := j.router.Cluster()
-	if cluster == nil {
+	if !j.router.View().Joined {
 		return
 	}
-	// The request may arrive before this node has found all members again.
-	rejoin := gossip.Profile(j.cfg.Profile).MaxPause()
-	j.confirmHoldDown(j.ctx, cluster, rejoin/32, rejoin/8, rejoin/2)
-	if j.holdDownLeft(j.router.View()) <= 0 {
-		return
-	}
-	if !j.announcer.SetDamped(true) {
-		return // another goroutine already runs the hold-down
-	}
-	for {
-		if err := cluster.UpdateMeta(j.announcer.Fill); err != nil {
-			return
-		}
-		if err := j.waitHoldDown(j.ctx); err != nil {
-			return
-		}
-		j.announcer.SetDamped(false)
-		if j.holdDownLeft(j.router.View()) <= 0 {
-			break
-		}
-		j.announcer.SetDamped(true)
-	}
-	if err := cluster.UpdateMeta(j.announcer.Fill); err == nil {
-		j.cfg.Log.Info().Msg("hold-down ended; this node owns keys again")
-	}
+	rejoin := gossip.Profile(j.cfg.Profile).MaxPause() // The request may arrive before this node has found all members again.
+	j.router.Go(func() { j.confirmHoldDown(j.ctx, j.router.Cluster(), rejoin/32, rejoin/8, rejoin/2) })
 }

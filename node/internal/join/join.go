@@ -60,9 +60,6 @@ func (j *Joiner) joinOnce(ctx context.Context) error {
 		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
 	}
 	j.confirmHoldDown(ctx, cluster)
-	if err := j.waitHoldDown(ctx); err != nil {
-		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
-	}
 	if err := j.events.BeforeServing(ctx); err != nil {
 		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
 	}
@@ -169,7 +166,7 @@ func (j *Joiner) announce(cluster *gossip.Cluster) error {
 	j.announcer.MarkJoined()
 	own := member.Meta{State: membership.StateServing}
 	if j.announcer.Fill(&own); own.State == membership.StateServing {
-		j.router.DraftTables(own.Services)
+		j.router.DraftTables(&own)
 	}
 	return cluster.UpdateMeta(func(m *member.Meta) {
 		// A stopping node has announced that it is draining, or is about to.

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/gossip"
@@ -21,8 +20,8 @@ import (
 )
 
 type Events struct {
-	OnFailure func(error) // the node had to rejoin its cluster, and was refused
-	OnRefute  func()      // the node has refuted a report that it is suspect or dead
+	OnFailure   func(error) // the node had to rejoin its cluster, and was refused
+	OnReconnect func()      // see gossip.Events
 	// BeforeServing runs before the node announces that it serves. It fails only if its context is done.
 	BeforeServing func(context.Context) error
 }
@@ -30,7 +29,7 @@ type Events struct {
 // Joiner connects gossip to a node's router and announcer.
 //
 // Invariant: the node announces that it serves only after it has seen the expected members, and has waited for
-// their verification and for its own hold-down.
+// their verification and for their votes on its hold-down.
 type Joiner struct {
 	ctx       context.Context
 	cfg       *routing.Config
@@ -39,7 +38,6 @@ type Joiner struct {
 	announcer *announce.Announcer
 	caller    rpc.Caller
 	requested atomic.Int64 // the end of the latest hold-down that confirmHoldDown has seen, in Unix nanoseconds
-	heldUntil atomic.Int64 // the same for the confirmed one; 0 once it is waived
 
 	// Start sets these. Read them only after the router has a Cluster.
 	hasSeeds   bool
@@ -74,6 +72,7 @@ func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	cfg.Meta.Boot = j.cfg.Boot
 	cfg.Meta.Zone = j.cfg.Zone
 	cfg.Meta.Labels = j.announcer.Labels()
+	cfg.Meta.Level = j.announcer.Level()
 	cfg.Meta.Weight = j.cfg.Weight
 	cfg.Meta.State = membership.StateJoining
 	cfg.Meta.Params = member.TableParams{Partitions: j.cfg.Table.Partitions, SlackPermille: uint16(j.cfg.Table.SlackPermille)}
@@ -82,7 +81,8 @@ func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	cfg.Services = func() member.Services { return member.NewServices(j.announcer.Offered()...) }
 	cfg.Events = gossip.Events{OnChange: onChange, OnSuspect: j.onSuspect, OnRejoin: j.rejoin, OnDamped: j.onDamped, OnPaused: j.router.SetPaused}
 	cfg.Events.OnAck = j.router.Endpoint.ObserveRoundTrip
-	cfg.Events.OnRefute = j.events.OnRefute
+	cfg.Events.OnReconnect = j.events.OnReconnect
+	cfg.Events.OnLoss = func(isLossy bool) { _ = j.announcer.Set(member.PacketLoss, isLossy) } // fails only after the node has left
 	if j.cfg.TLS != nil {
 		cfg.Network = portmux.GossipNetwork(j.cfg.TLS, cfg.Network)
 	}
@@ -94,7 +94,6 @@ func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	if err := cluster.Start(); err != nil {
 		return nil, err
 	}
-	j.router.Go(j.withholdWhileLossy)
 	if j.cfg.TLS != nil {
 		j.router.Go(j.router.Verifier.Watch)
 	}
@@ -107,19 +106,12 @@ func (j *Joiner) onSuspect(name string) {
 	}
 }
 
-// WhyWaiting returns why a started node has not found its cluster or is held down, or "".
-func (j *Joiner) WhyWaiting(v *routing.View) string {
-	cluster := j.router.Cluster()
-	if !cluster.Joined() {
-		return j.whyNotJoined(cluster)
+// WhyWaiting returns why a started node has not found its cluster, or "".
+func (j *Joiner) WhyWaiting() string {
+	c := j.router.Cluster()
+	if c.Joined() {
+		return ""
 	}
-	if left := j.holdDownLeft(v); left > 0 {
-		return fmt.Sprintf("it is flapping and is held down for another %v", left.Round(time.Second))
-	}
-	return ""
-}
-
-func (j *Joiner) whyNotJoined(c *gossip.Cluster) string {
 	if c.Listening() {
 		return "it is listening for existing members before it bootstraps a cluster"
 	}

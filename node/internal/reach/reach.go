@@ -23,7 +23,7 @@ const (
 	Relayed // calls cross a relay, because the direct link has failed
 	Suspect // this node does not reach the peer, which may be its own fault
 	Down    // neither this node nor another one reaches the peer, so calls go straight to fallback owners
-	Exited  // like Suspect, but the peer's host says that the process is gone
+	Exited  // like Suspect, but the peer's host says that the process is gone; see Machine.HasExited
 )
 
 func (s State) String() string {
@@ -57,9 +57,17 @@ type Probe struct {
 // HasAnswer reports whether any process has answered under the peer's name.
 func (p Probe) HasAnswer() bool { return p.Outcome == Answered || p.Outcome == AnsweredByRelay }
 
-// ProvesExit reports whether a process that listened at the peer's address before the probe has exited.
-func (p Probe) ProvesExit(boot uint64) bool {
-	return p.Outcome == Refused || p.Boot != 0 && p.Boot != boot
+// IsReplaced reports whether another process than the one with that boot id has answered. That proves its exit.
+func (p Probe) IsReplaced(boot uint64) bool { return p.Boot != 0 && p.Boot != boot }
+
+// SuggestsExit reports whether the process seems to be gone. A refusal alone proves nothing, because a firewall or a dead
+// sidecar also refuses connections to a live process.
+func (p Probe) SuggestsExit(boot uint64) bool { return p.Outcome == Refused || p.IsReplaced(boot) }
+
+// Pings is the result of one round of gossip pings, which follows a refused dial. They travel by UDP.
+type Pings struct {
+	Answered bool
+	Ended    time.Duration // 0: there was no round
 }
 
 // Paths is what the transport knows about all connections to the peer at one moment.
@@ -90,6 +98,8 @@ const (
 type Machine struct {
 	boot      uint64
 	latest    Probe
+	pings     Pings         // the latest round since the peer last answered a probe
+	closedAt  time.Duration // when it last closed a connection in order, without a goaway; 0: never
 	downUntil time.Duration // 0: not confirmed since the peer was last reached
 }
 
@@ -99,10 +109,39 @@ func New(boot uint64) Machine { return Machine{boot: boot} }
 // Probed applies the result of a probe.
 func (m Machine) Probed(p Probe) Machine {
 	m.latest = p
-	if p.HasAnswer() && !p.ProvesExit(m.boot) {
+	if p.HasAnswer() && !p.SuggestsExit(m.boot) {
 		m.downUntil = 0
+		m.pings = Pings{}
 	}
 	return m
+}
+
+// Pinged applies the result of a round of pings.
+func (m Machine) Pinged(p Pings) Machine {
+	m.pings = p
+	return m
+}
+
+// Closed records that the process has closed a direct connection in order (FIN), without a goaway. A firewall resets or drops, but
+// does not close.
+func (m Machine) Closed(now time.Duration) Machine {
+	m.closedAt = now
+	return m
+}
+
+// HasClosedSince reports whether Closed was called at or after a time, which must be positive.
+func (m Machine) HasClosedSince(t time.Duration) bool { return m.closedAt >= t }
+
+// NeedsPings reports whether the latest dial was refused, and no round of pings is fresh.
+func (m Machine) NeedsPings(now time.Duration) bool {
+	return m.latest.Outcome == Refused && (m.pings.Ended == 0 || now-m.pings.Ended >= failureTTL)
+}
+
+// HasExited reports whether another process has answered, or the latest dial was refused and recent pings went unanswered too.
+// Their silence outlasts their freshness, so that no call has to wait for the next round.
+func (m Machine) HasExited(now time.Duration) bool {
+	isSilent := m.pings.Ended != 0 && !m.pings.Answered && now-m.pings.Ended < downTTL
+	return m.latest.IsReplaced(m.boot) || m.latest.Outcome == Refused && isSilent
 }
 
 // Confirmed records that both this node and another one have failed to reach the peer.
@@ -147,7 +186,7 @@ func (m Machine) ProbedState(now time.Duration) State {
 		return Down
 	case m.latest.Outcome == NotProbed:
 		return Unknown
-	case m.latest.ProvesExit(m.boot):
+	case m.latest.SuggestsExit(m.boot):
 		return Exited
 	case m.latest.Outcome == Answered:
 		return Direct
@@ -163,7 +202,7 @@ func (m Machine) IsFresh(at Paths) bool {
 	switch {
 	case m.latest.Outcome == NotProbed:
 		return false
-	case m.latest.HasAnswer() && !m.latest.ProvesExit(m.boot):
+	case m.latest.HasAnswer() && !m.latest.SuggestsExit(m.boot):
 		isConnected := at.Direct || at.Relayed
 		wasRejected := m.latest.Boot == 0 // by a peer that is overloaded or stopping
 		return age < answerTTL && m.downUntil == 0 && (isConnected || wasRejected)

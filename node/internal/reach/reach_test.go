@@ -35,6 +35,8 @@ func (tr *transcript) apply(t *testing.T, event string, args []string) {
 		probe := probes[args[0]]
 		probe.Ended = tr.paths.Now
 		tr.machine = tr.machine.Probed(probe)
+	case "pings":
+		tr.machine = tr.machine.Pinged(Pings{Answered: args[0] == "answered", Ended: tr.paths.Now})
 	case "confirmed":
 		tr.machine = tr.machine.Confirmed(tr.paths)
 	case "refuted":
@@ -73,6 +75,9 @@ func TestTranscripts(t *testing.T) {
 		got := tr.machine.State(tr.paths).String()
 		if tr.machine.IsFresh(tr.paths) {
 			got += ", fresh"
+		}
+		if tr.machine.HasExited(tr.paths.Now) {
+			got += ", proved"
 		}
 		if got != strings.TrimSpace(want) {
 			t.Errorf("line %d: %s; got %s", i+1, line, got)

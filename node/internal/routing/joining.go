@@ -55,7 +55,7 @@ func (r *Router) expectedOwners(own membership.State) int {
 // DraftTables precomputes the tables that this node will have once it serves. Building a first
 // table takes many times longer than updating one. Doing it after the announcement would delay
 // calls for the keys that other members have already given up.
-func (r *Router) DraftTables(services member.Services) {
+func (r *Router) DraftTables(own *member.Meta) {
 	v := r.view.Load()
 	owners := v.servingMembers()
 	at, serves := slices.BinarySearchFunc(owners, r.cfg.Name, func(s serviceMember, name string) int { return strings.Compare(s.Name, name) })
@@ -63,8 +63,10 @@ func (r *Router) DraftTables(services member.Services) {
 	if serves || !listed || len(owners) < max(r.MinMembers()-1, 1) {
 		return
 	}
-	self.Services = services
-	draft := r.placer.place(&v.placements, slices.Insert(owners, at, serviceMemberOf(&self)))
+	self.Services = own.Services
+	self.Demoted = own.Demoted
+	self.Reasons = own.Reasons
+	draft := r.placer.place(&v.placements, slices.Insert(owners, at, serviceMemberOf(&self, v.Members.Level())))
 	r.placer.draft.Store(&draft)
 }
 
@@ -96,7 +98,7 @@ func (r *Router) MarkJoining() bool {
 	}
 	next := *old
 	table, _ := old.Table.With(nil) // cannot fail for an empty table
-	next.placements = placements{Placement: &Placement{Table: table, Set: r.placer.setOf(&next, nil)}}
+	next.placements = placements{Placement: r.placer.withSets(&next, &Placement{Table: table})}
 	next.Ready = false
 	next.Joined = false
 	next.Changed = make(chan struct{})

@@ -20,6 +20,7 @@ type link struct {
 	mu    sync.Mutex
 	reach atomic.Pointer[reach.Machine] // replaced under mu; never nil
 	probe *sharedProbe                  // guarded by mu; nil unless one is in flight
+	pings chan struct{}                 // guarded by mu; closed when the round of gossip pings in flight ends; nil without one
 
 	relayLog, takeoverLog logLimit
 

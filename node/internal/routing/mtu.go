@@ -23,8 +23,16 @@ const (
 	mtuAttempts   = 3 // must all fail, so that random loss is not taken for a wrong MTU
 )
 
-// CheckMTU returns those of this node's successors whose path passes small packets and drops large ones, in either direction.
-func (ls *Links) CheckMTU(ctx context.Context) []string {
+// CheckPaths serves adminrpc.CheckMTU. It does not test a lossy node's paths, which drop packets of all sizes.
+func (ls *Links) CheckPaths(ctx context.Context) *adminrpc.CheckMTUReply {
+	if self, _ := ls.router.Members().Find(ls.cfg.Name); self.LossPercent > 0 {
+		return &adminrpc.CheckMTUReply{Lossy: ls.router.Cluster().LossyLinks()}
+	}
+	return &adminrpc.CheckMTUReply{Dropping: ls.checkMTU(ctx)}
+}
+
+// checkMTU returns those of this node's successors whose path passes small packets and drops large ones, in either direction.
+func (ls *Links) checkMTU(ctx context.Context) []string {
 	peers := ls.router.View().successors(ls.cfg.Name, maxMTUPeers)
 	names := make([]string, len(peers))
 	var checks sync.WaitGroup

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -15,12 +16,12 @@ import (
 
 // Placement holds the members that serve one or more services, and their ownership table.
 //
-// Invariant: serving lists the table's members in sorted order, and Set holds their load
-// statistics.
+// Invariant: Table is the table of members, which are sorted by name. Set and Demoted together hold their load statistics.
 type Placement struct {
 	Table   *router.Table
-	serving []string
-	Set     *balance.Set // for calls to rpc.Any
+	members []router.Member // with the demotions that they ask for, which Table may have limited
+	Set     *balance.Set    // for calls to rpc.Any
+	Demoted *balance.Set    // for those calls if no member of Set answers; nil if there is no demoted member
 }
 
 // placements maps each service to its placement.
@@ -90,14 +91,34 @@ func (p *Placement) Owners(partition uint32, n int) []string {
 	return p.Table.Owners(partition, n, make([]string, 0, n))
 }
 
-// serviceMember is a member that owns keys, with the services that it has announced.
+// serviceMember is a member that owns keys, with what it has announced.
 type serviceMember struct {
-	router.Member
-	services member.Services
+	router.Member // for the cluster-wide table
+	offer
 }
 
-func serviceMemberOf(m *member.Info) serviceMember {
-	return serviceMember{router.Member{Name: m.Name, Zone: m.Zone, Weight: m.Weight}, m.Services}
+// offer is what a member announces about its services. Members with equal offers appear in the same tables.
+type offer struct {
+	services member.Services
+	demoted  member.Services
+	demotion router.Demotion // of the demoted services
+}
+
+// serviceMemberOf ignores the member's demotions unless all members are at a level that supports them.
+func serviceMemberOf(m *member.Info, level member.Level) serviceMember {
+	one := serviceMember{router.Member{Name: m.Name, Zone: m.Zone, Weight: m.Weight}, offer{services: m.Services}}
+	if level < member.DemotionLevel {
+		return one
+	}
+	if m.Reasons.Has(member.Flapping) {
+		one.Demotion = router.DemotedForFlapping
+	}
+	one.demoted = m.Demoted
+	one.demotion = router.DemotedForFlapping
+	if m.Reasons.Has(member.PacketLoss) {
+		one.demotion = router.DemotedForLoss
+	}
+	return one
 }
 
 // placer derives the placements of a view from those of the previous one.
@@ -108,42 +129,40 @@ type placer struct {
 }
 
 // place builds each service's table from the members that serve it. It reuses the tables of old
-// whose members have not changed.
+// whose members have not changed. owners are sorted by name.
 func (pl *placer) place(old *placements, owners []serviceMember) placements {
 	all := make([]router.Member, len(owners))
-	groups := make(map[member.Services][]int) // indices into owners, by set of services
-	var kinds []member.Services
+	var offers []offer                  // without duplicates; usually there is only one
+	offerOf := make([]int, len(owners)) // indices into offers
 	for i, m := range owners {
 		all[i] = m.Member
-		if groups[m.services] == nil {
-			kinds = append(kinds, m.services)
+		if offerOf[i] = slices.Index(offers, m.offer); offerOf[i] < 0 {
+			offerOf[i] = len(offers)
+			offers = append(offers, m.offer)
 		}
-		groups[m.services] = append(groups[m.services], i)
 	}
 	next := placements{Placement: pl.placementOf(old.Placement, all), services: make(map[uint64]*Placement)}
-	made := map[string]*Placement{} // keyed by the result of servingGroups
-	for _, kind := range kinds {
-		for id := range kind.All() {
+	made := map[string]*Placement{} // keyed by the result of rolesIn
+	for _, o := range offers {
+		for id := range o.services.All() {
 			if next.services[id] != nil {
 				continue
 			}
-			which := servingGroups(id, kinds)
-			if made[string(which)] == nil {
+			roles := rolesIn(id, offers)
+			if made[string(roles)] == nil {
 				var members []router.Member
-				for k, other := range kinds {
-					for _, i := range groups[other] {
-						if which[k] == 1 {
-							members = append(members, all[i])
-						}
+				for i, m := range all {
+					if role := roles[offerOf[i]]; role != noRole {
+						m.Demotion = router.Demotion(role)
+						members = append(members, m)
 					}
 				}
-				slices.SortFunc(members, func(a, b router.Member) int { return strings.Compare(a.Name, b.Name) })
-				made[string(which)] = next.Placement
-				if len(members) < len(all) {
-					made[string(which)] = pl.placementOf(old.Of(id), members)
+				made[string(roles)] = next.Placement
+				if !slices.Equal(members, all) {
+					made[string(roles)] = pl.placementOf(old.Of(id), members)
 				}
 			}
-			next.services[id] = made[string(which)]
+			next.services[id] = made[string(roles)]
 		}
 	}
 	return next
@@ -171,31 +190,33 @@ func (pl *placer) placeAbsent(v *View) {
 	}
 }
 
-// servingGroups returns a mask over kinds, with a 1 for each group of members that owns keys of the
-// service: the groups that can serve it or, if none can, all that have handlers for it.
-func servingGroups(service uint64, kinds []member.Services) []byte {
-	up := make([]byte, len(kinds))
-	all := make([]byte, len(kinds))
-	any := false
-	for k, kind := range kinds {
-		there, can := kind.Has(service)
-		if there {
-			all[k] = 1
-		}
-		if can {
-			up[k], any = 1, true
+// noRole is no router.Demotion.
+const noRole = math.MaxUint8
+
+// rolesIn returns, for each offer, the router.Demotion of its members in a service's table, or noRole if they are not in it.
+// The table has the members that can serve the service or, if none can, all that have handlers for it.
+func rolesIn(service uint64, offers []offer) []byte {
+	anyCanServe := slices.ContainsFunc(offers, func(o offer) bool {
+		_, can := o.services.Has(service)
+		return can
+	})
+	roles := make([]byte, len(offers))
+	for i, o := range offers {
+		hasHandlers, can := o.services.Has(service)
+		switch isDemoted, _ := o.demoted.Has(service); {
+		case !hasHandlers, anyCanServe && !can:
+			roles[i] = noRole
+		case isDemoted && can:
+			roles[i] = byte(o.demotion)
 		}
 	}
-	if any {
-		return up
-	}
-	return all
+	return roles
 }
 
 // placementOf derives the placement of members, which are sorted by name, from old. It returns old
 // if the members are the same or the table cannot be built.
 func (pl *placer) placementOf(old *Placement, members []router.Member) *Placement {
-	if slices.Equal(members, old.Table.Members()) {
+	if slices.Equal(members, old.members) {
 		return old
 	}
 	table, err := pl.cfg.Hooks.With(old.Table, members)
@@ -203,24 +224,36 @@ func (pl *placer) placementOf(old *Placement, members []router.Member) *Placemen
 		pl.cfg.Log.Error().Err(err).Msg("failed to build the ownership table; keeping the previous one")
 		return old
 	}
-	next := &Placement{Table: table, serving: make([]string, len(members))}
-	for i, m := range members {
-		next.serving[i] = m.Name
+	if sameTable(table, old.Table) { // It has not granted a demotion.
+		table = old.Table
 	}
-	return next
+	return &Placement{Table: table, members: members}
 }
 
-// setOf returns the load-balancing set of the named members.
-func (pl *placer) setOf(v *View, names []string) *balance.Set {
-	nodes := make([]*balance.Node, 0, len(names))
-	for _, name := range names {
-		if name == pl.cfg.Name {
-			nodes = append(nodes, pl.self.Load())
-		} else if p := v.Peers[name]; p != nil {
-			nodes = append(nodes, p.Load)
+// withSets returns a copy of p with the load statistics of the peers in v.
+func (pl *placer) withSets(v *View, p *Placement) *Placement {
+	preferred := make([]*balance.Node, 0, len(p.members))
+	var demoted []*balance.Node
+	for _, m := range p.members {
+		var load *balance.Node
+		if m.Name == pl.cfg.Name {
+			load = pl.self.Load()
+		} else if peer := v.Peers[m.Name]; peer != nil {
+			load = peer.Load
+		}
+		switch {
+		case load == nil:
+		case p.Table.IsDemoted(m.Name):
+			demoted = append(demoted, load)
+		default:
+			preferred = append(preferred, load)
 		}
 	}
-	return balance.NewSet(nodes, pl.cfg.Zone)
+	next := &Placement{Table: p.Table, members: p.members, Set: balance.NewSet(preferred, pl.cfg.Zone)}
+	if len(demoted) > 0 {
+		next.Demoted = balance.NewSet(demoted, pl.cfg.Zone)
+	}
+	return next
 }
 
 // fillSets adds the load statistics of the peers in v to each of its placements.
@@ -228,7 +261,7 @@ func (pl *placer) fillSets(v *View) {
 	fresh := make(map[*Placement]*Placement)
 	filled := func(p *Placement) *Placement {
 		if fresh[p] == nil {
-			fresh[p] = &Placement{Table: p.Table, serving: p.serving, Set: pl.setOf(v, p.serving)}
+			fresh[p] = pl.withSets(v, p)
 		}
 		return fresh[p]
 	}

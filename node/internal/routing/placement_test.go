@@ -47,7 +47,7 @@ func TestPlacements(t *testing.T) {
 			for i := range 7 {
 				if services, there := serves[i]; there {
 					m := router.Member{Name: fmt.Sprint("n", i), Weight: 1}
-					owners = append(owners, serviceMember{m, member.NewServices(services...).WithDown(down[i]...)})
+					owners = append(owners, serviceMember{m, offer{services: member.NewServices(services...).WithDown(down[i]...)}})
 					want["mesh"] = append(want["mesh"], m)
 					for _, s := range services {
 						if idle[s] = append(idle[s], m); !slices.Contains(down[i], s) {

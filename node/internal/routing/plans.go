@@ -3,6 +3,8 @@ package routing
 import (
 	"fmt"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/router"
 )
@@ -18,9 +20,15 @@ func (r *Router) MergeRecords(records []placement.Record) (err error) {
 	return err
 }
 
-// Digest identifies all that the tables follow from: the members and the records.
+// Digest identifies all that the tables follow from: the members, their demotions and the records.
 func (v *View) Digest() router.Fingerprint {
-	return router.Fingerprint(v.Members.Digest ^ v.Records.Digest())
+	digest := v.Members.Digest ^ v.Records.Digest()
+	for _, m := range v.servingMembers() {
+		if m.Demotion != router.NotDemoted || m.demoted != "" {
+			digest ^= xxhash.Sum64(fmt.Appendln(nil, m.Name, m.Demotion, m.demotion, m.demoted))
+		}
+	}
+	return router.Fingerprint(digest)
 }
 
 // Canaries returns the members that have the version of a service's rollout, and its percentage.
@@ -47,7 +55,7 @@ func (v *View) applyRecords(old *View) {
 			table = was
 		}
 		if table = table.WithPlan(v.Records.Get(placement.KindPlan, id).Plan.Router(v.Canaries(id))); !sameTable(table, p.Table) {
-			v.services[id] = &Placement{Table: table, serving: p.serving}
+			v.services[id] = &Placement{Table: table, members: p.members}
 		}
 	}
 }

@@ -120,7 +120,7 @@ func (ls *Links) joinProbe(p *Peer) *sharedProbe {
 	go func() {
 		defer ls.probes.Leave()
 		found := ls.newPinger(p, ls.cfg.ProbeTimeout).probe(ls.ctx)
-		if found.HasAnswer() && !found.ProvesExit(p.boot) && ls.cfg.OnAnswer != nil {
+		if found.HasAnswer() && !found.SuggestsExit(p.boot) && ls.cfg.OnAnswer != nil {
 			ls.cfg.OnAnswer(p.Name())
 		}
 		found.Ended = ls.router.Now()

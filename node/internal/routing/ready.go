@@ -22,7 +22,7 @@ func (r *Router) WhyNotReady(v *View) string {
 	case r.Cluster() == nil:
 		return "it was not started"
 	}
-	switch waiting := r.cfg.WhyWaiting(v); {
+	switch waiting := r.cfg.WhyWaiting(); {
 	case waiting != "":
 		return waiting
 	case len(v.Members.Members) < r.MinMembers():
@@ -162,27 +162,4 @@ func (v *View) HasOtherServer(service string) bool {
 		_, can := m.Services.Has(wire.ServiceID(service))
 		return can && m.Name != v.Members.Self && m.State == membership.StateServing && v.IsVerified(m.Name)
 	})
-}
-
-// HasEnoughOtherServers reports whether at least two thirds of a service's live servers would serve it without this node. A joining
-// member counts as a server of every service, because it has not announced its own yet. A member that loses packets never counts
-// as serving, or two of them would take turns in withholding a service.
-func (v *View) HasEnoughOtherServers(service string) bool {
-	serving := 0
-	live := 1 // this node
-	for _, m := range v.Members.Members {
-		has, can := m.Services.Has(wire.ServiceID(service))
-		if service == MeshName {
-			has, can = true, true
-		}
-		switch {
-		case m.Name == v.Members.Self, m.State == membership.StateDraining, m.State == membership.StateObserver:
-		case can && m.State == membership.StateServing && v.IsVerified(m.Name) && m.LossPercent == 0:
-			serving++
-			live++
-		case has || m.State == membership.StateJoining:
-			live++
-		}
-	}
-	return 3*serving >= 2*live
 }

@@ -45,9 +45,9 @@ type Config struct {
 	// receives the member list through Apply.
 	External bool
 
-	Services   func() []string    // those that the node has handlers for; nil for a client
-	WhyWaiting func(*View) string // see join.Joiner.WhyWaiting; nil for a client
-	OnResume   func()             // runs after a long pause of the process, before it serves keys again
+	Services   func() []string // those that the node has handlers for; nil for a client
+	WhyWaiting func() string   // see join.Joiner.WhyWaiting; nil for a client
+	OnResume   func()          // runs after a long pause of the process, before it serves keys again
 	// OnAnswer runs when a member has answered a probe, before calls return to it. It may be nil.
 	OnAnswer func(name string)
 	// OnUnreachableInbound runs after each check of Isolation while no member can call this node, and once after that. withdrawn

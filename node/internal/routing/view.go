@@ -103,9 +103,10 @@ func (r *Router) wantsTable(v *View, owners []serviceMember) bool {
 // Suspected members are included, because the suspicion may be refuted.
 func (v *View) servingMembers() []serviceMember {
 	owners := make([]serviceMember, 0, len(v.Members.Members))
+	level := v.Members.Level()
 	for _, m := range v.Members.Members {
 		if m.State == membership.StateServing && v.IsVerified(m.Name) {
-			owners = append(owners, serviceMemberOf(&m))
+			owners = append(owners, serviceMemberOf(&m, level))
 		}
 	}
 	return owners
@@ -131,7 +132,9 @@ func (r *Router) WaitView(ctx context.Context, want func(*View) bool) error {
 
 // InjectTable installs table for all services.
 func (r *Router) InjectTable(table *router.Table) {
-	r.inject(func(v *View) { v.placements = placements{Placement: &Placement{Table: table, Set: v.Set}} })
+	r.inject(func(v *View) {
+		v.placements = placements{Placement: &Placement{Table: table, members: table.Members(), Set: v.Set}}
+	})
 }
 
 // InjectPeer replaces all peers with a single one that has no connection, and is verified or

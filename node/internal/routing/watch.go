@@ -42,16 +42,11 @@ func (r *Router) Apply(e *adminrpc.WatchEvent) error {
 		delete(members, name)
 	}
 	for _, m := range e.Changed {
-		addr, err := netip.ParseAddrPort(m.Addr)
-		state, known := member.ParseState(m.State)
-		services := member.Services(m.Services)
-		if err != nil || !known || m.Name == "" || !services.Valid() || !(m.Weight >= router.MinWeight && m.Weight <= router.MaxWeight) {
+		info, ok := infoOf(&m)
+		if !ok {
 			return fmt.Errorf("node: member %s sent an invalid entry for member %.128q", e.Node, m.Name)
 		}
-		members[m.Name] = member.Info{
-			Name: m.Name, Addr: addr, Zone: m.Zone, Weight: m.Weight, State: state, Boot: m.Boot, Services: services,
-			Deduplicated: services.Select(string(m.Deduplicated)), Placement: member.Placement{Version: m.Version},
-		}
+		members[m.Name] = info
 	}
 	records, err := records.Merge(e.Records...)
 	if err != nil {
@@ -64,7 +59,7 @@ func (r *Router) Apply(e *adminrpc.WatchEvent) error {
 	r.Journal.RecordMembers(before.Members.Members, s.Members)
 	old.Joined = true
 	r.replaceLocked(&old, s, r.Links.peersOf(s, before))
-	now := r.view.Load().Table.Fingerprint().String()
+	now := r.view.Load().watchFingerprint()
 	if e.All || now == e.Fingerprint { // requesting the full list again would not help
 		return nil
 	}
@@ -75,7 +70,7 @@ func (r *Router) Apply(e *adminrpc.WatchEvent) error {
 func (v *View) Changes(sender string, old *View) *adminrpc.WatchEvent {
 	e := &adminrpc.WatchEvent{
 		Node: sender, All: old == nil, Partitions: v.Table.Params().Partitions, Slack: v.Table.Params().SlackPermille,
-		Fingerprint: v.Table.Fingerprint().String(),
+		Fingerprint: v.watchFingerprint(),
 	}
 	var before []member.Info
 	var known []uint64
@@ -88,10 +83,7 @@ func (v *View) Changes(sender string, old *View) *adminrpc.WatchEvent {
 			e.Gone = append(e.Gone, was.Name)
 			return
 		}
-		e.Changed = append(e.Changed, adminrpc.WatchMember{
-			Name: now.Name, Addr: now.Addr.String(), Zone: now.Zone, Weight: now.Weight, State: now.State.String(),
-			Boot: now.Boot, Services: []byte(now.Services), Deduplicated: []byte(now.Services.Mask(now.Deduplicated)), Version: now.Placement.Version,
-		})
+		e.Changed = append(e.Changed, watchMemberOf(now))
 	})
 	return e
 }
@@ -107,6 +99,73 @@ func (v *View) clientMembers() []member.Info {
 		list[i] = member.Info{Name: m.Name, Addr: m.Addr, Zone: m.Zone, Weight: m.Weight, State: m.State, Boot: m.Boot, Services: m.Services}
 		list[i].Deduplicated = m.Deduplicated
 		list[i].Placement.Version = m.Placement.Version
+		list[i].Demoted = v.grantedDemotions(&m)
+		if v.Table.IsDemoted(m.Name) {
+			list[i].Reasons = list[i].Reasons.With(member.Flapping)
+		}
+		if m.Reasons.Has(member.PacketLoss) {
+			list[i].Reasons = list[i].Reasons.With(member.PacketLoss)
+		}
 	}
 	return list
+}
+
+// IsDemoted reports whether any table has demoted a member.
+func (v *View) IsDemoted(m *member.Info) bool {
+	return v.Table.IsDemoted(m.Name) || v.grantedDemotions(m) != ""
+}
+
+// grantedDemotions returns the services whose tables have demoted a member.
+func (v *View) grantedDemotions(m *member.Info) member.Services {
+	return m.Demoted.Filter(func(id uint64) bool { return v.Announced(id).IsDemoted(m.Name) })
+}
+
+// watchMemberOf converts an element of clientMembers. A client of 0.5 knows no demotions. So the demoted services are also marked as
+// down, which gives that client the same primaries.
+func watchMemberOf(m *member.Info) adminrpc.WatchMember {
+	one := adminrpc.WatchMember{
+		Name: m.Name, Addr: m.Addr.String(), Zone: m.Zone, Weight: m.Weight, State: m.State.String(), Boot: m.Boot,
+		Services: []byte(m.Services.WithAvailability(m.Demoted, false)), Deduplicated: []byte(m.Services.Mask(m.Deduplicated)),
+		Version: m.Placement.Version, Flapping: m.Reasons.Has(member.Flapping),
+	}
+	if m.Demoted != "" {
+		one.Demoted = []byte(m.Services.Mask(m.Demoted))
+		one.Lossy = m.Reasons.Has(member.PacketLoss)
+	}
+	return one
+}
+
+// infoOf is the inverse of watchMemberOf.
+func infoOf(m *adminrpc.WatchMember) (_ member.Info, isValid bool) {
+	addr, err := netip.ParseAddrPort(m.Addr)
+	state, known := member.ParseState(m.State)
+	services := member.Services(m.Services)
+	if err != nil || !known || m.Name == "" || !services.Valid() || !(m.Weight >= router.MinWeight && m.Weight <= router.MaxWeight) {
+		return member.Info{}, false
+	}
+	demoted := services.Select(string(m.Demoted))
+	info := member.Info{
+		Name: m.Name, Addr: addr, Zone: m.Zone, Weight: m.Weight, State: state, Boot: m.Boot,
+		Services: services.WithAvailability(demoted, true), Deduplicated: services.Select(string(m.Deduplicated)),
+		Placement: member.Placement{Version: m.Version},
+		Level:     member.DemotionLevel, // The sender has applied the members' real level.
+		Demoted:   demoted,
+	}
+	if m.Flapping {
+		info.Reasons = info.Reasons.With(member.Flapping)
+	}
+	if m.Lossy {
+		info.Reasons = info.Reasons.With(member.PacketLoss)
+	}
+	return info, true
+}
+
+// watchFingerprint returns WatchEvent.Fingerprint. It omits the demotions, so that a client of 0.5 finds the same.
+func (v *View) watchFingerprint() string {
+	members := v.Table.Members()
+	for i := range members {
+		members[i].Demotion = router.NotDemoted
+	}
+	fingerprint, _ := router.FingerprintOf(members, v.Table.Params()) // Those of a table are valid.
+	return fingerprint.String()
 }

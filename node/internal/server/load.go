@@ -18,7 +18,7 @@ import (
 
 // serviceLoads has the queues of each service that this node serves.
 type serviceLoads struct {
-	memory  admission.Memory
+	memory  *admission.Memory
 	timeout time.Duration
 	log     zerolog.Logger
 

@@ -32,10 +32,10 @@ type Config struct {
 	Name         string // the node's name
 	TLS          bool   // connections have verified identities
 	Interceptors []rpc.ServerInterceptor
-	Timeout      time.Duration    // of a method that declares none
-	Memory       admission.Memory // of the calls that wait for a slot
-	Spill        float64          // the default of rpc.CallPolicy.Spill
-	Handoffs     *handoff.Set     // their partition gates admit keyed calls
+	Timeout      time.Duration     // of a method that declares none
+	Memory       *admission.Memory // of the calls that wait for a slot
+	Spill        float64           // the default of rpc.CallPolicy.Spill
+	Handoffs     *handoff.Set      // their partition gates admit keyed calls
 	Epochs       *epoch.Tracker
 
 	Invoke        rpc.Invoker // routes the calls of MessagePack-RPC clients

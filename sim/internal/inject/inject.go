@@ -32,6 +32,7 @@ type Cluster interface {
 	Change(from, to []int, apply func(*simnet.Link)) (undo func())
 	Reset(i, j int)
 	HalfOpen(i, j int)
+	CloseStreams(i, j int)
 	Outage(dependency, mode string, nodes []int) (end func())
 }
 
@@ -140,6 +141,13 @@ func (in *Injector) applyLinkFault(ev *scenario.Event) (undo func()) {
 	case "half-open":
 		pairs(in.cluster.HalfOpen)
 		return nil
+	case scenario.Sidecar:
+		undo = in.changeLinks(ev.Nodes, others, false, func(l *simnet.Link) {
+			l.CloseDials = ev.Fault.Link.CloseDial
+			l.RefuseDials = !l.CloseDials
+		})
+		pairs(in.cluster.CloseStreams)
+		return undo
 	case "link":
 		return in.changeLinks(ev.Nodes, others, ev.Fault.OneWay, ev.Fault.Link.Apply)
 	case "cut", "partition":

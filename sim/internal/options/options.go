@@ -6,6 +6,7 @@
 package options
 
 import (
+	"strconv"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -20,6 +21,9 @@ import (
 
 // PoolService is the service whose method and calls get the drawn options.
 const PoolService = "pool"
+
+// BatchMemory is a choice of node.Limits.Memory of which a batch of large calls can fill the share for waiting calls, 1 MiB.
+const BatchMemory = 16 << 20
 
 // Write gives a key a value. The values of a key grow.
 type Write struct {
@@ -37,7 +41,6 @@ type Set struct {
 	Handoff     node.Handoff // only the settings, without Export, Import and Drop
 	HasHandoff  bool
 	HasTLS      bool
-	ShardQuorum int
 	// IsEven reports whether the pool's servers share its calls evenly. Otherwise one server may get all calls.
 	IsEven bool
 
@@ -45,6 +48,7 @@ type Set struct {
 	call         []rpc.CallOption
 	destinations []func(key, peer string) rpc.CallOption // none: by key
 	gathers      bool
+	shardQuorum string // empty, a number or majority
 	nodeEdits    []func(*node.Config)
 }
 
@@ -86,7 +90,7 @@ func Draw(rnd *rand.Rand) (choices []string) {
 
 // Parse applies choices to the defaults.
 func Parse(choices []string) (_ *Set, err error) {
-	s := &Set{ShardQuorum: 1, IsEven: true}
+	s := &Set{IsEven: true}
 	all := table()
 	for _, choice := range choices {
 		row := slices.IndexFunc(all, func(o option) bool { return o.name == NameOf(choice) })
@@ -122,6 +126,24 @@ func (s *Set) Configure(cfg *node.Config) {
 	for _, edit := range s.nodeEdits {
 		edit(cfg)
 	}
+}
+
+// Node returns the options of a node, without its name.
+func (s *Set) Node() node.Config {
+	cfg := node.Config{Name: "any"}
+	s.Configure(&cfg)
+	return cfg
+}
+
+const majority = "majority"
+
+// ShardQuorum returns the quorum of a shard group with that many servers.
+func (s *Set) ShardQuorum(servers int) int {
+	if s.shardQuorum == majority {
+		return servers/2 + 1
+	}
+	n, _ := strconv.Atoi(s.shardQuorum)
+	return max(n, 1)
 }
 
 // IsKeyed reports whether Call uses rpc.Key.

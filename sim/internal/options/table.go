@@ -89,7 +89,7 @@ func serviceOptions() []option {
 		flag("node.Handoff.Size", sometimes, func(s *Set) { s.Handoff.Size = func(uint32) int { return 100 } }),
 		oneOf("node.Handoff.InterruptAfter", sometimes, func(s *Set, d time.Duration) { s.Handoff.InterruptAfter = d }, 10*time.Millisecond),
 		oneOf("node.Handoff.Rate", sometimes, func(s *Set, rate int) { s.Handoff.Rate = rate }, 100_000),
-		oneOf("shard.Quorum", sometimes, func(s *Set, n int) { s.ShardQuorum = n }, 2),
+		oneOf("shard.Quorum", often, func(s *Set, n string) { s.shardQuorum = n }, "2", majority),
 	}
 }
 
@@ -120,7 +120,8 @@ func nodeOptions() []option {
 		nodeOption("node.Limits.ProbeTimeout", func(c *node.Config, d time.Duration) { c.Limits.ProbeTimeout = d }, 100*time.Millisecond),
 		nodeOption("node.Limits.Damping", func(c *node.Config, d time.Duration) { c.Limits.Damping = d }, -1, 30*time.Second),
 		nodeOption("node.Limits.Connections", func(c *node.Config, n int) { c.Limits.Connections = n }, 2, 4),
-		nodeOption("node.Limits.Memory", func(c *node.Config, bytes int64) { c.Limits.Memory = bytes }, node.MinMemory),
+		nodeOption("node.Limits.Memory", func(c *node.Config, bytes int64) { c.Limits.Memory = bytes }, node.MinMemory, BatchMemory),
+		nodeOption("node.Config.EpochLifetime", func(c *node.Config, d time.Duration) { c.EpochLifetime = d }, 8*time.Second),
 		nodeOption("node.Outliers.Failures", func(c *node.Config, n int) { c.Limits.Outliers.Failures = n }, 1),
 		nodeOption("router.Params.SlackPermille", func(c *node.Config, n int) { c.Table.SlackPermille = n }, 100),
 		nodeOption("transport.Limits.Window", func(c *node.Config, bytes int) { c.Limits.Transport.Window = bytes }, 4096),

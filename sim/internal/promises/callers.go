@@ -11,14 +11,13 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 const (
-	maxGap     = 600 * time.Millisecond // between two calls of one caller
-	ownKeys    = 16                     // of each process, in each service with one writer
-	sharedKeys = 30                     // of the cache
+	maxGap  = 600 * time.Millisecond // between two calls of one caller
+	ownKeys = 16                     // of each process, in each service with one writer
 	// maxFollowGap is how long a followed stream may miss all values.
 	maxFollowGap = 5 * time.Second
 )
@@ -44,7 +43,7 @@ func (p *process) run() {
 	go p.watchMembers(ctx)
 	loops := []func(*caller){
 		(*caller).writeRegisters, (*caller).useCache, (*caller).raiseCounters, (*caller).followFeed, (*caller).pingPeers,
-		(*caller).writeQuorums, (*caller).makeSlowCalls,
+		(*caller).writeQuorums, (*caller).makeSlowCalls, (*caller).useColdKeys, (*caller).sendBatches,
 	}
 	for i, loop := range append(loops, p.poolLoops()...) {
 		go loop(&caller{process: p, ctx: ctx, rnd: rand.New(rand.NewPCG(p.cfg.Scenario.Seed, uint64(p.id<<16|i)))})
@@ -81,7 +80,7 @@ func (c *caller) call(method rpc.Method[write, int], req write) (reply int, ok b
 		return 0, false
 	}
 	c.cfg.Done(time.Since(began), err)
-	if c.conditions.promiseService(method.Spec().Service(), began) {
+	if c.conditions.promiseService(c.index, method.Spec().Service(), began) {
 		c.cfg.Check(invAvailable, err == nil, "%s called %s for %s: %v", c.node.Name(), method.Name(), req.Key, err)
 	}
 	if c.known {
@@ -103,16 +102,6 @@ func (c *caller) writeRegisters() {
 		if by, ok := c.call(setRegister, set); ok {
 			c.acknowledge(set, by)
 		}
-	}
-}
-
-func (c *caller) useCache() {
-	for c.next() {
-		method := getCache
-		if c.rnd.IntN(3) == 0 {
-			method = putCache
-		}
-		c.call(method, write{Key: fmt.Sprint("key-", c.rnd.IntN(sharedKeys))})
 	}
 }
 
@@ -154,7 +143,7 @@ func (c *caller) followFeed() {
 	})
 	var awaited ack // the stream must receive this value, or a later one
 	for c.next() {
-		if received.Load() >= int64(awaited.value) || !c.conditions.promiseService(feedService, awaited.began) {
+		if received.Load() >= int64(awaited.value) || !c.conditions.promiseService(c.index, feedService, awaited.began) {
 			awaited = ack{c.value, time.Now()}
 		}
 		c.cfg.Check(invFollow, time.Since(awaited.began) <= maxFollowGap, "%s has received nothing of %s for %v", c.node.Name(), key, time.Since(awaited.began))
@@ -170,8 +159,9 @@ func (c *caller) writeQuorums() {
 	for c.next() {
 		began := time.Now()
 		_, err := putReplica.Gather(c.ctx, c.node, nil, rpc.Owners(c.ownKey(), 3), rpc.Quorum(2))
-		if !c.hasEnded() && c.conditions.promiseQuorum(replicaService, 2, began) {
-			c.cfg.Check(invQuorum, err == nil, "%s: %v", c.node.Name(), err)
+		isPromised, mayTimeOut := c.conditions.promiseQuorum(c.index, began)
+		if isPromised && !c.hasEnded() {
+			c.cfg.Check(invQuorum, err == nil || mayTimeOut && time.Since(began) >= time.Second, "%s: %v", c.node.Name(), err)
 		}
 	}
 }
@@ -195,7 +185,7 @@ func (c *caller) pingPeers() {
 		}
 		if !listed {
 			c.cfg.Check(invCodes, !errors.Is(err, rpc.NotFound), "%s called %s: %v", c.node.Name(), peer.Name, err)
-		} else if c.conditions.calmSince(began) && c.conditions.upSince(peer.Index, began) {
+		} else if c.conditions.calmBetween(began, c.index, peer.Index) && c.conditions.upSince(peer.Index, began) {
 			c.cfg.Check(invAvailable, err == nil, "%s called %s: %v", c.node.Name(), peer.Name, err)
 		}
 	}
@@ -217,7 +207,7 @@ func (p *process) watchMembers(ctx context.Context) {
 			p.cfg.Check(invLoss, self.LossPercent == 0, "%s blames itself for a loss of %d%%", self.Name, self.LossPercent)
 		}
 		if p.conditions.stayedWithMajority(p.index) {
-			p.cfg.Check(invDamping, self.State != membership.StateStandby, "%s is held down", self.Name)
+			p.cfg.Check(invDamping, !self.Reasons.Has(member.Flapping), "%s is held down", self.Name)
 		}
 		before = now
 		select {

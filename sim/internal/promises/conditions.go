@@ -27,13 +27,24 @@ const (
 	delaysMoves harm = iota // a connection must be replaced, or relayed
 	delaysCalls
 	losesState
-	losesPackets
+	breaksAll // as a slow link or processor may
 )
 
 // disturbance is a period in which some promises do not hold. It includes the time to recover.
 type disturbance struct {
 	from, until time.Time
 	harm        harm
+}
+
+func (d *disturbance) overlaps(from time.Time) bool {
+	return !d.from.After(time.Now()) && d.until.After(from)
+}
+
+// packetLoss is a period in which some nodes lose packets. It suspends only the promises that involve those nodes.
+type packetLoss struct {
+	disturbance
+	nodes []int
+	share float64
 }
 
 // conditions knows which promises apply when. It uses only the faults, never the nodes' own opinions.
@@ -47,10 +58,12 @@ type conditions struct {
 	started        bool
 	wasCutOff      map[int]bool // the nodes that have ever been down, or without a link to most others
 	disturbances   []disturbance
-	unsettledUntil time.Time            // the end of the disturbances that the timeline does not show; they lose state
-	upFrom         map[int]time.Time    // from when each node must serve; absent for its first process
-	undialable     map[int]disturbance  // a process that starts meanwhile cannot join
-	brokenAt       map[[2]int]time.Time // when two nodes last could not talk directly
+	losses         []packetLoss
+	stalledUntil   time.Time           // the end of the outages that are too short to lose state
+	unsettledUntil time.Time           // the end of the disturbances that the timeline does not show; they lose state
+	upFrom         map[int]time.Time   // from when each node must serve; absent for its first process
+	undialable     map[int]disturbance // a process that starts meanwhile cannot join
+	links          map[[2]int]*link
 }
 
 func newConditions(cfg *Config) *conditions {
@@ -58,7 +71,7 @@ func newConditions(cfg *Config) *conditions {
 	return &conditions{
 		cfg: cfg, recovery: s.Profile.DetectionTime(s.Nodes) + startupTime, convergence: s.ConvergeTimeout(s.Nodes),
 		upFrom: map[int]time.Time{}, wasCutOff: map[int]bool{},
-		undialable: map[int]disturbance{}, brokenAt: map[[2]int]time.Time{},
+		undialable: map[int]disturbance{}, links: map[[2]int]*link{},
 	}
 }
 
@@ -81,11 +94,11 @@ func (c *conditions) addLocked(ev *scenario.Event, start time.Time) {
 	from := start.Add(ev.At)
 	until := start.Add(cmp.Or(ev.Until, forever))
 	add := func(until time.Time, h harm) { c.disturbances = append(c.disturbances, disturbance{from, until, h}) }
-	switch link := ev.Fault.Link; ev.Do {
+	switch ev.Do {
 	case "add", "stop", "plan", "rollout", "clock", "slow-disk", "unreachable":
 	case "reset", "half-open":
 		add(from.Add(c.convergence), delaysMoves)
-	case "cut", "partition", "isolate": // sampleLinks finds out whether a path remains
+	case "cut", "partition", "isolate", scenario.Sidecar: // sampleLinks finds out whether a path remains
 		add(until.Add(c.convergence), delaysMoves)
 	case "crash", "power-off", "restart", "move", "impostor":
 		add(from.Add(c.recovery), losesState)
@@ -96,19 +109,30 @@ func (c *conditions) addLocked(ev *scenario.Event, start time.Time) {
 			add(until.Add(c.convergence), losesState)
 		}
 	case "link":
-		if link.NoTCP || link.NoDial {
-			add(until.Add(c.convergence), delaysMoves)
-		}
-		if link.NoDial {
-			for _, i := range ev.To {
-				c.undialable[i] = disturbance{from: from, until: until.Add(c.convergence)}
-			}
-		}
-		if isSlow := link.Bandwidth > 0 || link.Latency.Draw(1<<63) > maxLatency; isSlow || link.Loss > 0 || link.NoUDP {
-			add(until.Add(c.convergence), losesPackets)
-		}
+		c.addLinkFaultLocked(ev, disturbance{from: from, until: until.Add(c.convergence)})
 	default:
-		add(until.Add(c.convergence), losesPackets)
+		add(until.Add(c.convergence), breaksAll)
+	}
+}
+
+func (c *conditions) addLinkFaultLocked(ev *scenario.Event, d disturbance) {
+	link := ev.Fault.Link
+	if link.FiltersTCP() || link.NoUDP {
+		d.harm = delaysMoves
+		c.disturbances = append(c.disturbances, d)
+	}
+	if link.NoDial {
+		for _, i := range ev.To {
+			c.undialable[i] = d
+		}
+	}
+	if link.Loss > 0 {
+		c.losses = append(c.losses, packetLoss{d, slices.Concat(ev.Nodes, ev.To), link.Loss})
+	}
+	isSlow := link.Bandwidth > 0 || link.Latency.Draw(1<<63) > maxLatency
+	if isEverywhere := len(ev.Nodes) == 0; isSlow || isEverywhere && link.Loss > 0 {
+		d.harm = breaksAll
+		c.disturbances = append(c.disturbances, d)
 	}
 }
 
@@ -131,52 +155,70 @@ func (c *conditions) disturb() {
 	c.unsettledUntil = time.Now().Add(c.convergence)
 }
 
-// sampleLinks records the links that are down, and suspends the promises if two nodes have no path.
-func (c *conditions) sampleLinks() {
-	cluster := c.cfg.Cluster
-	for i := range cluster.Len() {
-		broken := 0
-		for j := range cluster.Len() {
-			if !c.isLinked(i, j) || cluster.Member(i).Paused() || cluster.Member(j).Paused() {
-				broken++
-				c.mu.Lock()
-				c.wasCutOff[i] = c.wasCutOff[i] || 2*broken >= cluster.Len()
-				c.brokenAt[[2]int{i, j}] = time.Now()
-				c.mu.Unlock()
-			}
-			if i != j && cluster.Node(i) != nil && c.isRunning(j) && !c.hasPath(i, j) {
-				c.disturb()
-			}
-		}
-	}
-}
-
-func (c *conditions) isLinked(i, j int) bool {
-	return c.cfg.Control.Reaches(i, j) && c.cfg.Control.Reaches(j, i)
-}
-
-// hasPath reports whether two nodes reach each other, directly or through one running member.
-func (c *conditions) hasPath(i, j int) bool {
-	for relay := range c.cfg.Cluster.Len() {
-		if c.isLinked(i, j) || !c.isClient(relay) && c.isRunning(relay) && c.isLinked(i, relay) && c.isLinked(relay, j) {
-			return true
-		}
-	}
-	return false
-}
-
 // harmSince reports whether a disturbance since from may have done at least that harm.
 func (c *conditions) harmSince(from time.Time, least harm) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := time.Now()
-	return least <= losesState && c.unsettledUntil.After(from) || slices.ContainsFunc(c.disturbances, func(d disturbance) bool {
-		return d.harm >= least && !d.from.After(now) && d.until.After(from)
-	})
+	isUnsettled := least <= losesState && c.unsettledUntil.After(from)
+	isStalled := least <= delaysCalls && c.stalledUntil.After(from)
+	return isUnsettled || isStalled || slices.ContainsFunc(c.disturbances, func(d disturbance) bool { return d.harm >= least && d.overlaps(from) })
+}
+
+// lossySince returns the nodes that have lost packets since from.
+func (c *conditions) lossySince(from time.Time) map[int]bool { return c.lossySinceAbove(from, 0) }
+
+func (c *conditions) lossySinceAbove(from time.Time, share float64) (nodes map[int]bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, loss := range c.losses {
+		if loss.overlaps(from) && loss.share > share {
+			if nodes == nil {
+				nodes = map[int]bool{}
+			}
+			for _, i := range loss.nodes {
+				nodes[i] = true
+			}
+		}
+	}
+	return nodes
 }
 
 // calmSince reports whether the only faults since from were links that one relay can replace.
-func (c *conditions) calmSince(from time.Time) bool { return !c.harmSince(from, delaysCalls) }
+func (c *conditions) calmSince(from time.Time) bool {
+	return !c.harmSince(from, delaysCalls) && len(c.lossySince(from)) == 0
+}
+
+// calmBetween is like calmSince, but allows other nodes to lose packets, unless a relay may be needed.
+func (c *conditions) calmBetween(from time.Time, nodes ...int) bool {
+	lossy := c.lossySince(from)
+	if len(lossy) == 0 {
+		return !c.harmSince(from, delaysCalls)
+	}
+	return !c.harmSince(from, delaysMoves) && !slices.ContainsFunc(nodes, func(i int) bool { return lossy[i] })
+}
+
+// calmFor is calmBetween for a caller and all servers of a service.
+func (c *conditions) calmFor(caller int, service string, from time.Time) bool {
+	return c.calmBetween(from, append(c.serversOf(service), caller)...)
+}
+
+func (c *conditions) serversOf(service string) (servers []int) {
+	for i := range c.cfg.Cluster.Len() {
+		if c.serves(i, service) {
+			servers = append(servers, i)
+		}
+	}
+	return servers
+}
+
+func (c *conditions) indexOf(name string) int {
+	for i := range c.cfg.Cluster.Len() {
+		if c.cfg.Cluster.Member(i).Name == name {
+			return i
+		}
+	}
+	panic("promises: no node is called " + name)
+}
 
 func (c *conditions) isRunning(i int) bool {
 	n := c.cfg.Cluster.Node(i)
@@ -217,73 +259,4 @@ func (c *conditions) serversSince(service string, from time.Time) (servers int) 
 		}
 	}
 	return servers
-}
-
-// promiseService reports whether a service must have worked since from.
-func (c *conditions) promiseService(service string, from time.Time) bool {
-	return c.calmSince(from) && c.serversSince(service, from) > 0
-}
-
-// promiseState reports whether a service must still have the state that it had at from.
-func (c *conditions) promiseState(service string, from time.Time) bool {
-	return !c.harmSince(from, losesState) && c.serversSince(service, from) > 0
-}
-
-// reachedThroughout reports whether two nodes could talk directly for as long as a suspicion can last.
-func (c *conditions) reachedThroughout(i, j int) bool {
-	from := time.Now().Add(-c.recovery)
-	if !c.upSince(i, from) || !c.upSince(j, from) || c.harmSince(from, losesPackets) {
-		return false
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.brokenAt[[2]int{i, j}].Before(from)
-}
-
-// promiseQuorum reports whether a quorum must have been available since from. Unlike a keyed call, a Gather does not wait
-// for a server that replaces one that has just left.
-func (c *conditions) promiseQuorum(service string, quorum int, from time.Time) bool {
-	isRecentLeave := func(ev scenario.Event) bool {
-		return ev.Do == "stop" && from.Sub(c.start.Add(ev.At)).Abs() < startupTime
-	}
-	return c.calmSince(from) && c.serversSince(service, from) >= quorum && !slices.ContainsFunc(c.cfg.Plan.Events, isRecentLeave)
-}
-
-// onlyDeployedSince reports whether nodes have only joined and left since from.
-func (c *conditions) onlyDeployedSince(from time.Time) bool { return !c.harmSince(from, delaysMoves) }
-
-// onlyOtherCallersFailed reports whether all faults so far were those of clients other than node i.
-func (c *conditions) onlyOtherCallersFailed(i int) bool {
-	isNoOtherCaller := func(j int) bool { return j == i || !c.isClient(j) }
-	return !c.harmSince(time.Time{}, losesPackets) && !slices.ContainsFunc(c.cfg.Plan.Events, func(ev scenario.Event) bool {
-		return time.Since(c.start) >= ev.At && slices.ContainsFunc(slices.Concat(ev.Nodes, ev.To), isNoOtherCaller)
-	})
-}
-
-// stayedWithMajority reports whether node i is in its first process, and has always reached most nodes without loss.
-func (c *conditions) stayedWithMajority(i int) bool {
-	hadLoss := c.harmSince(time.Time{}, losesPackets)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return !hadLoss && !c.wasCutOff[i] && c.upFrom[i].IsZero()
-}
-
-// allFaultsEnd reports whether the scenario ends with all its nodes, and with links that lose nothing.
-func (c *conditions) allFaultsEnd() bool {
-	return !c.harmSince(c.start.Add(forever/2), losesPackets) && !slices.ContainsFunc(c.cfg.Plan.Events, func(ev scenario.Event) bool { return ev.IsPermanent() })
-}
-
-// hadOwnLoss reports whether the faults have made at least two links of node i lose packets, other than by a loss everywhere.
-func (c *conditions) hadOwnLoss(i int) bool {
-	links := 0
-	for _, ev := range slices.Concat(c.cfg.Plan.Links, c.cfg.Plan.Events) {
-		switch nodes := c.cfg.Scenario.Nodes; {
-		case ev.Fault.Link.Loss == 0, len(ev.Nodes) >= nodes && len(ev.To) >= nodes:
-		case slices.Contains(ev.Nodes, i):
-			links += cmp.Or(len(ev.To), c.cfg.Cluster.Len())
-		case slices.Contains(ev.To, i):
-			links += len(ev.Nodes)
-		}
-	}
-	return links >= 2
 }

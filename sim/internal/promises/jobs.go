@@ -50,6 +50,8 @@ func (all *jobs) update(key string, change func(*job)) job {
 	return *all.byKey[key]
 }
 
+func (w *Workload) shardQuorum() int { return w.options.ShardQuorum(len(w.conditions.serversOf(jobsService))) }
+
 func (p *process) serveJobs() {
 	work := func(ctx context.Context, _ string, _ ack) {
 		<-ctx.Done()
@@ -64,13 +66,13 @@ func (p *process) serveJobs() {
 			j.running--
 			j.idleSince = time.Now()
 		})
-		if p.conditions.promiseState(jobsService, time.Now()) {
+		if p.conditions.promiseState(jobsService, time.Now()) || p.conditions.promiseExclusion(p.shardQuorum()) {
 			p.cfg.Check(invShardOnce, j.running == 1, "%s has started %s, which still runs elsewhere", p.node.Name(), key)
 		}
 		work(ctx, key, j.saved)
 		return nil
 	}
-	must(shard.New(p.node, jobsService, run, shard.Quorum(p.options.ShardQuorum))).Set(p.jobs.keys)
+	must(shard.New(p.node, jobsService, run, shard.Quorum(p.shardQuorum()))).Set(p.jobs.keys)
 }
 
 // statefulJob returns work that counts its runs, as its last act. Half of the keys do so through a call to themselves.
@@ -96,7 +98,7 @@ func (p *process) statefulJob() func(ctx context.Context, key string, previous a
 
 func (w *Workload) checkIdleJobs() {
 	from := time.Now().Add(-maxJobIdle)
-	if !w.conditions.onlyDeployedSince(from) || w.conditions.serversSince(jobsService, from) < w.options.ShardQuorum {
+	if !w.conditions.onlyDeployedSince(from) || len(w.conditions.lossySince(from)) > 0 || w.conditions.serversSince(jobsService, from) < w.shardQuorum() {
 		return
 	}
 	w.jobs.mu.Lock()

@@ -2,7 +2,8 @@
 // plain keyed calls, and nothing more.
 //
 // services.go has the simple services, and callers.go what each node does with them. pool.go has a service under load, with
-// the scenario's options, and jobs.go a shard group. conditions.go decides from the scenario's faults when a promise applies.
+// the scenario's options, jobs.go a shard group, cache.go a cache, and batch.go a second pool with
+// large bodies. links.go watches the network, and conditions.go decides from the scenario's faults when a promise applies.
 package promises
 
 import (
@@ -43,28 +44,34 @@ const (
 	invLimits     = "method-options-hold"
 	invRecovery   = "calls-recover"
 	invIsolation  = "callers-are-isolated"
+	invMisses     = "epochs-last"
+	invTakeover   = "no-lone-takeover"
+	invPriority   = "priorities-hold"
 )
 
 // Invariants describes what the workload checks.
 func Invariants() []scenario.CheckCount {
 	return []scenario.CheckCount{
 		{Invariant: invOrder, Meaning: "once a call has succeeded, none of its attempts starts, or still runs on the node that answered"},
-		{Invariant: invEpoch, Meaning: "a cache that compares epochs is stale for at most a second once the nodes reach each other"},
+		{Invariant: invEpoch, Meaning: "a cache that compares epochs is stale for at most a second once the nodes reach each other, and never beyond the epochs' lifetime"},
+		{Invariant: invMisses, Meaning: "while a service's own servers have no fault, an epoch ends only by its lifetime"},
+		{Invariant: invTakeover, Meaning: "a node that can call no other node takes over no key whose owner answers its gossip pings"},
 		{Invariant: invAvailable, Meaning: "an idempotent call succeeds if a path without loss and with at most one relay leads to its server"},
 		{Invariant: invHandoff, Meaning: "with such paths, a node stops without an error, and the state of its keys moves"},
 		{Invariant: invFollow, Meaning: "with such paths, a followed stream receives from the node that serves its key"},
 		{Invariant: invCodes, Meaning: "a dead peer, or a known service without a live member, is Unavailable"},
-		{Invariant: invEviction, Meaning: "without packet loss, no member is dropped by one that could reach it throughout"},
+		{Invariant: invEviction, Meaning: "no member is dropped by one that could reach it without loss, apart from outages shorter than the detection"},
 		{Invariant: invDamping, Meaning: "a process that has always reached most members is never held down"},
-		{Invariant: invServing, Meaning: "once the faults have ended, at most a third of a service's running servers are held down"},
-		{Invariant: invLoss, Meaning: "a member withholds services for loss only if its own network loses packets: not for loss everywhere, one bad link, a partition or a busy processor"},
-		{Invariant: invQuorum, Meaning: "a quorum of two succeeds while two of its servers are up"},
-		{Invariant: invShardOnce, Meaning: "without crashes, freezes or partitions, a key of a shard group never runs twice at once"},
+		{Invariant: invServing, Meaning: "no protection removes a server from a table, and at most a third of them, or one of two, are demoted"},
+		{Invariant: invLoss, Meaning: "a member reports loss only if several of its links lose packets: not for loss everywhere, one bad link, a partition or a busy processor"},
+		{Invariant: invQuorum, Meaning: "a quorum of two succeeds while two of its three replicas are up, even if one loses a tenth of its packets"},
+		{Invariant: invShardOnce, Meaning: "without crashes or freezes, a key of a shard group never runs twice at once; during a partition, that needs a quorum of the majority"},
 		{Invariant: invShardIdle, Meaning: "while nodes only join and leave, such a key is idle for at most 2 s"},
 		{Invariant: invShardState, Meaning: "with a handoff, its function starts with the state that the previous one has left"},
 		{Invariant: invLimits, Meaning: "a method's concurrency is not exceeded, and only an idempotent call runs twice"},
 		{Invariant: invRecovery, Meaning: "15 s after the faults and hold-downs, no call fails, and the median latency is at most twice the earlier one plus 50 ms"},
 		{Invariant: invIsolation, Meaning: "below capacity, a fault of a caller fails no other caller's calls"},
+		{Invariant: invPriority, Meaning: "a sheddable batch that fills the memory gets no critical call of another method rejected"},
 	}
 }
 
@@ -91,11 +98,10 @@ type Workload struct {
 	networks   sync.Map      // a node's index → the transport.Network of its process, from Configure until Setup
 
 	mu        sync.Mutex
-	processes int                    // started so far
-	acked     map[write]int          // the process that has answered each successful write, if writes are ordered
-	database  map[string][]time.Time // when each version of a key was written, from version 1 on
-
-	enoughServedAt map[string]time.Time // by service, when two thirds of its servers last served; only Run uses it
+	processes int                  // started so far
+	latest map[int]int // the id of each node's latest process
+	acked     map[write]int        // the process that has answered each successful write, if writes are ordered
+	database  map[string][]version // of each key, from version 1 on
 }
 
 // New returns a workload that makes no calls before Start.
@@ -104,8 +110,7 @@ func New(cfg Config) (*Workload, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &Workload{cfg: cfg, options: set, started: make(chan struct{}), ended: make(chan struct{}), acked: map[write]int{}, database: map[string][]time.Time{}}
-	w.enoughServedAt = map[string]time.Time{}
+	w := &Workload{cfg: cfg, options: set, started: make(chan struct{}), ended: make(chan struct{}), latest: map[int]int{}, acked: map[write]int{}, database: map[string][]version{}}
 	w.conditions = newConditions(&w.cfg)
 	w.pool = newPool(w)
 	w.jobs = newJobs()
@@ -144,6 +149,7 @@ func must[T any](value T, err error) T {
 func (w *Workload) Setup(i int, n *node.Node) {
 	w.mu.Lock()
 	w.processes++
+	w.latest[i] = w.processes
 	p := &process{Workload: w, index: i, id: w.processes, node: n, clientConfig: w.options.Client}
 	w.mu.Unlock()
 	network, _ := w.networks.LoadAndDelete(i)
@@ -169,7 +175,7 @@ func (w *Workload) Run(ctx context.Context) {
 	for pause.Sleep(ctx, sampleInterval) {
 		w.conditions.sampleLinks()
 		w.checkIdleJobs()
-		w.checkHoldDowns()
+		w.checkDemotions()
 	}
 }
 
@@ -181,7 +187,7 @@ func (w *Workload) Stopped(name string, began time.Time, err error) {
 	if errors.Is(err, sim.ErrDown) {
 		return
 	}
-	if w.conditions.promiseService(counterService, began) {
+	if i := w.conditions.indexOf(name); w.conditions.promiseService(i, counterService, began) && w.conditions.calmSince(began) {
 		w.cfg.Check(invHandoff, err == nil, "%s failed to stop: %v", name, err)
 	}
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/internal/options"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 const (
@@ -33,9 +34,6 @@ var (
 	subscribe    = rpc.NewStream[struct{}, int](feedService + ".Subscribe")
 )
 
-// maxStaleness is how long the epoch of a key may outlive another node's write.
-const maxStaleness = time.Second
-
 func (p *process) serve() {
 	for _, service := range []struct {
 		name  string
@@ -52,6 +50,9 @@ func (p *process) serve() {
 		if p.conditions.serves(p.index, service.name) {
 			service.serve()
 		}
+	}
+	if p.hasBatches() && p.conditions.serves(p.index, options.PoolService) {
+		p.serveBatches()
 	}
 }
 
@@ -87,46 +88,22 @@ func (w *Workload) answeredBy(set *write) (process int) {
 }
 
 func (p *process) setRegister(ctx context.Context, set *write) (*int, error) {
-	if info, _ := rpc.InfoFrom(ctx); info.Attempt == 0 { // so that a retry could overtake it
+	info, _ := rpc.InfoFrom(ctx)
+	p.checkTakeover(info)
+	if info.Attempt == 0 { // so that a retry could overtake it
 		time.Sleep(set.Work)
 	}
 	p.cfg.Check(invOrder, p.answeredBy(set) != p.id, "%s set %s to %d after it had acknowledged a retry of that", p.node.Name(), set.Key, set.Value)
 	return &p.id, nil
 }
 
-func (p *process) serveCache() {
-	type entry struct {
-		version int
-		epoch   string
+// checkTakeover checks a call that is about to run, if this node serves it as a fallback owner.
+func (p *process) checkTakeover(info *rpc.Info) {
+	service := wire.ServiceOf(info.Method)
+	if owner := p.node.TableOf(service).Owner(info.Partition); info.Failover && owner != "" && owner != p.node.Name() {
+		isLone := p.conditions.reachesOnlyByUDP(p.index, p.conditions.indexOf(owner))
+		p.cfg.Check(invTakeover, !isLone, "%s has taken over %s from %s, which answers its pings", p.node.Name(), info.Key(), owner)
 	}
-	cache := map[string]entry{} // guarded by Workload.mu
-	putCache.Handle(p.node, func(ctx context.Context, req *write) (*int, error) {
-		info, _ := rpc.InfoFrom(ctx)
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.database[req.Key] = append(p.database[req.Key], time.Now())
-		cache[req.Key] = entry{len(p.database[req.Key]), info.Epoch}
-		return new(cache[req.Key].version), nil
-	})
-	getCache.Handle(p.node, func(ctx context.Context, req *write) (*int, error) {
-		info, _ := rpc.InfoFrom(ctx)
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		versions := p.database[req.Key]
-		cached, ok := cache[req.Key]
-		if !ok || cached.epoch != info.Epoch {
-			cached = entry{len(versions), info.Epoch}
-			cache[req.Key] = cached
-		}
-		var stale time.Duration
-		if cached.version < len(versions) {
-			stale = time.Since(versions[cached.version])
-		}
-		if p.conditions.calmSince(time.Now().Add(-maxStaleness)) {
-			p.cfg.Check(invEpoch, stale <= maxStaleness, "%s has the same epoch for %s, which another node wrote %v ago", p.node.Name(), req.Key, stale)
-		}
-		return &cached.version, nil
-	})
 }
 
 // serveCounters serves a method that raises a key's value, in a service with a handoff. It returns what the method does.

@@ -27,6 +27,7 @@ func main() {
 	dir := flag.String("running", "", "the shared directory")
 	count := flag.Int("keys", 100, "number of keys")
 	service := flag.String("group", "values", `the name of the shard group; "values" is the service with the handoff`)
+	quorum := flag.Int("quorum", 1, "the quorum of the shard group")
 	hasLoad := flag.Bool("load", false, "call the other two services until SIGTERM")
 	flag.BoolVar(&flags.Node.Observer, "observer", false, "own no keys")
 	flag.Parse()
@@ -42,7 +43,7 @@ func main() {
 		<-ctx.Done()
 		time.Sleep(200 * time.Millisecond)
 		return os.Remove(file.Name())
-	})
+	}, shard.Quorum(*quorum))
 	must(err)
 	var keys []string
 	for i := range *count {

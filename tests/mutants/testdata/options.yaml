@@ -91,9 +91,9 @@
   test: TestDampingLeavesAServiceTwoThirdsOfItsServers
   reports: four replicas serve
   edits: &one-server-is-enough
-    - file: node/internal/routing/ready.go
-      old: '3*serving >= 2*live'
-      new: 'serving > 0 && live > 0'
+    - file: router/demotion.go
+      old: 'limit := len(members) / 3'
+      new: 'limit := max(len(members)-1, 0)'
 
 - name: one-server-is-enough-by-search
   why: As above.

@@ -78,23 +78,23 @@
       old: return linkOutbound
       new: return linkBothWays
 
-- name: damping-ignores-services
-  why: Any other member that serves seems to be enough.
+- name: damping-removes-the-server
+  why: A flapping member seems to be of no use.
   package: sim
   test: TestDampingLeavesAServiceItsLastServer
   reports: 200 keys
-  edits: &damping-ignores-services
-    - file: node/internal/join/holddown.go
-      old: append(j.announcer.Offered(), routing.MeshName)
-      new: '[]string{routing.MeshName}'
+  edits: &damping-removes-the-server
+    - file: node/internal/announce/announcement.go
+      old: 'member.Flapping:         {effect: demotes}'
+      new: 'member.Flapping:         {effect: entersStandby}'
 
-- name: damping-ignores-services-by-search
+- name: damping-removes-the-server-by-search
   why: As above.
   package: sim/runner
   test: TestMeshKeepsItsPromises
   tags: long
-  reports: broke (reachable-servers-answer|most-servers-serve)
-  edits: *damping-ignores-services
+  reports: broke (reachable-servers-answer|most-servers-serve|quorums-answer)
+  edits: *damping-removes-the-server
 
 - name: dead-service-is-unknown
   why: A service without a member looks like one that never had one.
@@ -167,8 +167,8 @@
   reports: ran twice at once
   edits:
     - file: node/shard/claims.go
-      old: if len(c.unconfirmed) > 0 {
-      new: if len(c.unconfirmed) < 0 {
+      old: if len(c.unconfirmed) > 0 ||
+      new: if len(c.unconfirmed) < 0 ||
 
 - name: quorum-cancels-the-third-call
   why: Nobody waits for it.
@@ -226,9 +226,9 @@
   test: TestLossyMemberGivesUpItsKeysAndReturns
   reports: calls took|DeadlineExceeded
   edits:
-    - file: node/internal/join/loss.go
-      old: 'self.LossPercent > 0'
-      new: 'self.LossPercent > 100'
+    - file: membership/gossip/loss.go
+      old: 'OnLoss(percent > 0)'
+      new: 'OnLoss(percent > 100)'
 
 - name: loss-needs-no-reports
   why: Loss on all links seems to be the fault of this member.
@@ -240,13 +240,128 @@
       old: 'case d.percent == 0 && peersAreClean(lossy):'
       new: 'case d.percent == 0:'
 
-- name: lossy-member-trusts-its-view
-  why: Every member decides by its own view.
+- name: suspicion-is-sent-once
+  why: Gossip seems to repeat it often enough.
   package: sim
-  test: TestLossyMemberReturnsOnlyIfItsPeersMissAServerToo
-  runs: 5
-  reports: taken its keys back
-  edits:
-    - file: node/internal/join/loss.go
-      old: 'cluster.MembersSeenByPeer() > len(v.Members.Members)'
-      new: 'false'
+  test: TestShortOutageLosesNoState
+  reports: the servers are|want 1
+  edits: &suspicion-is-sent-once
+    - file: membership/gossip/suspect.go
+      old: 'resends.add(suspect)'
+      new: '_ = suspect'
+
+- name: suspicion-is-sent-once-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke (no-false-eviction|state-follows-keys|shard-)
+  edits: *suspicion-is-sent-once
+
+- name: dead-members-get-leases
+  why: A member that can call seems to be alive.
+  package: node/shard
+  test: TestNodeWithOnlyItsOpenConnectionsRunsNoKeyTwice
+  reports: ran twice at once
+  edits: &dead-members-get-leases
+    - file: node/shard/quorum.go
+      old: 'if isGranted {'
+      new: 'if isGranted || to.boot != 0 {'
+
+- name: dead-members-get-leases-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke shard-keys-run-once
+  edits: *dead-members-get-leases
+
+- name: loss-removes-the-server
+  why: A lossy member seems to be of no use.
+  package: sim
+  test: TestDemotedReplicaKeepsAQuorumAfterACrash
+  reports: it is demoted|quorum
+  edits: &loss-removes-the-server
+    - file: node/internal/announce/announcement.go
+      old: '{effect: demotes, sparesState: true}'
+      new: '{effect: marksDown, sparesState: true}'
+
+- name: loss-removes-the-server-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke (quorums-answer|most-servers-serve)
+  edits: *loss-removes-the-server
+
+- name: epochs-last-forever
+  why: Every node that serves a key seems to say so.
+  package: sim
+  test: TestNoEpochOutlastsItsLifetime
+  reports: epochs have ended
+  edits: &epochs-last-forever
+    - file: node/internal/epoch/tracker.go
+      old: 'if t.cfg.Lifetime > 0 &&'
+      new: 'if t.cfg.Lifetime < -1 &&'
+
+- name: epochs-last-forever-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke epochs-bound-staleness
+  edits: *epochs-last-forever
+
+- name: each-refutation-ends-all-epochs
+  why: A suspected node may have been removed.
+  package: sim
+  test: TestLossyMemberThatServesNothingCausesNoMisses
+  reports: reads miss
+  edits: &each-refutation-ends-all-epochs
+    - file: membership/gossip/pause.go
+      old: 'return s.hasEnded.Swap(false) ||'
+      new: 'return limit > 0 ||'
+
+- name: each-refutation-ends-all-epochs-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke epochs-last
+  edits: *each-refutation-ends-all-epochs
+
+- name: refusal-proves-an-exit
+  why: Only a dead process seems to refuse connections.
+  package: sim
+  test: TestServerWithADeadSidecarTakesOverNothing
+  reports: key of a live server
+  edits: &refusal-proves-an-exit
+    - file: node/internal/routing/exit.go
+      old: 'if err != nil || ls.cfg.External {'
+      new: 'if err != nil || ls.cfg != nil {'
+
+- name: refusal-proves-an-exit-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke (no-lone-takeover|no-late-attempts)
+  edits: *refusal-proves-an-exit
+
+- name: priorities-end-at-the-queue
+  why: Each queue seems to need only its own order.
+  package: internal/traffic/admission
+  test: TestPrioritiesHoldAcrossQueuesAndSenders
+  reports: critical calls wait
+  edits: &priorities-end-at-the-queue
+    - file: internal/traffic/admission/memory.go
+      old: 'if b.queue != w.queue && b.queue.bytes-taken[b.queue] <= guaranteedBytes {'
+      new: 'if b.queue != w.queue {'
+
+- name: priorities-end-at-the-queue-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke priorities-hold
+  edits: *priorities-end-at-the-queue

@@ -18,30 +18,26 @@ var (
 	getPrice = rpc.NewMethod[struct{}, int]("price.Get", rpc.Idempotent())
 )
 
-// lifetime covers what no epoch does: a node has served writes while it was cut off, and has exited before it could say so.
-const lifetime = 5 * time.Minute
-
 // servePrices is a write-through cache. The bug: it ignores that another node may have written the key.
 func servePrices(n *node.Node, database map[string]int) {
 	type entry struct {
 		price int
 		epoch string
-		at    time.Time
 	}
 	cache := map[string]entry{}
 	setPrice.Handle(n, func(ctx context.Context, price *int) (*struct{}, error) {
 		info, _ := rpc.InfoFrom(ctx)
 		locked(func() {
 			database[info.Key()] = *price
-			cache[info.Key()] = entry{*price, info.Epoch, time.Now()}
+			cache[info.Key()] = entry{*price, info.Epoch}
 		})
 		return nil, nil
 	})
 	getPrice.Handle(n, func(ctx context.Context, _ *struct{}) (price *int, _ error) {
 		info, _ := rpc.InfoFrom(ctx)
 		locked(func() {
-			if cached, ok := cache[info.Key()]; !ok || fixed && (cached.epoch != info.Epoch || time.Since(cached.at) > lifetime) {
-				cache[info.Key()] = entry{database[info.Key()], info.Epoch, time.Now()}
+			if cached, ok := cache[info.Key()]; !ok || fixed && cached.epoch != info.Epoch {
+				cache[info.Key()] = entry{database[info.Key()], info.Epoch}
 			}
 			price = new(cache[info.Key()].price)
 		})
@@ -60,8 +56,8 @@ func TestCache(t *testing.T) {
 				_, _ = getPrice.Call(ctx, n, nil, key)
 			}
 		})
-		if anyExited := int(starts.Load()) > c.Len(); anyExited {
-			time.Sleep(lifetime)
+		if anyExited := int(starts.Load()) > c.Len(); anyExited { // It may have served writes while it was cut off.
+			time.Sleep(node.DefaultEpochLifetime)
 		}
 		for key, want := range database {
 			got, err := getPrice.Call(t.Context(), c.Node(0), nil, rpc.Key(key))

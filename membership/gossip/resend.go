@@ -1,0 +1,72 @@
+package gossip
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/membership/internal/swim"
+	"github.com/meshnode/meshnode/membership/member"
+)
+
+// resendsPerProbe is how often a suspicion is resent in one probe interval: every 250 ms with the profile LAN.
+const resendsPerProbe = 4
+
+// askAlive is the first byte of a user message that asks a member for its latest alive message. The sender's name follows. The
+// lower values are those of loss.Type.
+const askAlive = 16
+
+// resender lets a member that is reachable again refute its suspicion in time. memberlist gossips each message only for a few
+// hundred milliseconds, so an outage swallows the suspicion, or its refutation. The resender repeats this node's suspicions to
+// their suspects. It also asks them for their alive messages, because a suspect ignores a suspicion that it has already outdated.
+//
+// Invariant: due is nil exactly while nothing is pending. Only suspectLoop uses a resender.
+type resender struct {
+	c       *Cluster
+	pending map[string]swim.Node // the suspects, by name
+	due     <-chan time.Time
+	rounds  int
+}
+
+func (r *resender) add(suspect swim.Node) {
+	r.pending[suspect.Name] = suspect
+	if r.due == nil {
+		r.schedule()
+	}
+}
+
+func (r *resender) schedule() { r.due = time.After(r.c.tune.ProbeInterval / resendsPerProbe) }
+
+func (r *resender) send() {
+	if r.rounds++; r.rounds%resendsPerProbe == 0 { // Reading the members' health takes time in a large cluster.
+		r.dropSettled()
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.pending)) {
+		suspect := r.pending[name]
+		r.c.list.SendSuspect(suspect, suspect.Addr)
+		r.c.list.SendMessage(append([]byte{askAlive}, r.c.cfg.Name...), suspect.Addr)
+	}
+	if r.due = nil; len(r.pending) > 0 {
+		r.schedule()
+	}
+}
+
+// dropSettled keeps only the members that are still suspect.
+func (r *resender) dropSettled() {
+	states, _ := r.c.list.LocalState(r.c.ctx) // none if the node has stopped
+	suspects := map[string]swim.Node{}
+	for _, s := range states {
+		if _, isPending := r.pending[s.Name]; isPending && s.Health == member.HealthSuspect {
+			suspects[s.Name] = s
+		}
+	}
+	r.pending = suspects
+}
+
+// answerAskAlive sends only to the address of a live member, so a forged message cannot direct the answer elsewhere.
+func (c *Cluster) answerAskAlive(asker string) {
+	own := c.own.alive.Load()
+	if peer, isLive := c.roster.Get(asker); isLive && own != nil {
+		c.list.SendAlive(*own, peer.Addr)
+	}
+}

@@ -1,0 +1,102 @@
+package routing
+
+import (
+	"context"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/node/internal/reach"
+	"github.com/meshnode/meshnode/transport/mux"
+)
+
+// pingsPerRound are sent in the first half of a round, so that a lost packet does not look like an exit.
+const pingsPerRound = 4
+
+// NoteOrderlyClose implements mux.Config.OnOrderlyClose.
+func (ls *Links) NoteOrderlyClose(by mux.Identity) {
+	if p := ls.router.View().Peers[by.Name]; p != nil && p.boot == by.Boot {
+		now := ls.router.Now()
+		p.link.apply(func(m reach.Machine) reach.Machine { return m.Closed(now) })
+	}
+}
+
+// HasExited reports whether another process answers at p's address, or that address refuses connections and gossip pings go
+// unanswered too. A client has no gossip, so it relies on the refusal. The result is false if ctx is done first.
+func (ls *Links) HasExited(ctx context.Context, p *Peer) bool {
+	m, err := ls.probeSince(ctx, p, 0)
+	if err != nil || ls.cfg.External {
+		return m.Latest().SuggestsExit(p.boot)
+	}
+	if m.NeedsPings(ls.router.Now()) {
+		if ended := ls.joinPings(p); !m.HasExited(ls.router.Now()) {
+			select {
+			case <-ended:
+			case <-ctx.Done():
+			}
+		}
+	}
+	return p.link.reach.Load().HasExited(ls.router.Now())
+}
+
+// HasExitedSince is HasExited for the process with a boot id, which had a connection at the time since, a Router.Now value. An orderly
+// close stands in for the pings: the other end has dropped the connection too, so none of its calls can start.
+func (ls *Links) HasExitedSince(ctx context.Context, p *Peer, boot uint64, since time.Duration) bool {
+	probe := ls.ProbeSince(ctx, p, since)
+	if probe.Outcome != reach.Refused || boot != p.boot {
+		return probe.IsReplaced(boot)
+	}
+	return p.link.reach.Load().HasClosedSince(since) || ls.HasExited(ctx, p)
+}
+
+// joinPings returns a channel that is closed when the round of pings in flight ends, and starts one if there is none.
+func (ls *Links) joinPings(p *Peer) (ended <-chan struct{}) {
+	l := p.link
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.pings != nil {
+		return l.pings
+	}
+	if !ls.probes.Enter() {
+		return ls.ctx.Done()
+	}
+	l.pings = make(chan struct{})
+	go func() {
+		defer ls.probes.Leave()
+		round := reach.Pings{Answered: ls.answersPings(p), Ended: ls.router.Now()}
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if ls.ctx.Err() == nil {
+			l.reach.Store(new(l.reach.Load().Pinged(round)))
+		}
+		close(l.pings)
+		l.pings = nil
+	}()
+	return l.pings
+}
+
+// answersPings waits for 50 ms (WAN: 500 ms), or for several round trips if those are longer. Unlike Config.ProbeTimeout, that need not
+// outlast a busy process, because the dial was refused too.
+func (ls *Links) answersPings(p *Peer) bool {
+	timeout := DefaultProbeTimeout(ls.cfg.Profile)
+	round, stop := ls.newPinger(p, timeout).withTimeout(ls.ctx, p.LikelyLatency().Dial, 0)
+	defer stop()
+	answered := make(chan struct{}, 1)
+	for sent := 0; ; sent++ {
+		var next <-chan time.Time
+		if sent < pingsPerRound {
+			next = time.After(timeout / (2 * pingsPerRound))
+			go func() { // Like gossip's own probes, it ends within gossip's timeout, and Stop does not wait for it.
+				if ls.router.Cluster().Ping(p.Name()) {
+					pause.Wake(answered)
+				}
+			}()
+		}
+		select {
+		case <-answered:
+			return true
+		case <-round.Done():
+			return false
+		case <-next:
+		}
+	}
+}

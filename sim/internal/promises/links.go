@@ -1,0 +1,161 @@
+package promises
+
+import (
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/sim/scenario"
+)
+
+// link is what sampleLinks has seen of the way between two nodes. A zero time means never.
+type link struct {
+	brokenSince time.Time // the start of the present outage of direct calls, or of a pause
+	brokenAt    time.Time // when such an outage had last been long enough for a member to be declared dead
+	noPathSince time.Time // the start of the present time without even a relay
+	tcpAt       time.Time // when any TCP last passed
+	noUDPAt     time.Time // when a ping last could not be answered
+}
+
+// sampleLinks records the links that are down, and suspends promises if two nodes have no path.
+func (c *conditions) sampleLinks() {
+	cluster := c.cfg.Cluster
+	for i := range cluster.Len() {
+		broken := 0
+		for j := range cluster.Len() {
+			if c.sampleLink(i, j) {
+				broken++
+			}
+		}
+		if 2*broken >= cluster.Len() {
+			c.mu.Lock()
+			c.wasCutOff[i] = true
+			c.mu.Unlock()
+		}
+	}
+}
+
+func (c *conditions) sampleLink(i, j int) (isBroken bool) {
+	cluster := c.cfg.Cluster
+	there, back := c.cfg.Control.Link(i, j), c.cfg.Control.Link(j, i)
+	isStopped := cluster.Member(i).Paused() || cluster.Member(j).Paused() || cluster.Node(i) == nil || cluster.Node(j) == nil
+	isBroken = isStopped || !c.isLinked(i, j)
+	hasNoPath := i != j && cluster.Node(i) != nil && c.isRunning(j) && !c.hasPath(i, j)
+	now := time.Now()
+	safe := scenario.MaxSafeOutage(c.cfg.Scenario.Profile)
+	if there.NoPackets || back.NoPackets { // A suspicion is resent by UDP.
+		safe = -1
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := c.linkLocked(i, j)
+	if lasts(&l.brokenSince, isBroken) > safe && isBroken {
+		l.brokenAt = now
+	}
+	if hasNoPath {
+		c.stalledUntil = now.Add(c.convergence)
+	}
+	if lasts(&l.noPathSince, hasNoPath) > safe && hasNoPath {
+		c.unsettledUntil = now.Add(c.convergence)
+	}
+	if isRejected := there.RefuseDials && (there.ResetStreams || c.isBehindDeadSidecar(i, j)); !isRejected {
+		l.tcpAt = now
+	}
+	if isStopped || there.Cut || back.Cut || there.NoPackets || back.NoPackets || there.Loss+back.Loss > 0 {
+		l.noUDPAt = now
+	}
+	return isBroken
+}
+
+// lasts updates since, the start of a condition, and returns for how long that has held.
+func lasts(since *time.Time, holds bool) time.Duration {
+	switch {
+	case !holds:
+		*since = time.Time{}
+		return 0
+	case since.IsZero():
+		*since = time.Now()
+	}
+	return time.Since(*since)
+}
+
+func (c *conditions) linkLocked(i, j int) *link {
+	if c.links[[2]int{i, j}] == nil {
+		c.links[[2]int{i, j}] = new(link)
+	}
+	return c.links[[2]int{i, j}]
+}
+
+func (c *conditions) isBehindDeadSidecar(i, j int) bool {
+	at := time.Since(c.start)
+	return slices.ContainsFunc(c.cfg.Plan.Events, func(ev scenario.Event) bool {
+		return ev.Do == scenario.Sidecar && ev.At <= at && at < ev.Until && slices.Contains(ev.Nodes, i) != slices.Contains(ev.Nodes, j)
+	})
+}
+
+// isLinked reports whether at least one of two running nodes can open a connection to the other.
+func (c *conditions) isLinked(i, j int) bool {
+	canDial := func(from, to int) bool {
+		l := c.cfg.Control.Link(from, to)
+		return !l.NoDials && !l.RefuseDials && !l.CloseDials
+	}
+	return c.cfg.Control.Reaches(i, j) && c.cfg.Control.Reaches(j, i) && (canDial(i, j) || canDial(j, i))
+}
+
+// hasPath reports whether two nodes reach each other, directly or through one running member.
+func (c *conditions) hasPath(i, j int) bool {
+	for relay := range c.cfg.Cluster.Len() {
+		if c.isLinked(i, j) || !c.isClient(relay) && c.isRunning(relay) && c.isLinked(i, relay) && c.isLinked(relay, j) {
+			return true
+		}
+	}
+	return false
+}
+
+// isCutOff reports whether node i has no path to some running node.
+func (c *conditions) isCutOff(i int) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for j := range c.cfg.Cluster.Len() {
+		if !c.linkLocked(i, j).noPathSince.IsZero() {
+			return true
+		}
+	}
+	return false
+}
+
+// reachedThroughout reports whether two nodes could talk directly for as long as a suspicion can last, apart from short outages.
+func (c *conditions) reachedThroughout(i, j int) bool {
+	from := time.Now().Add(-c.recovery)
+	lossy := c.lossySince(from)
+	if !c.upSince(i, from) || !c.upSince(j, from) || c.harmSince(from, breaksAll) || lossy[i] || lossy[j] {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.linkLocked(i, j).brokenAt.Before(from)
+}
+
+// hasWorkingLinks reports whether node i has been up since from, and no fault has kept members from connecting. They may lose some packets.
+func (c *conditions) hasWorkingLinks(i int, from time.Time) bool {
+	const heavyLoss = 0.2
+	blocksLinks := func(ev *scenario.Event) bool { return !isLoss(ev) && ev.Do != "crash" && ev.Do != "stop" }
+	return c.upSince(i, from) && len(c.eventsSince(from, blocksLinks)) == 0 && len(c.cfg.Plan.Links) == 0 && len(c.lossySinceAbove(from, heavyLoss)) == 0
+}
+
+// reachesOnlyByUDP reports whether, for the last seconds, node i's TCP to all other nodes was rejected, while
+// owner answered its pings.
+func (c *conditions) reachesOnlyByUDP(i, owner int) bool {
+	from := time.Now().Add(-2 * time.Second) // A confirmation lasts for one.
+	if !c.upSince(owner, from) || c.harmSince(from, breaksAll) {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for j := range c.cfg.Cluster.Len() {
+		if j != i && c.linkLocked(i, j).tcpAt.After(from) {
+			return false
+		}
+	}
+	return c.linkLocked(i, owner).noUDPAt.Before(from) && time.Since(c.start) < c.cfg.Scenario.Duration.D()
+}
