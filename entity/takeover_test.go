@@ -3,16 +3,20 @@ package entity_test
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/checks/testsim"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
 )
 
@@ -21,7 +25,7 @@ func ownedBy(n *node.Node, key string) bool {
 	return owner == n.Name()
 }
 
-// With Takeovers, entities are served right after a crash and keep those writes. Otherwise calls
+// With Takeovers, entities are served right after a loss of power and keep those writes. Otherwise calls
 // wait until the owner is declared dead.
 func TestTakeovers(t *testing.T) {
 	t.Parallel()
@@ -43,17 +47,53 @@ func TestTakeovers(t *testing.T) {
 					}
 					switch at {
 					case 0:
-						c.Crash(2)
-						time.Sleep(10 * time.Millisecond) // so that no call is under way to it
+						c.PowerOff(2)
+						_, _ = adminrpc.Ping.Call(t.Context(), c.Node(0), nil, rpc.Peer("n002"), rpc.Timeout(300*time.Millisecond)) // so that the next call is not sent to it
 					case 1:
 						took = time.Since(began)
 						c.MustConverge(t, time.Minute)
 					}
 				}
 				if atOnce := took < 200*time.Millisecond; atOnce != (opts != nil) {
-					t.Errorf("the first call after the crash took %v", took)
+					t.Errorf("the first call after the failure took %v", took)
 				}
 			})
+		})
+	}
+}
+
+func TestInMemoryEntitiesRecoverAtOnceAfterACrash(t *testing.T) {
+	t.Parallel()
+	for _, nodes := range testkit.Size([]int{5}, []int{5, 100, 300}) {
+		hs := newHarness(t)
+		cfg := sim.Config{Nodes: nodes, Setup: func(_ int, n *node.Node) { hs.serve(n) }}
+		testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+			var keys []string
+			for i := 0; len(keys) < 100; i++ {
+				if key := fmt.Sprint(i); ownedBy(c.Node(2), key) {
+					keys = append(keys, key)
+				}
+			}
+			addToAll := func() {
+				var calls sync.WaitGroup
+				for _, key := range keys {
+					calls.Go(func() {
+						if got, err := hs.add.Call(t.Context(), c.Node(0), key, new(1)); err != nil || got.Balance != 1 {
+							t.Errorf("key %s: got %v, %v; want a new entity", key, got, err)
+						}
+					})
+				}
+				calls.Wait()
+			}
+			addToAll()
+			time.Sleep(5 * time.Second)
+			began := time.Now()
+			c.Crash(2)
+			time.Sleep(10 * time.Millisecond) // so that no call is under way to it
+			addToAll()
+			if t.Log(nodes, "nodes:", time.Since(began)); time.Since(began) > 250*time.Millisecond {
+				t.Error("want at most 250 ms")
+			}
 		})
 	}
 }

@@ -165,7 +165,7 @@ func clusterOf(v *routing.View, service uint64) handoff.Cluster {
 	}
 	for i := range v.Members.Members {
 		m := &v.Members.Members[i]
-		if serves, _ := m.Services.Has(service); serves {
+		if serves, _ := m.Services.Has(service); serves && !v.Omits(service, m.Name) {
 			c.Members = append(c.Members, handoff.Process{Name: m.Name, Boot: m.Boot})
 			c.Successor = c.Successor || m.Name != v.Members.Self && (m.State == membership.StateJoining || m.State == membership.StateStandby || m.State == membership.StateCordoned)
 		}

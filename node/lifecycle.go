@@ -223,6 +223,7 @@ func (n *core) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Clu
 	if at.Why != "" {
 		n.log.Info().Stringer("addr", at.Addr).Str("why", at.Why).Msg("advertising an address of this host; set Advertise (--advertise) for another")
 	}
+	n.router.Go(n.exits.Watch)
 	return n.joiner.Start(cfg, knownAt)
 }
 

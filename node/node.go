@@ -29,6 +29,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/builtin"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/epoch"
+	"github.com/meshnode/meshnode/node/internal/exit"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/join"
@@ -73,6 +74,7 @@ type core struct {
 	registers *registers.Replica
 	syncer    *antientropy.Syncer
 	epochs    *epoch.Tracker
+	exits     *exit.Prover
 	guard     *guard.Guard
 	stats     *stats.Stats
 	keyring   *builtin.Keyring
@@ -132,6 +134,7 @@ func New(cfg Config) (*Node, error) {
 	})
 	n.wireRecords()
 	n.epochs.Register(n)
+	n.exits.Register(n)
 	n.router.Isolation.Register(n)
 	join.Reach.Handle(n, n.joiner.AnswerReach)
 	n.handoffs.Register(whileSenderLives{n}, n.process())
@@ -174,6 +177,7 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		OnUnreachableInbound: n.yieldKeys,
 		OnResume:             n.handoffs.Resumed, OnAnswer: func(name string) { n.epochs.Flush(name) },
 		Services:   func() []string { return n.announcer.Services() },
+		Stateful:   func() []string { return n.announcer.Stateful() },
 		WhyWaiting: func() string { return cmp.Or(n.joiner.WhyWaiting(), n.syncer.WhyWaiting()) },
 		Seed:       seed, Hooks: hooks, Log: n.log, Stats: n.stats,
 	})
@@ -185,6 +189,7 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		OnNotice:     func(service uint64, partition uint32) { n.server.ReopenFollowed(service, partition) },
 		ProbeTimeout: pingTimeout, Lifetime: cfg.EpochLifetime,
 	})
+	n.exits = exit.New(n.ctx, n.router, dispatch.IsolatedCaller{Caller: n})
 	n.announcer = announce.New(n.router, announce.Config{Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer, Level: levelOf(hooks)})
 	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{
 		OnFailure: n.fail, OnReconnect: n.epochs.Reset, BeforeServing: func(ctx context.Context) error { return n.syncer.Fetch(ctx) },
@@ -210,7 +215,7 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		KeyIDs: n.keyring.IDs, Handler: n.server, Logger: n.log, TLS: cfg.TLS,
 		Limits: mux.Limits(limits.Transport), RandSeed: seed, Budget: n.budget,
 		Liveness: mux.Liveness{After: pingTimeout, Yield: n.caller.MayYield},
-		IsMember: n.router.IsMember, AllowExpired: n.router.Vouches, Relays: n.router, OnOrderlyClose: n.router.Links.NoteOrderlyClose,
+		IsMember: n.router.IsMember, AllowExpired: n.router.Vouches, Relays: n.router, OnOrderlyClose: n.noteOrderlyClose,
 	})
 	if err == nil {
 		codec.Limit = n.router.Endpoint.Limits().MaxBody

@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -88,6 +89,12 @@ func (n *core) yieldKeys(unreachableInbound bool, withdrawn []string) {
 		}
 	}
 	n.announcer.SetUnreachable(unreachableInbound, withdrawn)
+}
+
+// noteOrderlyClose implements mux.Config.OnOrderlyClose.
+func (n *core) noteOrderlyClose(by mux.Identity) {
+	n.router.Links.NoteOrderlyClose(by)
+	n.exits.NoteClose(by)
 }
 
 func (n *core) warnings() []adminrpc.MeshWarning {

@@ -278,6 +278,7 @@ func (n *core) awaitTasks(limit, grace context.Context) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+		n.exits.Wait()
 		n.router.Wait()
 		n.epochs.Wait()
 		n.life.tasks.Wait()
@@ -306,41 +307,48 @@ func (n *core) awaitUnrouted(ctx context.Context) {
 	if n.router.WaitView(ctx, out) != nil {
 		return
 	}
-	for !n.othersAgree(ctx) {
-		if !pause.Sleep(ctx, agreePoll) {
-			n.log.Warn().Msg("some members may still route to this node")
+	// The application's client interceptors may ignore ctx. shut waits handlerGrace longer for this goroutine.
+	agreed := make(chan bool, 1)
+	n.life.callbacks.Go(func() { agreed <- n.awaitAgreement(ctx) })
+	select {
+	case allAgree := <-agreed:
+		if allAgree {
 			return
 		}
-	}
-}
-
-// othersAgree reports whether every other member has this node's table, or false if ctx is
-// done first. It asks on another goroutine, because the application's client interceptors may
-// ignore ctx. shut waits handlerGrace longer for that goroutine.
-func (n *core) othersAgree(ctx context.Context) bool {
-	agreed := make(chan bool, 1)
-	n.life.callbacks.Go(func() { agreed <- n.askFingerprints(ctx) })
-	select {
-	case yes := <-agreed:
-		return yes
 	case <-ctx.Done():
-		return false
 	}
+	n.log.Warn().Msg("some members may still route to this node")
 }
 
-// askFingerprints reports whether all reachable, ready members have this node's cluster-wide table.
-func (n *core) askFingerprints(ctx context.Context) bool {
-	results, err := adminrpc.Ping.Gather(ctx, outbound.PlusLatency(n), &adminrpc.PingRequest{}, rpc.Timeout(agreePingTimeout))
-	if err != nil {
-		return false
-	}
-	mine := n.ClusterTable().Fingerprint().String()
-	for _, r := range results {
-		// Do not wait for members that cannot be reached, only for slow ones. A joining node does
-		// not route by a table yet.
-		if errors.Is(r.Err, rpc.DeadlineExceeded) || r.Err == nil && r.Reply.Ready && r.Reply.Fingerprint != mine {
-			return false
+// awaitAgreement reports whether all reachable, ready members have had this node's cluster-wide table before ctx is done.
+// It polls only one of those that lag, and then asks the rest again, of which gossip has reached about half by then.
+func (n *core) awaitAgreement(ctx context.Context) bool {
+	lagging := n.router.View().VerifiedNames()
+	for ctx.Err() == nil {
+		if lagging = n.withOtherTables(ctx, lagging); len(lagging) == 0 {
+			return ctx.Err() == nil
 		}
+		for pause.Sleep(ctx, agreePoll) && len(n.withOtherTables(ctx, lagging[:1])) > 0 {
+		}
+		lagging = lagging[1:]
 	}
-	return true
+	return false
+}
+
+// withOtherTables returns those of some members that have another cluster-wide table than this node.
+func (n *core) withOtherTables(ctx context.Context, names []string) []string {
+	lagging := slices.Clone(names)
+	var calls sync.WaitGroup
+	for i, name := range names {
+		calls.Go(func() {
+			reply, err := adminrpc.Ping.Call(ctx, outbound.PlusLatency(n), nil, rpc.Peer(name), rpc.Timeout(agreePingTimeout))
+			// Do not wait for members that cannot be reached, only for slow ones. A joining node does not route by a table yet.
+			differs := err == nil && reply.Ready && reply.Fingerprint != n.ClusterTable().Fingerprint().String()
+			if !differs && !errors.Is(err, rpc.DeadlineExceeded) {
+				lagging[i] = ""
+			}
+		})
+	}
+	calls.Wait()
+	return slices.DeleteFunc(lagging, func(name string) bool { return name == "" })
 }

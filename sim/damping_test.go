@@ -1,17 +1,17 @@
 package sim_test
 
 import (
-	"sync/atomic"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/checks/values"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/checks/testsim"
+	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/sim"
 )
@@ -156,13 +156,13 @@ func TestIsolatedNodeIsDampedOnceItSeesTheOthers(t *testing.T) {
 	})
 }
 
-// In 0.5, the first two crashes and the first return moved the member's share, and so did its return after the last hold-down.
+// In 0.5, this loop moved 220 primaries: 55 at the first two crashes, the first return, and the return after the last hold-down.
 func TestCrashLoopMovesPrimariesOnlyAtItsStartAndEnd(t *testing.T) {
 	testsim.Test(t, sim.Config{Nodes: 5, Table: testTable, Setup: values.ServeWithHandoff}, func(t *testing.T, c *sim.Cluster) {
 		var moves atomic.Int64
 		c.Node(0).OnOwnership("values", func(change node.OwnershipChange) {
-			if change.Old.Len() > 0 && change.Moved > 0 {
-				moves.Add(1)
+			if change.Old.Len() > 0 {
+				moves.Add(int64(change.Moved))
 			}
 		})
 		var before []string
@@ -177,8 +177,8 @@ func TestCrashLoopMovesPrimariesOnlyAtItsStartAndEnd(t *testing.T) {
 		if misses := values.Misses(t, c.Node(0), before); misses > 200 { // Their lifetime ends a tenth.
 			t.Errorf("three crashes of a demoted member have ended %d of 1,000 epochs", misses)
 		}
-		if c.MustConverge(t, time.Hour); moves.Load() > 4 {
-			t.Errorf("primaries have moved %d times", moves.Load())
+		if c.MustConverge(t, time.Hour); moves.Load() > 220 {
+			t.Errorf("%d primaries have moved", moves.Load())
 		}
 	})
 }

@@ -1,9 +1,9 @@
 package sim_test
 
 import (
-	"strings"
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 

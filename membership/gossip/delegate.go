@@ -157,6 +157,6 @@ func newMember(n swim.Node) (member.Info, error) {
 		Protocol: meta.Protocol, Params: meta.Params, Services: meta.Services, AppUnhealthy: meta.AppUnhealthy,
 		Deduplicated: meta.Deduplicated, Attributes: meta.Attributes,
 		Placement: meta.Placement, Labels: meta.Labels, LossPercent: meta.LossPercent,
-		Level: meta.Level, Reasons: meta.Reasons, Demoted: meta.Demoted,
+		Level: meta.Level, Reasons: meta.Reasons, Demoted: meta.Demoted, HasState: meta.HasState,
 	}, err
 }

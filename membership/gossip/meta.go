@@ -1,9 +1,9 @@
 package gossip
 
 import (
-	"sync/atomic"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/meshnode/meshnode/membership/internal/swim"
 	"github.com/meshnode/meshnode/membership/member"
@@ -11,8 +11,8 @@ import (
 
 // ownMeta is the metadata that this node publishes about itself.
 type ownMeta struct {
-	updating chan struct{} // semaphore of size 1, held while changing or gossiping the metadata
-	alive atomic.Pointer[swim.Node] // this node's state after its latest update or refutation; nil before the first
+	updating chan struct{}             // semaphore of size 1, held while changing or gossiping the metadata
+	alive    atomic.Pointer[swim.Node] // this node's state after its latest update or refutation; nil before the first
 
 	mu      sync.Mutex
 	meta    member.Meta

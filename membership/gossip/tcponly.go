@@ -56,6 +56,11 @@ func (c *Cluster) Measure(name string) {
 	}
 }
 
+// LacksUDP reports whether a process is known to answer by TCP, but not by UDP.
+func (c *Cluster) LacksUDP(process member.Identity) bool {
+	return c.updates.tcpOnly.has(process.Name, process.Boot)
+}
+
 func (c *Cluster) udpBlocked() bool { return len(c.updates.tcpOnly.members(c.roster)) > 0 }
 
 // addTCPOnly records that a live member is reachable only by TCP.

@@ -64,6 +64,7 @@ type Info struct {
 	Level        Level    // see Meta
 	Reasons      Reasons  // see Meta
 	Demoted      Services // see Meta
+	HasState     bool     // see Meta
 	Placement    Placement
 	// Since is when this node first saw the process or, for a member that is dead or left, when it
 	// learned of the departure. It is zero if unknown.

@@ -51,6 +51,8 @@ type Meta struct {
 	Reasons Reasons
 	// Demoted are those of Services for which the member asks to be demoted; see router.Demotion.
 	Demoted Services
+	// HasState says that the member serves a service with a handoff or a shard group, so that a proof of its exit is of use.
+	HasState bool
 }
 
 // Placement is a member's part in balancing and rollouts.

@@ -78,7 +78,7 @@ func TestDecodeMeta(t *testing.T) {
 		text string // of the error; empty: decoding succeeds
 	}{
 		{"good", metaArray(t, good...), ""},
-		{"later version", metaArray(t, append(good, "", "", false, "", "", 0, false, 0, "", 0, 0, 0, "", "new", []any{1, map[string]any{"a": nil}})...), ""},
+		{"later version", metaArray(t, append(good, "", "", false, "", "", 0, false, 0, "", 0, 0, 0, "", false, "new", []any{1, map[string]any{"a": nil}})...), ""},
 		{"ninth element of protocol 1", metaArray(t, append(good, "cart")...), ""},
 		{"services out of order", metaArray(t, append(good, "", "b a")...), "not a sorted set"},
 		{"services twice", metaArray(t, append(good, "", "a a")...), "not a sorted set"},

@@ -20,7 +20,7 @@ const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
 // partitions and slack. A reserved empty string, Services, AppUnhealthy, the mask of Deduplicated, Attributes, the
-// three of Placement, Labels, LossPercent, Level, Reasons and the mask of Demoted follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
+// three of Placement, Labels, LossPercent, Level, Reasons, the mask of Demoted and HasState follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
 // validate it before they check the version. Errors: ErrBadMeta for an invalid field, and
 // ErrMetaTooLarge.
 func (m Meta) Encode() ([]byte, error) {
@@ -59,6 +59,7 @@ func (m Meta) Encode() ([]byte, error) {
 		_ = enc.EncodeUint(uint64(m.Level))
 		_ = enc.EncodeUint(uint64(m.Reasons))
 		_ = enc.EncodeString(m.Services.Mask(m.Demoted))
+		_ = enc.EncodeBool(m.HasState)
 	}
 	if buf.Len() > metaLimit {
 		return nil, fmt.Errorf("%w: %d bytes, of which the zone is %d and the services are %d; the limit is %d, "+
@@ -91,7 +92,7 @@ func (m *Meta) encodeServices(enc *msgpack.Encoder, fields int) {
 func (m *Meta) fieldCount() int {
 	switch {
 	case m.Level != BaseLevel:
-		return metaFields + 13
+		return metaFields + 14
 	case m.LossPercent != 0:
 		return metaFields + 10
 	case m.Labels != Labels{}:
@@ -136,7 +137,7 @@ func DecodeMeta(b []byte) (Meta, error) {
 		},
 	}
 	in.optionalFields(&m, n)
-	if in.err == nil && n <= metaFields+13 && in.r.Len() > 0 {
+	if in.err == nil && n <= metaFields+14 && in.r.Len() > 0 {
 		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
 	}
 	if in.err == nil {
@@ -184,6 +185,7 @@ func (in *metaReader) optionalFields(m *Meta, n int) {
 		m.Level = Level(in.uint("level", math.MaxUint8))
 		m.Reasons = Reasons(in.uint("reasons", math.MaxUint32))
 		m.Demoted = m.Services.Select(in.text("demoted services"))
+		m.HasState = in.bool("has state")
 	}
 }
 

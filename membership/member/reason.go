@@ -59,7 +59,7 @@ type Level uint8
 const (
 	// BaseLevel is that of release 0.5, and of a member whose metadata has no room for more.
 	BaseLevel Level = iota
-	// DemotionLevel is that of release 0.6.
+	// DemotionLevel is that of release 0.6, which demotes members, and omits those whose exit it has proved.
 	DemotionLevel
 )
 

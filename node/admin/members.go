@@ -23,6 +23,9 @@ type (
 		Name  string `json:"name"`
 		Addr  string `json:"addr"`
 		State string `json:"state"` // alive, suspect, dead or left
+		// Exited reports whether the asked node has proved that the member's process has exited. State still waits for gossip's timeout.
+		// Only the members with a handoff or a shard group, and two more, make such a proof.
+		Exited bool `json:"exited,omitempty"`
 		// Serving is the state that the member announces: joining, serving, draining, standby, cordoned or
 		// observer. It is empty if the member is dead or has left. A member that announces serving
 		// but is not proven gets no calls, and Serving is then the same as Identity.

@@ -81,15 +81,21 @@ func (c *claims) setView(v view) {
 	c.openIfConfirmed()
 }
 
-// confirm applies a member's answer to a question that was asked after the last setView. It takes ownership of held.
-func (c *claims) confirm(peer string, held []uint64) {
+// confirm applies a member's answer to a question that was asked after the last setView. It takes ownership of held. It reports
+// whether more keys may start now, which most answers in a large group do not change.
+func (c *claims) confirm(peer string, held []uint64) (hasChanged bool) {
+	wasLast := c.unconfirmed[peer] && len(c.unconfirmed) == 1
+	hasChanged = wasLast || c.held[peer] != nil
 	delete(c.unconfirmed, peer)
 	delete(c.held, peer)
 	if len(held) > 0 {
 		slices.Sort(held)
 		c.held[peer] = held
 	}
-	c.openIfConfirmed()
+	if wasLast {
+		c.openIfConfirmed()
+	}
+	return hasChanged
 }
 
 func (c *claims) openIfConfirmed() {

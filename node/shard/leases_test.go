@@ -21,13 +21,13 @@ func TestLeaseBindsUntilItsHolderHasStoppedForCertain(t *testing.T) {
 		peers, members []membership.Member
 		binds          bool
 	}{
-		"still a peer":           {"jobs", []membership.Member{holder}, []membership.Member{holder}, false},
-		"declared dead":          {"jobs", nil, nil, true},
-		"listed, but no peer":    {"jobs", nil, []membership.Member{holder}, true},
-		"replaced elsewhere":     {"jobs", nil, []membership.Member{namesake}, true},
+		"still a peer":            {"jobs", []membership.Member{holder}, []membership.Member{holder}, false},
+		"declared dead":           {"jobs", nil, nil, true},
+		"listed, but no peer":     {"jobs", nil, []membership.Member{holder}, true},
+		"replaced elsewhere":      {"jobs", nil, []membership.Member{namesake}, true},
 		"replaced at its address": {"jobs", nil, []membership.Member{successor}, false},
-		"leaving":                {"jobs", nil, []membership.Member{draining}, false},
-		"of another group":       {"other", nil, nil, false},
+		"leaving":                 {"jobs", nil, []membership.Member{draining}, false},
+		"of another group":        {"other", nil, nil, false},
 	} {
 		now := time.Now()
 		l := newLeases(4 * time.Second)

@@ -127,11 +127,11 @@ func (g *Group) ask(ctx context.Context, peer string, view uint64) {
 			}
 		}
 		if err == nil && reply.Agrees {
-			g.update(func() {
-				if ctx.Err() == nil {
-					g.claims.confirm(peer, reply.Held)
-				}
-			})
+			g.mu.Lock()
+			if ctx.Err() == nil && g.claims.confirm(peer, reply.Held) {
+				g.reconcileLocked()
+			}
+			g.mu.Unlock()
 		}
 		pause.Sleep(ctx, askPause)
 	}
@@ -144,14 +144,25 @@ func (g *Group) answer(ctx context.Context, asker string, view uint64) *confirmR
 	var reply confirmReply
 	g.await(ctx, func() bool {
 		reply = confirmReply{Agrees: g.claims.view.id == view && g.claims.view.leaseExpiry.IsZero()}
-		for key := range g.workers {
-			if reply.Agrees && g.claims.ownerOf(key) == asker {
-				reply.Held = append(reply.Held, hashOf(key))
-			}
+		if reply.Agrees {
+			reply.Held = g.heldLocked(asker)
 		}
 		return reply.Agrees && len(reply.Held) == 0
 	})
 	return &reply
+}
+
+// heldLocked returns the hashes of a member's keys that still run on this node. Only a canceled worker can have such a key.
+func (g *Group) heldLocked(owner string) (hashes []uint64) {
+	if g.stopping == 0 {
+		return nil
+	}
+	for key := range g.workers {
+		if g.claims.ownerOf(key) == owner {
+			hashes = append(hashes, hashOf(key))
+		}
+	}
+	return hashes
 }
 
 func (g *Group) caller() rpc.Caller { return dispatch.IsolatedCaller{Caller: g.node} }

@@ -5,8 +5,8 @@
 //	targets.Set(urls) // on every node
 //
 // When a key moves, the previous owner cancels the function's context. The new owner starts the function after it
-// has returned on the previous owner. If an owner crashes, the new owner waits until the members have declared
-// that node dead.
+// has returned on the previous owner. If an owner crashes, the new owner waits until the members have proved
+// its exit, which takes about 0.1 s, or have declared it dead. With a [Quorum], it also waits for that owner's leases.
 //
 // If the group's service has a handoff ([node.Node.OnHandoff]), a function counts as an in-flight call. First the
 // function returns, then the partition's state moves, and then the function starts on the new owner. Until the

@@ -47,6 +47,11 @@ func (g *Group) update(change func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	change()
+	g.reconcileLocked()
+}
+
+// reconcileLocked stops and starts workers as the keys and the claims require. It scans all keys.
+func (g *Group) reconcileLocked() {
 	for key, w := range g.workers {
 		if !w.isCanceled() && !g.wantsLocked(key) {
 			g.stopLocked(key, w)

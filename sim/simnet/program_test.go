@@ -61,7 +61,7 @@ type flow struct {
 	read     int
 	ended    bool // closed by its writer
 	shut     bool // closed by its reader
-	killed bool // closed by the kernel of its writer
+	killed   bool // closed by the kernel of its writer
 	harmed   bool // something happened that may reset the stream or lose its data
 }
 

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -14,6 +15,7 @@ type conn struct {
 	in, out       *pipe
 	stack         *Stack
 	local, remote netip.AddrPort
+	resets        atomic.Bool // see SetLinger
 }
 
 // pairLocked creates both ends of a stream. number is that of its connection attempt on the link.
@@ -44,7 +46,13 @@ func (c *conn) Close() error {
 	if !ok {
 		return c.wrap("close", net.ErrClosed)
 	}
-	c.out.closeWriter(unread)
+	c.out.closeWriter(unread || c.resets.Load())
+	return nil
+}
+
+// SetLinger is like that of net.TCPConn: after SetLinger(0), Close resets the stream.
+func (c *conn) SetLinger(seconds int) error {
+	c.resets.Store(seconds == 0)
 	return nil
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -216,7 +215,11 @@ func (c *Conn) fail(err error) {
 		written := c.out.close(ErrClosed)
 		c.failed.Store(true)
 		close(c.closed)
-		_ = c.nc.Close()
+		if c.goaway.Load() {
+			_ = c.nc.Close()
+		} else {
+			c.ep.closeAbruptly(c.nc)
+		}
 		for _, r := range c.outCalls.closeAll() {
 			r.finish(&CallError{Unsent: r.end > written, Err: c.closeError()})
 		}
@@ -238,12 +241,6 @@ func (c *Conn) ioFailed(err error) {
 		notify(c.peer)
 	}
 	c.fail(err)
-}
-
-// isOrderlyClose reports whether err is the end of a direct connection that neither side has announced.
-func (c *Conn) isOrderlyClose(err error) bool {
-	isEOF := err == io.EOF || err == io.ErrUnexpectedEOF
-	return isEOF && c.carrier == nil && !c.goaway.Load() && !c.isClosed()
 }
 
 // closeError returns the error for calls on the closed connection. It wraps ErrClosed and the

@@ -245,7 +245,7 @@ func (ep *Endpoint) dialWith(ctx context.Context, connect connector, addr, want 
 	}
 	ep.stats.add(connsDialled, 1)
 	if ep.add(c) != nil {
-		_ = c.nc.Close()
+		ep.closeAbruptly(c.nc)
 		ep.active.Done()
 		return nil, ErrClosed
 	}

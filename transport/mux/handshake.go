@@ -31,13 +31,13 @@ func (ep *Endpoint) dial(ctx context.Context, connect connector, addr, want stri
 		return nil, err
 	}
 	// Canceling ctx interrupts the handshake.
-	stop := context.AfterFunc(ctx, func() { _ = nc.Close() })
+	stop := context.AfterFunc(ctx, func() { ep.closeAbruptly(nc) })
 	c, err := ep.clientHandshake(nc, want)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
-		_ = nc.Close()
+		ep.closeAbruptly(nc)
 		if end := ctx.Err(); end != nil {
 			err = fmt.Errorf("%w: %w", end, err)
 		}

@@ -111,6 +111,9 @@ func (p *Peer) Conn(ctx context.Context) (*Conn, error) {
 	return p.conn.Load(), nil
 }
 
+// Connect starts a dial unless there is a usable connection, or the backoff lasts. It does not wait.
+func (p *Peer) Connect() { _, _ = p.startDial() }
+
 // Redial returns a connection that accepts new calls, like Conn. But if there is none, it always
 // dials: it ignores the backoff and does not wait for a dial already in flight. Use it to test
 // liveness, not for ordinary calls.

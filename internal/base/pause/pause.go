@@ -52,3 +52,13 @@ func Wake(c chan<- struct{}) {
 	default:
 	}
 }
+
+// IsClosed reports whether a channel that carries no values is closed. It does not wait.
+func IsClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

@@ -20,7 +20,8 @@ import (
 
 const membersLong = `Lists the members that a node knows, including those that recently died or left.
 
-STATE     the failure detector's view: alive, suspect (missed a probe), dead or left.
+STATE     the failure detector's view: alive, suspect (missed a probe), dead (after a timeout)
+          or left. "exited" means that the queried node has proved the exit of the process.
 SERVING   the member's own status: joining, serving, draining, standby (temporarily
           unable to serve), cordoned (by 'meshnode drain') or observer. Only serving members
           own keys. With TLS it can also be pending (identity not verified yet),
@@ -94,7 +95,7 @@ func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
 	}{
 		{"NAME", true, func(m *admin.MemberInfo) string { return m.Name }},
 		{"ADDRESS", true, func(m *admin.MemberInfo) string { return m.Addr }},
-		{"STATE", true, func(m *admin.MemberInfo) string { return m.State }},
+		{"STATE", true, stateText},
 		{"SERVING", true, func(m *admin.MemberInfo) string { return render.Dash(servingText(m)) }},
 		{"REASON", hasReason, func(m *admin.MemberInfo) string { return render.Dash(reasonsText(m)) }},
 		{"ZONE", true, func(m *admin.MemberInfo) string { return render.Dash(render.OneLine(m.Zone)) }},
@@ -127,6 +128,13 @@ func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
 		t.Add(row...)
 	}
 	return t
+}
+
+func stateText(m *admin.MemberInfo) string {
+	if m.Exited {
+		return "exited"
+	}
+	return m.State
 }
 
 func servingText(m *admin.MemberInfo) string {

@@ -117,7 +117,7 @@ type TableChange struct {
 // The kinds of events.
 const (
 	EventSuspected = "suspected" // a member failed a probe, and may still be alive
-	EventCrashed   = "crashed"   // a member was declared dead, or restarted without leaving
+	EventCrashed   = "crashed"   // a member was declared dead, has exited, or restarted without leaving
 	EventLeft      = "left"      // a member has left gracefully
 	EventReturned  = "returned"  // a member that was declared dead is back, and was never restarted
 	EventMoved     = "moved"     // partitions have new owners
@@ -130,8 +130,10 @@ type Event struct {
 	ID  uint64 `json:"id"`  // counts the events of the node's process, from 1
 	Seq uint64 `json:"seq"` // cursor for ActivityRequest.After; reassigned when Count grows
 	// At is when it happened, by the node's clock. For takeovers and merges, it is the first one's time.
-	At        time.Time    `json:"at"`
-	Kind      string       `json:"kind"`                // one of the Event constants
+	At   time.Time `json:"at"`
+	Kind string    `json:"kind"` // one of the Event constants
+	// Proved says that the node has proved the exit of a crashed member, instead of waiting for a timeout.
+	Proved    bool         `json:"proved,omitempty"`
 	Member    string       `json:"member,omitempty"`    // the member that the event is about
 	Boot      string       `json:"boot,omitempty"`      // boot id of its process, 16 hex digits; empty: unknown
 	Count     int          `json:"count,omitempty"`     // calls that were taken over, or partitions that were merged

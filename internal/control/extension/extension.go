@@ -128,6 +128,8 @@ type Routing interface {
 	History() []adminrpc.TableChange
 	// DampedUntil returns when the node's flap damping hold-down expires, or the zero time.
 	DampedUntil() time.Time
+	// HasExited reports whether the node has proved the exit of a member that gossip still lists.
+	HasExited(name string) bool
 	// Now returns the time since the node was created.
 	Now() time.Duration
 }
@@ -135,7 +137,7 @@ type Routing interface {
 // ServiceView is the part of a node's view that concerns one service.
 type ServiceView struct {
 	Table   *router.Table
-	Members []member.Info   // have joined, are verified and announce the service, even if they own nothing; sorted by name
+	Members []member.Info   // have joined, are verified and announce the service, even if they own nothing; not those whose exit is proved; sorted by name
 	Joiners []string        // the other members that are joining or not verified yet, whatever they serve
 	Ready   bool            // this node may serve its keys
 	Changed <-chan struct{} // closed when there is a newer view

@@ -30,7 +30,8 @@ type Announcement struct {
 type Announcer interface {
 	// AddService announces a service. It fails if gossip has no room for it.
 	AddService(service string) error
-	// MarkStateful says that a service has a handoff or a shard group. Packet loss does not demote the node for such a service.
+	// MarkStateful says that a service has a handoff or a shard group. Packet loss does not demote the node for such a service, and
+	// the node omits a process from its table once it has proved its exit.
 	MarkStateful(service string)
 	// SetLayer sets the node's one layer.
 	SetLayer(Layer)

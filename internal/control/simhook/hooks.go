@@ -52,10 +52,10 @@ func (h *Hooks) Wall() time.Time {
 	return time.Now().Round(0).Add(h.Skew())
 }
 
-// With returns the same table as old.With(members), possibly a shared one.
+// With returns the same table as old.With(members), possibly a shared one. It may compute its owners only when they are needed.
 func (h *Hooks) With(old *router.Table, members []router.Member) (*router.Table, error) {
 	if h == nil || h.Tables == nil {
-		return old.With(members)
+		return old.WithLazy(members)
 	}
 	return h.Tables.With(old, members)
 }

@@ -152,6 +152,7 @@ func (a *announcement) fill(m *member.Meta) {
 		}
 	}
 	m.Level = a.level
+	m.HasState = announced.filter(a.stateful.has) != ""
 	m.AppUnhealthy = a.appUnhealthy
 	m.Weight = a.weight
 	m.Labels = a.labels

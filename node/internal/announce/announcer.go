@@ -226,6 +226,9 @@ func (an *Announcer) App() *admin.AppStatus {
 // Services returns the services that the node has handlers for, sorted.
 func (an *Announcer) Services() []string { return an.announcement().served.all() }
 
+// Stateful returns the services that MarkStateful has named, sorted.
+func (an *Announcer) Stateful() []string { return an.announcement().stateful.all() }
+
 // Offered returns those of Services that the layer above does not hide.
 func (an *Announcer) Offered() []string {
 	a := an.announcement()

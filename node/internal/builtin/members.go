@@ -43,6 +43,7 @@ func (s *service) describeMembers(ctx context.Context, req *admin.MembersRequest
 			Zone: m.Zone, Weight: m.Weight, Incarnation: m.Incarnation, Boot: member.FormatBoot(m.Boot), Reach: reachOf[m.Name],
 			AgeSeconds: time.Since(member.BootTime(m.Boot)).Seconds(),
 		}
+		one.Exited = s.Router.Journal.HasExited(member.Identity{Name: m.Name, Boot: m.Boot})
 		var excluded bool
 		one.Identity, one.Doubt, excluded = s.Router.Verifier.Describe(v, &m)
 		if m.Health == member.HealthAlive || m.Health == member.HealthSuspect {

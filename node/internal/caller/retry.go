@@ -39,6 +39,7 @@ func (cc *clientCall) pause(ctx context.Context, v *routing.View) error {
 	defer timer.Stop()
 	select {
 	case <-v.Changed:
+		cc.pauses = 1 // The other nodes get that view a moment later, so the backoff starts over.
 	case <-timer.C:
 	case <-ctx.Done():
 		return cc.contextError(ctx)

@@ -187,6 +187,7 @@ func (s *Service) resetLocked() {
 func (t *Tracker) onView(old, next *routing.View) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.endOmittedLocked(old, next)
 	member.Diff(old.Members.Members, next.Members.Members, func(was, now *member.Info) {
 		if was != nil && now != nil && was.Boot == now.Boot {
 			if now.State != membership.StateDraining { // A leaving member withdraws only the services without a pending notice.
@@ -217,6 +218,18 @@ func (t *Tracker) onView(old, next *routing.View) {
 	}
 }
 
+// endOmittedLocked treats the omission of a member from a service as its loss, and its restoration as its return.
+func (t *Tracker) endOmittedLocked(old, next *routing.View) {
+	for i := range next.Members.Members {
+		m := &next.Members.Members[i]
+		if was, is := old.HasExited(m.Name), next.HasExited(m.Name); is && !was {
+			t.endServableLocked(m.Name, m.Services.Filter(func(id uint64) bool { return next.Omits(id, m.Name) }), old, next)
+		} else if was && !is && old.Peers[m.Name].Boot() == m.Boot {
+			t.resetSharedLocked(m)
+		}
+	}
+}
+
 // endServableLocked ends the epochs of the partitions that a lost member may have served without reporting it. If that
 // member had this node's table, those are the partitions whose first routing.MaxOwners owners included it.
 func (t *Tracker) endServableLocked(lost string, services member.Services, old, next *routing.View) {
@@ -225,7 +238,7 @@ func (t *Tracker) endServableLocked(lost string, services member.Services, old, 
 		return slices.DeleteFunc(slices.Clone(table.Members()), func(m router.Member) bool { return m.Name == lost })
 	}
 	for id, s := range t.services {
-		if serves, _ := services.Has(id); !serves {
+		if serves, _ := services.Has(id); !serves || old.Omits(id, lost) {
 			continue
 		}
 		table := old.Announced(id)

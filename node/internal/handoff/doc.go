@@ -12,6 +12,8 @@
 //     dead have confirmed in two consecutive rounds that they hold none.
 //  5. A receiver that already holds a copy merges the new copy into it.
 //
+// A process whose exit this node has proved counts as declared dead; see package exit.
+//
 // The type machine implements these rules without locks, clocks or I/O. Driver connects the machine to the mesh, to
 // the application's state, and to the Gate that admits calls.
 package handoff

@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/backoff"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -34,7 +35,7 @@ type State struct {
 
 // Cluster is a snapshot of the members that may hold a service's state, and of its table.
 type Cluster struct {
-	// Members serve the service and are not declared dead. They are sorted by name.
+	// Members serve the service, are not declared dead, and have not been proved to have exited. They are sorted by name.
 	Members []Process
 	Table   *router.Table   // of the service; empty while the node has not joined
 	Changed <-chan struct{} // closed when there is a newer Cluster
@@ -80,7 +81,8 @@ type Driver struct {
 
 	mu       sync.Mutex
 	machine  *machine
-	table    *router.Table // of the machine's view
+	table    *router.Table   // of the machine's view
+	changed  <-chan struct{} // of the latest Cluster that refresh has read
 	retry    time.Duration
 	progress chan struct{}          // closed at the next step; nil: nobody waits
 	draining map[uint32]*time.Timer // of closing partitions; calls State.Interrupt
@@ -154,7 +156,11 @@ func (d *Driver) Resumed() { d.step(resumed{}) }
 func (d *Driver) refresh() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.changed != nil && !pause.IsClosed(d.changed) { // Each query asks, and the list of members takes time to build.
+		return d.changed
+	}
 	c := d.cfg.Cluster()
+	d.changed = c.Changed
 	old := d.machine.view
 	next := newView(c.Members, c.Table.Owner)
 	if next.digest == old.digest && c.Table.Fingerprint() == d.table.Fingerprint() {

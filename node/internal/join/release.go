@@ -2,6 +2,7 @@ package join
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
@@ -28,7 +29,8 @@ func (j *Joiner) checkReleases(ctx context.Context) error {
 		err       error
 	}
 	began := time.Now()
-	neighbors := j.router.Cluster().Neighbors()
+	// A member that announces a level runs 0.6 or later, and a connection to each would double the cost of a start.
+	neighbors := slices.DeleteFunc(j.router.Cluster().Neighbors(), func(m member.Info) bool { return m.Level > member.BaseLevel })
 	answers := make(chan answer, len(neighbors))
 	for _, m := range neighbors {
 		go func() {

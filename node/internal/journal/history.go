@@ -121,7 +121,7 @@ func (j *Journal) classify(members *member.Snapshot, gone []string) (left, crash
 	defer j.mu.Unlock()
 	for _, name := range gone {
 		m, live := members.Find(name)
-		crash := !live
+		crash := !live || slices.Contains(j.exits, member.Identity{Name: name, Boot: m.Boot})
 		for _, past := range j.departures {
 			if past.name == name && (!live || m.State == membership.StateJoining) {
 				crash = past.crashed

@@ -39,6 +39,7 @@ type Journal struct {
 	list            []adminrpc.Event
 	history         []adminrpc.TableChange // oldest first
 	departures      []departure            // oldest first
+	exits           []member.Identity      // the latest maxDepartures processes whose exit is proved
 }
 
 // add assigns e an ID and a timestamp, and appends it.
@@ -103,11 +104,36 @@ func (j *Journal) RecordMembers(old, next []member.Info) {
 			if was.State == membership.StateDraining {
 				kind = adminrpc.EventLeft
 			}
-			j.add(adminrpc.Event{Kind: kind, Member: was.Name, Boot: member.FormatBoot(was.Boot)})
+			if !j.HasExited(member.Identity{Name: was.Name, Boot: was.Boot}) { // Otherwise RecordExit has added it.
+				j.add(adminrpc.Event{Kind: kind, Member: was.Name, Boot: member.FormatBoot(was.Boot)})
+			}
+		case was == nil && j.HasExited(member.Identity{Name: now.Name, Boot: now.Boot}):
+			j.RecordExit(member.Identity{Name: now.Name, Boot: now.Boot}, false)
 		case was == nil && j.hasCrashed(member.FormatBoot(now.Boot)):
 			j.add(adminrpc.Event{Kind: adminrpc.EventReturned, Member: now.Name, Boot: member.FormatBoot(now.Boot)})
 		}
 	})
+}
+
+// RecordExit records the proof of a process's exit, or that the process is alive after all.
+func (j *Journal) RecordExit(process member.Identity, hasExited bool) {
+	event := adminrpc.Event{Kind: adminrpc.EventReturned, Member: process.Name, Boot: member.FormatBoot(process.Boot)}
+	j.mu.Lock()
+	j.exits = slices.DeleteFunc(j.exits, func(one member.Identity) bool { return one == process })
+	if hasExited {
+		j.exits = append(j.exits[max(len(j.exits)-maxDepartures+1, 0):], process)
+		event.Kind = adminrpc.EventCrashed
+		event.Proved = true
+	}
+	j.mu.Unlock()
+	j.add(event)
+}
+
+// HasExited reports whether the exit of a process was proved recently.
+func (j *Journal) HasExited(process member.Identity) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return slices.Contains(j.exits, process)
 }
 
 // hasCrashed reports whether the process with this boot id was declared dead and has not returned.

@@ -132,6 +132,9 @@ func (m Machine) Closed(now time.Duration) Machine {
 // HasClosedSince reports whether Closed was called at or after a time, which must be positive.
 func (m Machine) HasClosedSince(t time.Duration) bool { return m.closedAt >= t }
 
+// AnswersPings reports whether the latest round of pings has had an answer.
+func (m Machine) AnswersPings() bool { return m.pings.Answered }
+
 // NeedsPings reports whether the latest dial was refused, and no round of pings is fresh.
 func (m Machine) NeedsPings(now time.Duration) bool {
 	return m.latest.Outcome == Refused && (m.pings.Ended == 0 || now-m.pings.Ended >= failureTTL)

@@ -12,7 +12,7 @@ import (
 // pingsPerRound are sent in the first half of a round, so that a lost packet does not look like an exit.
 const pingsPerRound = 4
 
-// NoteOrderlyClose implements mux.Config.OnOrderlyClose.
+// NoteOrderlyClose records an event of mux.Config.OnOrderlyClose.
 func (ls *Links) NoteOrderlyClose(by mux.Identity) {
 	if p := ls.router.View().Peers[by.Name]; p != nil && p.boot == by.Boot {
 		now := ls.router.Now()
@@ -46,6 +46,41 @@ func (ls *Links) HasExitedSince(ctx context.Context, p *Peer, boot uint64, since
 		return probe.IsReplaced(boot)
 	}
 	return p.link.reach.Load().HasClosedSince(since) || ls.HasExited(ctx, p)
+}
+
+// Liveness is the result of CheckLiveness.
+type Liveness uint8
+
+// The results.
+const (
+	Undecided Liveness = iota // as after a timeout
+	Alive                     // the process has answered a dial or a gossip ping
+	Exited                    // see HasExited
+)
+
+// CheckLiveness is like HasExited, but waits for a new probe and for fresh pings, and also finds out whether p is alive.
+func (ls *Links) CheckLiveness(ctx context.Context, p *Peer) Liveness {
+	probe := ls.ProbeSince(ctx, p, ls.router.Now())
+	switch {
+	case probe.IsReplaced(p.boot):
+		return Exited
+	case probe.HasAnswer():
+		return Alive
+	}
+	select {
+	case <-ls.joinPings(p):
+	case <-ctx.Done():
+		return Undecided
+	}
+	switch m := p.link.reach.Load(); {
+	case m.HasExited(ls.router.Now()):
+		return Exited
+	case !m.AnswersPings():
+		return Undecided
+	case ls.ProbeSince(ctx, p, ls.router.Now()).IsReplaced(p.boot): // A successor answers pings under the same name.
+		return Exited
+	}
+	return Alive
 }
 
 // joinPings returns a channel that is closed when the round of pings in flight ends, and starts one if there is none.

@@ -67,6 +67,7 @@ func (r *Router) DraftTables(own *member.Meta) {
 	self.Demoted = own.Demoted
 	self.Reasons = own.Reasons
 	draft := r.placer.place(&v.placements, slices.Insert(owners, at, serviceMemberOf(&self, v.Members.Level())))
+	r.placer.computeOwners(&draft)
 	r.placer.draft.Store(&draft)
 }
 
@@ -102,7 +103,7 @@ func (r *Router) MarkJoining() bool {
 	next.Ready = false
 	next.Joined = false
 	next.Changed = make(chan struct{})
-	r.recordChangesLocked(&next, old)
+	r.noteChangesLocked(&next, old)
 	r.publishLocked(old, &next)
 	return true
 }

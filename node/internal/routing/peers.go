@@ -27,6 +27,7 @@ type Peer struct {
 	identity  identityState
 	chain     []*x509.Certificate // the chain that verified it
 	verifyErr string              // why verification failed; empty if pending or verified
+	hasExited bool                // see Router.Omit
 	link      *link
 	Load      *balance.Node // for calls that may go to several nodes
 }

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"strings"
@@ -18,11 +19,15 @@ import (
 //
 // Invariant: Table is the table of members, which are sorted by name. Set and Demoted together hold their load statistics.
 type Placement struct {
-	Table   *router.Table
-	members []router.Member // with the demotions that they ask for, which Table may have limited
-	Set     *balance.Set    // for calls to rpc.Any
-	Demoted *balance.Set    // for those calls if no member of Set answers; nil if there is no demoted member
+	Table    *router.Table
+	members  []router.Member // with the demotions that they ask for, which Table may have limited
+	Set      *balance.Set    // for calls to rpc.Any
+	Demoted  *balance.Set    // for those calls if no member of Set answers; nil if there is no demoted member
+	complete *Placement      // what it would be without omissions; nil if there are none
 }
+
+// withoutOmissions returns the placement that all members agree on.
+func (p *Placement) withoutOmissions() *Placement { return cmp.Or(p.complete, p) }
 
 // placements maps each service to its placement.
 //
@@ -159,7 +164,7 @@ func (pl *placer) place(old *placements, owners []serviceMember) placements {
 				}
 				made[string(roles)] = next.Placement
 				if !slices.Equal(members, all) {
-					made[string(roles)] = pl.placementOf(old.Of(id), members)
+					made[string(roles)] = pl.placementOf(old.Of(id).withoutOmissions(), members)
 				}
 			}
 			next.services[id] = made[string(roles)]
@@ -230,6 +235,17 @@ func (pl *placer) placementOf(old *Placement, members []router.Member) *Placemen
 	return &Placement{Table: table, members: members}
 }
 
+// computeOwners computes the owners of new tables, which the first call would otherwise wait for.
+func (pl *placer) computeOwners(p *placements) {
+	if !pl.cfg.Hooks.Accounts() { // Most tables of a large simulation are never used.
+		return
+	}
+	p.Table.Owner(0)
+	for _, one := range p.services {
+		one.Table.Owner(0)
+	}
+}
+
 // withSets returns a copy of p with the load statistics of the peers in v.
 func (pl *placer) withSets(v *View, p *Placement) *Placement {
 	preferred := make([]*balance.Node, 0, len(p.members))
@@ -249,7 +265,7 @@ func (pl *placer) withSets(v *View, p *Placement) *Placement {
 			preferred = append(preferred, load)
 		}
 	}
-	next := &Placement{Table: p.Table, members: p.members, Set: balance.NewSet(preferred, pl.cfg.Zone)}
+	next := &Placement{Table: p.Table, members: p.members, complete: p.complete, Set: balance.NewSet(preferred, pl.cfg.Zone)}
 	if len(demoted) > 0 {
 		next.Demoted = balance.NewSet(demoted, pl.cfg.Zone)
 	}

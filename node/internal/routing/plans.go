@@ -51,7 +51,7 @@ func (v *View) applyRecords(old *View) {
 	}
 	for id, p := range v.services {
 		table := p.Table
-		if was := old.Of(id).Table; sameTable(was.WithPlan(router.Plan{}), table.WithPlan(router.Plan{})) {
+		if was := old.Of(id).withoutOmissions().Table; sameTable(was.WithPlan(router.Plan{}), table.WithPlan(router.Plan{})) {
 			table = was
 		}
 		if table = table.WithPlan(v.Records.Get(placement.KindPlan, id).Plan.Router(v.Canaries(id))); !sameTable(table, p.Table) {

@@ -48,6 +48,8 @@ type Takeover struct {
 	Failed []string
 	// Unconfirmed is the first of those that is not reach.Down, or nil.
 	Unconfirmed *Peer
+	// SuggestsExit says that the process of one of those seems to be gone.
+	SuggestsExit bool
 }
 
 // ProbeOwners probes owners in order, until one answers. It fails like Probe.
@@ -69,6 +71,7 @@ func (ls *Links) ProbeOwners(ctx context.Context, v *View, owners []string) (t T
 			t.Unconfirmed = p
 		}
 		t.Failed = owners[:i+1]
+		t.SuggestsExit = t.SuggestsExit || m.Latest().SuggestsExit(p.boot)
 	}
 	return t, nil
 }

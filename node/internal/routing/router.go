@@ -46,6 +46,7 @@ type Config struct {
 	External bool
 
 	Services   func() []string // those that the node has handlers for; nil for a client
+	Stateful   func() []string // those with a handoff or a shard group; nil for a client
 	WhyWaiting func() string   // see join.Joiner.WhyWaiting; nil for a client
 	OnResume   func()          // runs after a long pause of the process, before it serves keys again
 	// OnAnswer runs when a member has answered a probe, before calls return to it. It may be nil.
@@ -86,6 +87,7 @@ type Router struct {
 	view        atomic.Pointer[View]
 	picks       atomic.Uint64 // seeds Candidates
 	records     placement.Set // those of the next view
+	burst       joinBurst
 	subscribers []func(old, next *View)
 	expectation
 }
@@ -172,6 +174,7 @@ func (r *Router) Stopping() bool { return r.stopping.Load() }
 func (r *Router) Wait() {
 	<-r.Links.probes.Close()
 	r.tasks.Wait()
+	r.endBurst()
 	r.stopped.Store(true)
 }
 

@@ -8,14 +8,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
-	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
-	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // View is an immutable snapshot of the members and ownership tables that the node routes by.
@@ -32,6 +29,7 @@ type View struct {
 	Changed chan struct{}
 
 	deduplicated []uint64 // the ids of the services whose calls a member deduplicates
+	omitting     []uint64 // the ids of the services that omit exited members; empty if none has exited
 	ownCertErr   *error   // why this node's certificate is invalid; nil if it is valid
 	// orphaned has the services whose last member is gone, and since when.
 	orphaned map[uint64]time.Time
@@ -54,6 +52,7 @@ func (r *Router) Update(s *member.Snapshot) {
 	}
 	old := r.view.Load()
 	r.Journal.RecordMembers(old.Members.Members, s.Members)
+	r.countTimeouts(old, s)
 	r.replaceLocked(old, s, r.Links.peersOf(s, old))
 }
 
@@ -69,7 +68,10 @@ func (r *Router) replaceLocked(old *View, s *member.Snapshot, peers map[string]*
 		next.placements = r.placer.place(cmp.Or(r.placer.draft.Swap(nil), &old.placements), owners)
 		r.placer.placeAbsent(next)
 		next.applyRecords(old)
-		r.recordChangesLocked(next, old)
+		r.placer.omitExited(next, owners)
+		if r.noteChangesLocked(next, old); r.burst.recorded == nil {
+			r.placer.computeOwners(&next.placements)
+		}
 	}
 	next.orphaned = next.orphansSince(old)
 	r.placer.fillSets(next)
@@ -196,46 +198,6 @@ func (r *Router) editPeers(edit func(map[string]*Peer) bool) {
 	}
 }
 
-// recordChangesLocked records how the tables of next differ from those of old. The caller holds
-// viewMu.
-func (r *Router) recordChangesLocked(next, old *View) {
-	type tables struct{ old, now *router.Table }
-	mesh := tables{old.Table, next.Table}
-	of := make(map[tables][]string)
-	var pairs []tables // ordered by service name, to keep simulations deterministic
-	var names []string
-	if r.cfg.Services != nil {
-		names = r.cfg.Services()
-	}
-	for _, name := range names {
-		id := wire.ServiceID(name)
-		t := tables{old.tableOf(id), next.tableOf(id)}
-		if of[t] == nil && t != mesh {
-			pairs = append(pairs, t)
-		}
-		of[t] = append(of[t], name)
-	}
-	if mesh.old != mesh.now {
-		services := append([]string{MeshName}, of[mesh]...)
-		if len(services) > len(names) {
-			services = nil
-		}
-		r.countLocked(r.Journal.RecordTable(next.Members, mesh.old, mesh.now, services, ""))
-	}
-	for _, t := range pairs {
-		if !sameTable(t.old, t.now) {
-			r.Journal.RecordTable(next.Members, t.old, t.now, of[t], next.causeSince(old, wire.ServiceID(of[t][0])))
-		}
-	}
-}
-
-func (r *Router) countLocked(c adminrpc.TableChange) {
-	r.cfg.Stats.Add(stats.TableChanges)
-	r.cfg.Stats.AddN(stats.MovedPartitions, uint64(c.Moved))
-	r.cfg.Stats.AddN(stats.GainedPartitions, uint64(c.Gained))
-	r.cfg.Stats.AddN(stats.LostPartitions, uint64(c.Lost))
-}
-
 // sameTable reports whether two tables are equal. Nil equals only nil.
 func sameTable(a, b *router.Table) bool {
 	return a == b || a != nil && b != nil && a.Fingerprint() == b.Fingerprint()
@@ -246,9 +208,11 @@ func (r *Router) ViewOf(service uint64) extension.ServiceView {
 	v := r.View()
 	of := extension.ServiceView{Table: v.Announced(service), Ready: v.Ready, Changed: v.Changed}
 	for _, m := range v.Members.Members {
-		if serves, _ := m.Services.Has(service); serves && m.State != membership.StateJoining && v.IsVerified(m.Name) {
+		switch serves, _ := m.Services.Has(service); {
+		case v.Omits(service, m.Name):
+		case serves && m.State != membership.StateJoining && v.IsVerified(m.Name):
 			of.Members = append(of.Members, m)
-		} else if m.Name != r.cfg.Name && !v.HasJoined(m.Name, m.Boot) {
+		case m.Name != r.cfg.Name && !v.HasJoined(m.Name, m.Boot):
 			of.Joiners = append(of.Joiners, m.Name)
 		}
 	}

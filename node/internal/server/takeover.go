@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -50,12 +52,32 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		return Key{}, probed.Reachable, nil
 	}
 	if !s.MayTakeOver(spec.ServiceID()) {
+		if probed.SuggestsExit && awaitProof(ctx, v) {
+			return s.admitTakeover(ctx, spec, m)
+		}
 		return Key{}, nil, s.refusal(v, "%s", NoTakeover(owners[0]))
 	}
 	s.stats.Add(stats.FailoversServed)
 	s.router.Journal.RecordTakeover(owners[0])
 	key.Takeover = wire.ServedByFallback
 	return key, nil, nil
+}
+
+// proofTime is about how long the proof of an exit takes; see package exit.
+const proofTime = 100 * time.Millisecond
+
+// awaitProof holds a call whose owner seems to have exited, and reports whether v has been replaced meanwhile. A caller
+// that omits nothing would otherwise learn of the new owner only after its backoff.
+func awaitProof(ctx context.Context, v *routing.View) bool {
+	ctx, cancel := deadline.Shorten(ctx, 2) // reply in time to report that the call was not executed
+	defer cancel()
+	select {
+	case <-v.Changed:
+		return true
+	case <-time.After(proofTime):
+	case <-ctx.Done():
+	}
+	return false
 }
 
 // NoTakeover returns the error message for a key whose owner is unreachable and whose service does

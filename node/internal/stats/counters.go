@@ -26,6 +26,9 @@ const (
 	BudgetExhausted                 // retries and hedges denied by the retry budget
 	Shed                            // calls that this node rejected because of overload
 	Suspicions                      // members that this node reported to gossip as suspect
+	ProvedExits                     // members whose exit this node has proved
+	RefutedExits                    // of those, the ones that were alive
+	MemberTimeouts                  // members that gossip has declared dead without such a proof
 	Ejections                       // peers that were ejected as outliers
 	TableChanges                    // new ownership tables
 	MovedPartitions                 // partitions that changed their owner with these tables
@@ -70,6 +73,9 @@ var counters = [counterCount]struct{ name, help string }{
 	BudgetExhausted:      {"budget_exhausted", "Retries and hedges denied by the retry budget. An increase means that too many calls fail for retries to help."},
 	Shed:                 {"shed", "Incoming calls rejected by load shedding. An increase means that this node is overloaded."},
 	Suspicions:           {"suspicions", "Unresponsive members that this node reported to gossip as suspect. An increase means frozen or crashed members."},
+	ProvedExits:          {"proved_exits", "Members whose process this node has proved to have exited, so that their state did not wait for a timeout. An increase means crashes."},
+	RefutedExits:         {"refuted_exits", "Proved exits of members that were alive after all. An increase means that a proxy has closed their connections while UDP was blocked."},
+	MemberTimeouts:       {"member_timeouts", "Members that this node has declared dead by a timeout, without a proof of their exit. An increase means crashes, lost machines or partitions."},
 	Ejections:            {"ejections", "Peers temporarily ejected from load balancing as outliers. An increase means unhealthy peers."},
 	TableChanges:         {"table_changes", "Changes of the ownership table. An increase follows when members join, leave or fail."},
 	MovedPartitions:      {"moved_partitions", "Partitions that changed owner anywhere in the cluster. An increase accompanies table_changes."},

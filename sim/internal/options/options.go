@@ -6,11 +6,11 @@
 package options
 
 import (
-	"strconv"
 	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -36,11 +36,11 @@ type Write struct {
 //
 // Invariant: package rpc accepts the method and its calls, and a Set does not change after Parse.
 type Set struct {
-	Pool        rpc.Method[Write, int]
-	Client      client.Config
-	Handoff     node.Handoff // only the settings, without Export, Import and Drop
-	HasHandoff  bool
-	HasTLS      bool
+	Pool       rpc.Method[Write, int]
+	Client     client.Config
+	Handoff    node.Handoff // only the settings, without Export, Import and Drop
+	HasHandoff bool
+	HasTLS     bool
 	// IsEven reports whether the pool's servers share its calls evenly. Otherwise one server may get all calls.
 	IsEven bool
 
@@ -48,7 +48,7 @@ type Set struct {
 	call         []rpc.CallOption
 	destinations []func(key, peer string) rpc.CallOption // none: by key
 	gathers      bool
-	shardQuorum string // empty, a number or majority
+	shardQuorum  string // empty, a number or majority
 	nodeEdits    []func(*node.Config)
 }
 

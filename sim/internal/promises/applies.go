@@ -132,3 +132,24 @@ func (c *conditions) hadOwnLoss(i int) bool {
 	}
 	return links >= 2
 }
+
+// isProcessOf reports whether node i runs the process with a boot id, and has not begun to stop.
+func (c *conditions) isProcessOf(i int, boot uint64) bool {
+	n := c.cfg.Cluster.Node(i)
+	if n == nil || !c.isRunning(i) {
+		return false
+	}
+	self, _ := n.Members().Find(n.Name())
+	return self.Boot == boot
+}
+
+// mayFakeExit reports whether a sidecar has closed connections at a time when another fault may have hit the pings.
+func (c *conditions) mayFakeExit() bool {
+	events := c.cfg.Plan.Events
+	return slices.ContainsFunc(events, func(sidecar scenario.Event) bool {
+		hitsPings := func(ev scenario.Event) bool {
+			return ev.Do != scenario.Sidecar && ev.At <= sidecar.At+2*time.Second && ev.Until >= sidecar.At
+		}
+		return sidecar.Do == scenario.Sidecar && time.Since(c.start) >= sidecar.At && slices.ContainsFunc(events, hitsPings)
+	})
+}

@@ -20,7 +20,7 @@ const (
 
 // version is a write of a cached key to the database.
 type version struct {
-	at time.Time
+	at            time.Time
 	node, process int // of the writer
 	// mayGoUnreported means that the writer was cut off, so that it could exit without a trace.
 	mayGoUnreported bool

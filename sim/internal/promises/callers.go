@@ -198,6 +198,9 @@ func (p *process) watchMembers(ctx context.Context) {
 		for j := range p.cfg.Cluster.Len() {
 			name := p.cfg.Cluster.Member(j).Name
 			_, was := before.Find(name)
+			if m, _ := now.Find(name); p.cfg.Control.HasProvedExit(p.node, name) {
+				p.cfg.Check(invOmission, !p.conditions.isProcessOf(j, m.Boot) || p.conditions.mayFakeExit(), "%s has omitted %s, which is alive", p.node.Name(), name)
+			}
 			if _, is := now.Find(name); was && !is {
 				p.cfg.Check(invEviction, !p.conditions.reachedThroughout(p.index, j), "%s dropped %s", p.node.Name(), name)
 			}

@@ -50,7 +50,9 @@ func (all *jobs) update(key string, change func(*job)) job {
 	return *all.byKey[key]
 }
 
-func (w *Workload) shardQuorum() int { return w.options.ShardQuorum(len(w.conditions.serversOf(jobsService))) }
+func (w *Workload) shardQuorum() int {
+	return w.options.ShardQuorum(len(w.conditions.serversOf(jobsService)))
+}
 
 func (p *process) serveJobs() {
 	work := func(ctx context.Context, _ string, _ ack) {

@@ -46,6 +46,7 @@ const (
 	invIsolation  = "callers-are-isolated"
 	invMisses     = "epochs-last"
 	invTakeover   = "no-lone-takeover"
+	invOmission   = "no-false-exit"
 	invPriority   = "priorities-hold"
 )
 
@@ -61,6 +62,7 @@ func Invariants() []scenario.CheckCount {
 		{Invariant: invFollow, Meaning: "with such paths, a followed stream receives from the node that serves its key"},
 		{Invariant: invCodes, Meaning: "a dead peer, or a known service without a live member, is Unavailable"},
 		{Invariant: invEviction, Meaning: "no member is dropped by one that could reach it without loss, apart from outages shorter than the detection"},
+		{Invariant: invOmission, Meaning: "no node takes a live process for exited, unless its sidecar fails together with something else"},
 		{Invariant: invDamping, Meaning: "a process that has always reached most members is never held down"},
 		{Invariant: invServing, Meaning: "no protection removes a server from a table, and at most a third of them, or one of two, are demoted"},
 		{Invariant: invLoss, Meaning: "a member reports loss only if several of its links lose packets: not for loss everywhere, one bad link, a partition or a busy processor"},
@@ -99,7 +101,7 @@ type Workload struct {
 
 	mu        sync.Mutex
 	processes int                  // started so far
-	latest map[int]int // the id of each node's latest process
+	latest    map[int]int          // the id of each node's latest process
 	acked     map[write]int        // the process that has answered each successful write, if writes are ordered
 	database  map[string][]version // of each key, from version 1 on
 }

@@ -16,10 +16,12 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/tests/fixture/workerflags"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // The messages of the test service.
@@ -57,12 +59,21 @@ func main() {
 	flags.DurationVar(&o.timeout, "timeout", 2*time.Second, "timeout of each call")
 	flags.DurationVar(&o.moveGrace, "move-grace", 100*time.Millisecond, "how long after losing a partition a member may start one of its calls")
 	flags.DurationVar(&o.work, "work", 0, "how long a handler takes")
-	flags.StringVar(&o.values, "values", "", "also serve package values: plain or handoff")
+	flags.StringVar(&o.values, "values", "", "also serve package values: plain, handoff, or stateful, which adds a shard group")
+	certs := flags.String("certs", "", "directory with ca.crt, NAME.crt and NAME.key; turns on TLS")
 	if err := flags.Parse(os.Args[2:]); err != nil {
 		fail(err.Error())
 	}
 	cfg := f.Node
 	var err error
+	if *certs != "" {
+		cfg.Gossip.Insecure = true
+		own := filepath.Join(*certs, cfg.Name)
+		load := transport.CredentialFiles(own+".crt", own+".key", filepath.Join(*certs, "ca.crt"))
+		if cfg.TLS, err = transport.NewTLS(transport.TLSConfig{Load: load}); err != nil {
+			fail(err.Error())
+		}
+	}
 	switch os.Args[1] {
 	case "serve":
 		err = serve(cfg, o)

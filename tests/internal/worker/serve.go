@@ -8,11 +8,13 @@ import (
 	"os"
 	"os/signal"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/shard"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -56,8 +58,36 @@ func serve(cfg node.Config, o options) error {
 		values.ServePool(0, n)
 	case "handoff":
 		values.ServeWithHandoff(0, n)
+	case "stateful":
+		values.ServeWithHandoff(0, n)
+		if err := runJobs(n); err != nil {
+			return err
+		}
 	}
 	return n.Run(ctx)
+}
+
+// runJobs runs a shard group of 200 keys, and serves the number of those that run here.
+func runJobs(n *node.Node) error {
+	var running atomic.Int64
+	rpc.NewMethod[struct{}, int64]("jobstats.Count").Handle(n, func(context.Context, *struct{}) (*int64, error) {
+		return new(running.Load()), nil
+	})
+	group, err := shard.New(n, "jobs", func(ctx context.Context, _ string) error {
+		running.Add(1)
+		defer running.Add(-1)
+		<-ctx.Done()
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	keys := make([]string, 200)
+	for i := range keys {
+		keys[i] = fmt.Sprint(i)
+	}
+	group.Set(keys)
+	return nil
 }
 
 // recordExecution appends a call's ID to the file of executed calls.

@@ -365,3 +365,21 @@
   tags: long
   reports: broke priorities-hold
   edits: *priorities-end-at-the-queue
+
+- name: any-close-starts-a-proof
+  why: A refused dial, unanswered pings and a second member seem to be enough.
+  package: sim
+  test: TestNoSingleFaultProvesAnExit
+  reports: omitted a live process
+  edits: &any-close-starts-a-proof
+    - file: transport/mux/conn.go
+      old: notify != nil && c.isOrderlyClose(err) {
+      new: notify != nil {
+
+- name: any-close-starts-a-proof-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke no-false-exit
+  edits: *any-close-starts-a-proof

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/entity/internal/roundrobin"
 	"github.com/meshnode/meshnode/entity/internal/workflows/machine"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
@@ -65,7 +66,7 @@ type ticket struct {
 func (s *stepSlots) enter(name, key string, timeout time.Duration) *ticket {
 	s.countQueued(key, 1)
 	t := &ticket{slots: s, key: key, byName: s.byName.Load().Of(name).Enqueue(admission.Work{Lane: admission.BackgroundLane, Flow: key, Timeout: timeout})}
-	if isClosed(t.byName.Ready()) {
+	if pause.IsClosed(t.byName.Ready()) {
 		t.reachCap()
 	}
 	return t
@@ -88,15 +89,6 @@ func (s *stepSlots) isBelowShare(key string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.queuedBy[key] < maxQueued/(len(s.queuedBy)+1)
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 func (t *ticket) reachCap() {
@@ -147,7 +139,7 @@ func (t *ticket) leaveCap(ran time.Duration) {
 	s := t.slots
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !isClosed(t.admitted) {
+	if !pause.IsClosed(t.admitted) {
 		t.leave()
 		return
 	}
