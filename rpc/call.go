@@ -60,7 +60,7 @@ type Call struct {
 	// See OnBehalf.
 	For *Identity
 
-	Req   any     // *Req of the method
+	Req   any     // *Req of the method; see also BatchMethod
 	Reply any     // *Reply of the method, once the call has succeeded
 	Into  *[]byte // buffer for a reply of type []byte; may be nil
 
@@ -99,6 +99,8 @@ type Dest struct {
 	Balancer Balancer // ToAny
 	// Service selects the members for ToAll, and the table for ToOwners. Empty means all members.
 	Service string
+	// ExceptSelf leaves the calling node out of ToAll and ToOwners.
+	ExceptSelf bool
 }
 
 // SetMetadata sets a key of the call's metadata to value.

@@ -13,15 +13,16 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// Result is one node's answer in a Gather.
+// Result is one node's answer in a Gather, or the outcome of one item of a [BatchMethod].
 type Result[Reply any] struct {
-	Peer  string
+	Peer  string // in a batch, empty unless a node has answered
 	Reply *Reply // nil if the call failed
 	Err   error  // an *Error
 }
 
-// Gather sends req to all members that serve the method, or to Owners. The results are in the order of the nodes' names
-// or, for Owners, with the primary first. A failed call has its error in Result.Err.
+// Gather sends req to all members that serve the method, or to Owners. That includes the calling node, unless you pass
+// [ExceptSelf]. The results are in the order of the nodes' names or, for Owners, with the primary first.
+// A failed call has its error in Result.Err.
 //
 // Without Quorum, Gather waits for all answers, and returns an error only if it could make no call at all.
 //
@@ -55,6 +56,10 @@ func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts
 // only while the members stay the same: nothing copies data to a new owner.
 func Quorum(n int) CallOption { return CallOption{kind: optQuorum, n: n} }
 
+// ExceptSelf makes Gather leave out the calling node, as for a broadcast of what that node has already applied. If no other
+// node remains, Gather returns no results and no error. A [Quorum] counts only the others. For a client, it has no effect.
+func ExceptSelf() CallOption { return CallOption{kind: optExceptSelf} }
+
 // gathered is a Result without its type parameter.
 type gathered struct {
 	rank  int // of peer among the targets
@@ -75,6 +80,7 @@ func (s *Spec) gather(ctx context.Context, c Caller, req any, opts []CallOption)
 		return nil, err
 	}
 	call.Dest.Service = s.service
+	call.Dest.ExceptSelf = slices.ContainsFunc(opts, func(o CallOption) bool { return o.kind == optExceptSelf })
 	peers, err := c.Targets(ctx, call.Dest)
 	if err != nil { // only the lookup failed; no call was sent
 		return nil, AsError(err).withNotExecuted(true)

@@ -16,6 +16,7 @@ const (
 	optPeer
 	optOwners
 	optQuorum
+	optExceptSelf
 	optMetadata
 	optTimeout
 	optAnswered
@@ -40,12 +41,13 @@ const (
 	opGather
 	opOpen
 	opFollow
+	opBatch
 	opAll = 1<<iota - 1
 )
 
 func (op operation) String() string {
 	var names []string
-	for i, name := range [...]string{"Call", "Notify", "Send", "Gather", "Open", "Follow"} {
+	for i, name := range [...]string{"Call", "Notify", "Send", "Gather", "Open", "Follow", "BatchMethod.Call"} {
 		if op&(1<<i) != 0 {
 			names = append(names, name)
 		}
@@ -63,11 +65,12 @@ var options = [...]struct {
 	optPeer:        {"Peer", opCall | opNotify | opOpen},
 	optOwners:      {"Owners", opGather},
 	optQuorum:      {"Quorum", opGather},
+	optExceptSelf:  {"ExceptSelf", opGather},
 	optMetadata:    {"WithMetadata", opAll},
 	optTimeout:     {"Timeout", opAll},
 	optAnswered:    {"AnsweredBy", opCall | opOpen | opFollow},
 	optInto:        {"Into", opCall},
-	optOwnerOnly:   {"OwnerOnly", opCall | opNotify | opOpen | opFollow},
+	optOwnerOnly:   {"OwnerOnly", opCall | opNotify | opOpen | opFollow | opBatch},
 	optPriority:    {"CallPriority", opAll &^ opSend},
 	optID:          {"IdempotencyKey", opCall | opNotify | opSend | opGather},
 	optIndependent: {"Independent", opAll},

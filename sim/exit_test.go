@@ -3,6 +3,7 @@ package sim_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -55,8 +56,18 @@ func TestHandoffServiceRecoversAtOnceAfterACrash(t *testing.T) {
 				values.SetAll(t, client, 1)
 				time.Sleep(5 * time.Second)
 				lost := c.Node(0).TableOf("values").Owned("n002")
+				lostKey := "0" // In a large cluster, none of the usual keys may be one.
+				for i := 1; !slices.Contains(lost, c.Node(0).TableOf("values").Partition(lostKey)); i++ {
+					lostKey = fmt.Sprint(i)
+				}
 				crashedAt := time.Now()
 				c.Crash(2)
+				go func() {
+					_, err := values.Get.Call(t.Context(), c.Node(0), nil, rpc.Key(lostKey), rpc.Timeout(recoveryTarget))
+					if t.Log("one of its keys is served after", time.Since(crashedAt)); err != nil {
+						t.Error(err)
+					}
+				}()
 				wantRecovery(t, c.Node(0), c.Node(1), client)
 				if time.Sleep(recoveryTarget - time.Since(crashedAt)); sumOf(c, "partitions_orphaned") != uint64(len(lost)) {
 					t.Errorf("%d of its %d partitions are open", sumOf(c, "partitions_orphaned"), len(lost))

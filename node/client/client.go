@@ -147,6 +147,9 @@ func (c *core) dispatch(ctx context.Context, call *rpc.Call) error {
 	if call.Spec.IsStream() {
 		return clientError(call, c.open(ctx, call))
 	}
+	if caller.IsBatch(call) {
+		return clientError(call, c.sendBatch(ctx, call))
+	}
 	return clientError(call, c.invoke(ctx, call))
 }
 
@@ -181,21 +184,45 @@ func (c *core) invoke(ctx context.Context, call *rpc.Call) error {
 		}
 		return c.forward(ctx, call, deadline) // Another member may serve the method.
 	case rpc.ToKey, rpc.ToPeer:
-		if call.OneWay && !c.contactOnly {
-			// Wait for the members, or a later direct call could overtake this forwarded one.
-			_ = c.awaitMembers(ctx, min(time.Until(c.deadline(ctx, call))/2, c.timeout))
+		if call.OneWay {
+			c.awaitRoutes(ctx, call) // Otherwise a later direct call could overtake this forwarded one.
 		}
-		if !c.canRouteDirectly() {
-			return c.forward(ctx, call, c.deadline(ctx, call))
-		}
-		forwardBy, err := c.caller.Direct(ctx, call)
-		if forwardBy.IsZero() {
-			return err
-		}
-		c.forwardUntil.Store(int64(c.router.Now() + forwardPeriod))
-		return c.forward(ctx, call, forwardBy)
+		return c.toOne(ctx, call, caller.History{})
 	}
 	return rpc.Errorf(rpc.InvalidArgument, "the call has many destinations; use Gather")
+}
+
+// awaitRoutes spends up to half of a call's time waiting for the members, unless the client never routes by itself.
+func (c *core) awaitRoutes(ctx context.Context, call *rpc.Call) {
+	if !c.contactOnly {
+		_ = c.awaitMembers(ctx, min(time.Until(c.deadline(ctx, call))/2, c.timeout))
+	}
+}
+
+// toOne sends a call to its key's owner or to its peer, directly if possible.
+func (c *core) toOne(ctx context.Context, call *rpc.Call, past caller.History) error {
+	if !c.canRouteDirectly() {
+		return c.forward(ctx, call, c.deadline(ctx, call))
+	}
+	forwardBy, err := c.caller.Direct(ctx, call, past)
+	if forwardBy.IsZero() {
+		return err
+	}
+	c.forwardUntil.Store(int64(c.router.Now() + forwardPeriod))
+	return c.forward(ctx, call, forwardBy)
+}
+
+func (c *core) sendBatch(ctx context.Context, call *rpc.Call) error {
+	if err := checkCall(call); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithDeadline(ctx, c.deadline(ctx, call))
+	defer cancel()
+	c.awaitRoutes(ctx, call) // Without them, each key would need a call of its own.
+	sendKeyed := func(ctx context.Context, call *rpc.Call, past caller.History) error {
+		return clientError(call, c.toOne(ctx, call, past))
+	}
+	return c.caller.Batch(ctx, call, caller.BatchRoute{IsDirect: c.canRouteDirectly(), SendKeyed: sendKeyed})
 }
 
 // callAny makes the attempts of a call to rpc.Any. If an entity's handler makes the call, it is one of its operations.

@@ -143,11 +143,10 @@ func (e *Enforcer) logDenial(caller rpc.Identity, method, key string) {
 
 // Audit logs a call whose handler is about to run, if its rule asks for that. The policy must restrict
 // its caller.
-func (e *Enforcer) Audit(info *rpc.Info) {
+func (e *Enforcer) Audit(caller rpc.Identity, method, key string) {
 	p := e.policy.Load()
-	key := info.Key()
-	if i := p.Match(info.Caller, Use{Method: info.Method, Key: key}); i >= 0 && p.Rules[i].Audit {
-		e.log.Info().Str("caller", info.Caller.Name).Str("method", info.Method).Str("key", key[:min(len(key), maxLoggedKey)]).Int("rule", i+1).
+	if i := p.Match(caller, Use{Method: method, Key: key}); i >= 0 && p.Rules[i].Audit {
+		e.log.Info().Str("caller", caller.Name).Str("method", method).Str("key", key[:min(len(key), maxLoggedKey)]).Int("rule", i+1).
 			Msg("call allowed by the access policy")
 	}
 }

@@ -1,5 +1,7 @@
 package rpcstate
 
+import "github.com/meshnode/meshnode/internal/call/batch"
+
 // SpecState is what a caller knows in advance about the handlers of a method. It is immutable once
 // the method is declared.
 type SpecState struct {
@@ -7,4 +9,6 @@ type SpecState struct {
 	Deduplicated bool
 	// Mailbox means that they have HandlerState.Mailbox, so they would refuse a call from a handler.
 	Mailbox bool
+	// Batch is set for an rpc.BatchMethod, whose Spec has the codecs of a batch.List.
+	Batch *batch.Method
 }

@@ -131,12 +131,13 @@ func interceptorsError(err error) error {
 // Direct sends a client's call to its destination node, skipping the interceptors. It does not wait
 // for an owner to become reachable. Instead it sets forwardBy to the call's deadline if the contact
 // node can safely forward the call: it was not executed, is idempotent or has an id.
-func (c *Caller) Direct(ctx context.Context, call *rpc.Call) (forwardBy time.Time, err error) {
+func (c *Caller) Direct(ctx context.Context, call *rpc.Call, past History) (forwardBy time.Time, err error) {
 	if !c.calls.Enter() {
 		return time.Time{}, c.notRunning()
 	}
 	defer c.calls.Leave()
 	cc := clientCall{caller: c, call: call, stats: c.stats.Methods.OfSpec(call.Spec)}
+	cc.resume(past)
 	if err = cc.run(ctx); err != nil && cc.unreachable {
 		forwardBy = cc.deadline
 	}
@@ -194,6 +195,9 @@ func (c *Caller) dispatch(ctx context.Context, call *rpc.Call) error {
 		return c.failed(call, c.notRunning())
 	}
 	defer c.calls.Leave()
+	if IsBatch(call) {
+		return c.Batch(ctx, call, BatchRoute{IsDirect: true, SendKeyed: c.sendKeyed})
+	}
 	cc := clientCall{caller: c, call: call, stats: c.stats.Methods.OfSpec(call.Spec)}
 	if err := cc.run(ctx); err != nil {
 		return c.failed(call, dispatch.MarkNotExecuted(rpc.AsError(err), !rpcstate.OfCall(call).Reached()))
@@ -215,6 +219,11 @@ func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 	if !c.started.Load() || c.calls.IsClosed() {
 		return nil, c.notRunning()
 	}
+	names, err := c.allTargets(dest)
+	return slices.DeleteFunc(names, func(name string) bool { return dest.ExceptSelf && name == c.cfg.Name }), err
+}
+
+func (c *Caller) allTargets(dest rpc.Dest) ([]string, error) {
 	v := c.router.View()
 	switch dest.Kind {
 	case rpc.ToAll:

@@ -198,6 +198,9 @@ func (cc *clientCall) deliver(ctx context.Context) (err error) {
 			err = cc.toOne(ctx)
 		}
 	case rpc.ToPeer:
+		if IsBatch(cc.call) {
+			return cc.toOwnerOfMany(ctx)
+		}
 		err = cc.toOne(ctx)
 	case rpc.ToAny:
 		err = cc.toAny(ctx)

@@ -43,6 +43,17 @@ func (g *Guard) Protect(info *rpc.Info, work func() (any, error), done func(repl
 	})
 }
 
+// Try runs the application's code for one item of a batch, on the current goroutine, and converts its error or panic. The
+// arguments are those of Panicked.
+func (g *Guard) Try(label, name string, f func() error) *rpc.Error {
+	_, err := dispatch.Guard(func() (any, error) { return nil, f() })
+	if p, ok := err.(*panics.Error); ok {
+		return g.Panicked(p, label, name)
+	}
+	e, _ := err.(*rpc.Error)
+	return e
+}
+
 // Panicked logs and counts a panic or runtime.Goexit in the code that label names. name is the
 // method, if any. It returns the error for the caller, without the panic value and the stack.
 func (g *Guard) Panicked(p *panics.Error, label, name string) *rpc.Error {

@@ -27,10 +27,22 @@ func (s *Server) authorize(method, key string, required rpc.Role, caller rpc.Ide
 		s.auditLog.Info().Str("method", method).Str("caller", caller.Name).Stringer("role", caller.Role).Bool("verified", caller.Verified).
 			Str("key", key[:min(len(key), maxLoggedKey)]).Msg("admin call")
 	}
-	if required == rpc.RoleCall && method != sendMethod {
+	if required == rpc.RoleCall && method != sendMethod && !s.isBatch(method) { // Those two handlers apply the policy to their contents.
 		return s.Policy.Check(caller, method, key)
 	}
 	return nil
+}
+
+func (s *Server) isBatch(method string) bool {
+	h := s.handlers.find(method)
+	return h != nil && h.batch != nil
+}
+
+// audit logs a call that is about to run, if the rule that allows it says so.
+func (s *Server) audit(info *rpc.Info, h *handler, key string) {
+	if s.Policy.Enabled() && h.Spec.Role() == rpc.RoleCall && s.Policy.Restricts(info.Caller) {
+		s.Policy.Audit(info.Caller, info.Method, key)
+	}
 }
 
 // maxLoggedKey is the length in bytes at which the audit log truncates keys. Those of durable entities fit.

@@ -39,13 +39,16 @@ func (s *Server) EnterNested(ctx context.Context, v *routing.View, spec *rpc.Spe
 // runsInMovingPartition reports whether ctx belongs to a handler whose partition is closing or moving.
 func (s *Server) runsInMovingPartition(ctx context.Context, v *routing.View) bool {
 	info, ok := rpc.InfoFrom(ctx)
-	if !ok || !info.Keyed || info.Failover {
+	if !ok || info.Failover {
 		return false
 	}
 	service := wire.ServiceID(wire.ServiceOf(info.Method))
 	h := s.cfg.Handoffs.Of(service)
 	// The gate closes a moment after the table has changed, so both count.
-	return h != nil && (!h.Gate().IsOpen(info.Partition) || v.Of(service).Table.Owner(info.Partition) != s.cfg.Name)
+	isMoving := func(partition uint32) bool {
+		return !h.Gate().IsOpen(partition) || v.Of(service).Table.Owner(partition) != s.cfg.Name
+	}
+	return h != nil && (info.Keyed && isMoving(info.Partition) || holdsMoving(ctx, isMoving))
 }
 
 // RefuseKeyless returns the error for a call without a key, or nil if the method allows that. In a service that hands

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/meshnode/meshnode/internal/call/batch"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
@@ -37,6 +38,8 @@ type handler struct {
 	limits   *admission.Method // nil unless the node takes a slot for it
 	load     *serviceLoad
 	epochs   *epoch.Service // nil for the built-in methods
+	batch    *batch.Method  // nil unless it is a batch method
+	items    atomic.Uint64  // that batch requests have brought so far; selects the samples of hotKeys
 	wildcard bool           // created on demand for a service registered with HandleService
 
 	intercepted bool // runs behind interceptors, and the call waits for it; see rpcstate.Runs
@@ -44,6 +47,9 @@ type handler struct {
 
 func (s *Server) newHandler(h *rpc.Handler, counters *stats.Method) *handler {
 	wrapped := &handler{Handler: h, HandlerState: *rpcstate.OfHandler(h), stats: counters}
+	if wrapped.batch = rpcstate.OfSpec(h.Spec).Batch; wrapped.batch != nil {
+		wrapped.ChecksKey = true
+	}
 	wrapped.load = s.loads.of(h.Spec.Service())
 	if h.Spec.Service() != routing.MeshName {
 		wrapped.epochs = s.cfg.Epochs.Of(h.Spec.ServiceID())

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/batch"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -41,7 +42,7 @@ func (s *Server) enter() *inflight.Counter {
 func (s *Server) DrainHandlers() <-chan struct{} { return s.running.Swap(inflight.New()).Close() }
 
 // handle runs a handler through the server interceptors. It must be called under Guard.Protect.
-func (s *Server) handle(ctx *callContext, h *handler, req any) (any, error) {
+func (s *Server) handle(ctx *callContext, h *handler, req any) (reply any, err error) {
 	if ctx.Info.Keyed && h.epochs != nil {
 		ctx.Info.Epoch = h.epochs.Current(ctx.Info.Partition)
 		if h.Spec.IsStream() {
@@ -49,15 +50,19 @@ func (s *Server) handle(ctx *callContext, h *handler, req any) (any, error) {
 		}
 		defer h.epochs.Served(ctx.Info.Partition)
 	}
-	if s.Policy.Enabled() && h.Spec.Role() == rpc.RoleCall && s.Policy.Restricts(ctx.Info.Caller) {
-		s.Policy.Audit(&ctx.Info)
-	}
 	if h.intercepted {
 		runs := ctx.Value(rpcstate.RunsKey{}).(*rpcstate.Runs)
 		runs.Open() // inline calls share their context
 		defer runs.Close(func() { rpcstate.CancelCall(ctx) })
 	}
-	reply, err := dispatch.ChainServer(ctx, s.cfg.Interceptors, &ctx.Info, h.Handler, req)
+	if h.batch != nil {
+		reply, err = s.serveBatch(ctx, h, *req.(*batch.List))
+	} else {
+		if s.Policy.Enabled() {
+			s.audit(&ctx.Info, h, ctx.Info.Key())
+		}
+		reply, err = dispatch.ChainServer(ctx, s.cfg.Interceptors, &ctx.Info, h.Handler, req)
+	}
 	if err == context.DeadlineExceeded || err == context.Canceled {
 		// Returned unchanged, the error would look like the caller's own timeout or cancellation.
 		err = dispatch.HandlerError(ctx, err)

@@ -37,6 +37,7 @@ type Write struct {
 // Invariant: package rpc accepts the method and its calls, and a Set does not change after Parse.
 type Set struct {
 	Pool       rpc.Method[Write, int]
+	PoolBatch  *rpc.BatchMethod[Write, int] // with the same options; nil if a batch method refuses them
 	Client     client.Config
 	Handoff    node.Handoff // only the settings, without Export, Import and Drop
 	HasHandoff bool
@@ -112,8 +113,24 @@ func Parse(choices []string) (_ *Set, err error) {
 	if _, err := s.Call(context.Background(), noCluster{}, &Write{}, "peer"); rpc.CodeOf(err) == rpc.InvalidArgument {
 		return nil, err
 	}
+	if s.IsKeyed() && !s.gathers {
+		s.declareBatch()
+	}
 	return s, nil
 }
+
+func (s *Set) declareBatch() {
+	defer func() { _ = recover() }() // PoolBatch stays nil.
+	s.PoolBatch = new(BatchOf(s.Pool, s.method...))
+}
+
+// BatchOf declares a batch method beside a method.
+func BatchOf(single rpc.Method[Write, int], opts ...rpc.MethodOption) rpc.BatchMethod[Write, int] {
+	return rpc.NewBatchMethod[Write, int](single.Name()+"All", func(w *Write) string { return w.Key }, opts...)
+}
+
+// CallOptions returns the options of the pool's calls, without a destination.
+func (s *Set) CallOptions() []rpc.CallOption { return s.call }
 
 // noCluster fails each call that package rpc has accepted.
 type noCluster struct{}
@@ -163,7 +180,7 @@ func (s *Set) Call(ctx context.Context, c rpc.Caller, req *Write, peer string) (
 	}
 	if s.gathers {
 		results, err := s.Pool.Gather(ctx, c, req, opts...)
-		if err == nil && !slices.ContainsFunc(results, func(r rpc.Result[int]) bool { return r.Err == nil }) {
+		if err == nil && len(results) > 0 && !slices.ContainsFunc(results, func(r rpc.Result[int]) bool { return r.Err == nil }) {
 			err = results[0].Err
 		}
 		return 0, err

@@ -70,6 +70,7 @@ func callOptions() []option {
 			s.gathers = true
 			s.addDestination(func(key, _ string) rpc.CallOption { return rpc.Owners(key, n) })
 		}, 2, 3),
+		flag("rpc.ExceptSelf", sometimes, func(s *Set) { s.addToCall(rpc.ExceptSelf()) }),
 		flag("rpc.Peer", seldom, func(s *Set) { s.addDestination(func(_, peer string) rpc.CallOption { return rpc.Peer(peer) }) }),
 		oneOf("rpc.Quorum", often, func(s *Set, n int) { s.addToCall(rpc.Quorum(n)) }, 1), // The replica service already covers Quorum(2).
 		flag("rpc.OwnerOnly", sometimes, func(s *Set) { s.addToCall(rpc.OwnerOnly()) }),

@@ -55,7 +55,7 @@ func (c *caller) useColdKeys() {
 func (p *process) serveCache() {
 	cache := map[string]cacheEntry{} // guarded by Workload.mu
 	lifetime := cmp.Or(p.options.Node().EpochLifetime, node.DefaultEpochLifetime)
-	putCache.Handle(p.node, func(ctx context.Context, req *write) (*int, error) {
+	p.handle(putCache, func(ctx context.Context, req *write) (*int, error) {
 		info, _ := rpc.InfoFrom(ctx)
 		p.checkTakeover(info)
 		isCutOff := p.conditions.isCutOff(p.index) || p.conditions.harmSince(time.Now(), losesState) || p.conditions.lossySince(time.Now())[p.index]
@@ -65,7 +65,7 @@ func (p *process) serveCache() {
 		cache[req.Key] = cacheEntry{version: len(p.database[req.Key]), epoch: info.Epoch}
 		return new(cache[req.Key].version), nil
 	})
-	getCache.Handle(p.node, func(ctx context.Context, req *write) (*int, error) {
+	p.handle(getCache, func(ctx context.Context, req *write) (*int, error) {
 		info, _ := rpc.InfoFrom(ctx)
 		p.mu.Lock()
 		defer p.mu.Unlock()

@@ -75,7 +75,13 @@ func (c *caller) hasEnded() bool {
 // call makes a keyed call with the default timeout, and checks its error.
 func (c *caller) call(method rpc.Method[write, int], req write) (reply int, ok bool) {
 	began := time.Now()
-	result, err := method.Call(c.ctx, c.node, &req, rpc.Key(req.Key))
+	var result rpc.Result[int]
+	if items, i := c.drawBatch(c.rnd, method, req, 7); items != nil {
+		result = c.twins[method.Name()].Call(c.ctx, c.node, items)[i]
+	} else {
+		result.Reply, result.Err = method.Call(c.ctx, c.node, &req, rpc.Key(req.Key))
+	}
+	reply, err := valueOf(result)
 	if c.hasEnded() {
 		return 0, false
 	}
@@ -86,11 +92,15 @@ func (c *caller) call(method rpc.Method[write, int], req write) (reply int, ok b
 	if c.known {
 		c.cfg.Check(invCodes, !errors.Is(err, rpc.Unimplemented), "%s called %s: %v", c.node.Name(), method.Name(), err)
 	}
-	if err != nil {
-		return 0, false
+	c.known = c.known || err == nil
+	return reply, err == nil
+}
+
+func valueOf(result rpc.Result[int]) (int, error) {
+	if result.Err != nil {
+		return 0, result.Err
 	}
-	c.known = true
-	return *result, true
+	return *result.Reply, nil
 }
 
 func (c *caller) writeRegisters() {
@@ -194,6 +204,7 @@ func (c *caller) pingPeers() {
 func (p *process) watchMembers(ctx context.Context) {
 	for before := p.node.Members(); ctx.Err() == nil; {
 		changed := p.node.Changed()
+		p.views.set(changed)
 		now := p.node.Members()
 		for j := range p.cfg.Cluster.Len() {
 			name := p.cfg.Cluster.Member(j).Name
@@ -218,4 +229,5 @@ func (p *process) watchMembers(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
+	p.views.set(nil)
 }

@@ -105,7 +105,7 @@ func (w *Workload) CheckRecovery(ctx context.Context) {
 func (p *process) servePool() {
 	spec := p.options.Pool.Spec()
 	var running atomic.Int64
-	p.options.Pool.Handle(p.node, func(_ context.Context, req *write) (*int, error) {
+	p.handle(p.options.Pool, func(_ context.Context, req *write) (*int, error) {
 		defer running.Add(-1)
 		// The handlers of a frozen node lose their slots after three timeouts.
 		if n := int(running.Add(1)); spec.Concurrency() > 0 && p.conditions.calmSince(time.Now().Add(-time.Second)) {
@@ -181,9 +181,15 @@ func (c *caller) startPoolCall(from rpc.Caller) {
 	}
 	req := write{Key: fmt.Sprint("pool-", c.rnd.IntN(10_000)), Value: int(c.pool.calls.Add(1))}
 	peer := c.cfg.Cluster.Member(c.pool.servers[c.rnd.IntN(len(c.pool.servers))]).Name
+	call := func() (int, error) { return c.options.Call(c.ctx, from, &req, peer) }
+	if items, i := c.drawBatch(c.rnd, c.options.Pool, req, 2); items != nil {
+		call = func() (int, error) {
+			return valueOf(c.options.PoolBatch.Call(c.ctx, from, items, c.options.CallOptions()...)[i])
+		}
+	}
 	go func() {
 		began := time.Now()
-		by, err := c.options.Call(c.ctx, from, &req, peer)
+		by, err := call()
 		if c.hasEnded() {
 			return
 		}

@@ -3,7 +3,8 @@
 //
 // services.go has the simple services, and callers.go what each node does with them. pool.go has a service under load, with
 // the scenario's options, jobs.go a shard group, cache.go a cache, and batch.go a second pool with
-// large bodies. links.go watches the network, and conditions.go decides from the scenario's faults when a promise applies.
+// large bodies. twins.go sends some keyed calls as items of a batch method.
+// links.go watches the network, and conditions.go decides from the scenario's faults when a promise applies.
 package promises
 
 import (
@@ -27,6 +28,7 @@ import (
 
 // The names of the invariants.
 const (
+	invOwner      = "keys-run-on-their-owner"
 	invOrder      = "no-late-attempts"
 	invEpoch      = "epochs-bound-staleness"
 	invAvailable  = "reachable-servers-answer"
@@ -53,6 +55,7 @@ const (
 // Invariants describes what the workload checks.
 func Invariants() []scenario.CheckCount {
 	return []scenario.CheckCount{
+		{Invariant: invOwner, Meaning: "a keyed call, or an item of a batch, runs only on its owner by that node's table, or on a fallback owner"},
 		{Invariant: invOrder, Meaning: "once a call has succeeded, none of its attempts starts, or still runs on the node that answered"},
 		{Invariant: invEpoch, Meaning: "a cache that compares epochs is stale for at most a second once the nodes reach each other, and never beyond the epochs' lifetime"},
 		{Invariant: invMisses, Meaning: "while a service's own servers have no fault, an epoch ends only by its lifetime"},
@@ -97,7 +100,8 @@ type Workload struct {
 	jobs       *jobs
 	started    chan struct{} // closed by Start
 	ended      chan struct{} // closed by Stop
-	networks   sync.Map      // a node's index → the transport.Network of its process, from Configure until Setup
+	twins      twins
+	booting    sync.Map // a node's index → its *process, from Configure until Setup
 
 	mu        sync.Mutex
 	processes int                  // started so far
@@ -116,6 +120,7 @@ func New(cfg Config) (*Workload, error) {
 	w.conditions = newConditions(&w.cfg)
 	w.pool = newPool(w)
 	w.jobs = newJobs()
+	w.twins = newTwins(set)
 	if set.HasTLS {
 		w.authority, err = certs.NewAuthority(certs.AuthorityOptions{Valid: 2 * forever})
 	}
@@ -125,8 +130,10 @@ func New(cfg Config) (*Workload, error) {
 // Configure applies the scenario's options to a new process of node i.
 func (w *Workload) Configure(i int, cfg *node.Config) {
 	w.options.Configure(cfg)
-	w.networks.Store(i, cfg.Network)
-	cfg.Interceptors.Server = []rpc.ServerInterceptor{w.intercept}
+	p := &process{Workload: w, index: i, clientConfig: w.options.Client}
+	p.clientConfig.Network = cfg.Network
+	w.booting.Store(i, p)
+	cfg.Interceptors.Server = []rpc.ServerInterceptor{p.intercept}
 	if w.authority != nil {
 		cfg.TLS = w.tlsOf(must(w.authority.IssueNode(cfg.Name, forever)))
 		cfg.Gossip.Insecure = true
@@ -149,13 +156,14 @@ func must[T any](value T, err error) T {
 
 // Setup prepares the process that Configure has configured.
 func (w *Workload) Setup(i int, n *node.Node) {
+	booted, _ := w.booting.LoadAndDelete(i)
+	p := booted.(*process)
+	p.node = n
 	w.mu.Lock()
 	w.processes++
 	w.latest[i] = w.processes
-	p := &process{Workload: w, index: i, id: w.processes, node: n, clientConfig: w.options.Client}
+	p.id = w.processes
 	w.mu.Unlock()
-	network, _ := w.networks.LoadAndDelete(i)
-	p.clientConfig.Network = network.(transport.Network)
 	if w.authority != nil {
 		p.clientConfig.TLS = w.tlsOf(must(w.authority.IssueClient("caller", forever)))
 	}
@@ -203,5 +211,6 @@ type process struct {
 	index        int
 	id           int
 	node         *node.Node
+	views        viewClock
 	clientConfig client.Config // of the non-members on its host, which share its faults
 }

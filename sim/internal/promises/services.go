@@ -39,7 +39,7 @@ func (p *process) serve() {
 		name  string
 		serve func()
 	}{
-		{registerService, func() { setRegister.Handle(p.node, p.setRegister) }},
+		{registerService, func() { p.handle(setRegister, p.setRegister) }},
 		{cacheService, p.serveCache},
 		{counterService, func() { p.serveCounters(raiseCounter) }},
 		{feedService, p.serveFeed},
@@ -67,12 +67,26 @@ func (p *process) serveReplica(ctx context.Context, req *write) (*int, error) {
 }
 
 // intercept must be the first server interceptor, because the simulator's own stalls a handler that has started.
-func (w *Workload) intercept(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-	if info.Method == setRegister.Name() || info.Method == w.options.Pool.Name() {
-		set := req.(*write)
-		w.cfg.Check(invOrder, w.answeredBy(set) == 0, "attempt %d of %s for %s and %d started after its call had succeeded", info.Attempt, info.Method, set.Key, set.Value)
+func (p *process) intercept(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+	switch req := req.(type) {
+	case *write:
+		if _, hasTwin := p.twins[info.Method]; hasTwin && info.Keyed {
+			p.checkOwner(info, req.Key)
+		}
+		p.checkOrder(info, req)
+	case []rpc.Item[write]:
+		for _, item := range req {
+			p.checkOwner(info, item.Req.Key)
+			p.checkOrder(info, item.Req)
+		}
 	}
 	return next(ctx, req)
+}
+
+func (p *process) checkOrder(info *rpc.Info, set *write) {
+	if service := wire.ServiceOf(info.Method); service == registerService || service == options.PoolService {
+		p.cfg.Check(invOrder, p.answeredBy(set) == 0, "attempt %d of %s for %s and %d started after its call had succeeded", info.Attempt, info.Method, set.Key, set.Value)
+	}
 }
 
 func (w *Workload) acknowledge(set write, process int) {
@@ -120,7 +134,7 @@ func (p *process) serveCounters(method rpc.Method[write, int]) func(partition ui
 		partitions[partition][key] = max(previous, value)
 		return previous
 	}
-	method.Handle(p.node, func(ctx context.Context, req *write) (*int, error) {
+	p.handle(method, func(ctx context.Context, req *write) (*int, error) {
 		info, _ := rpc.InfoFrom(ctx)
 		return new(raise(info.Partition, req.Key, req.Value)), nil
 	})

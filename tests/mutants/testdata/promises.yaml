@@ -383,3 +383,21 @@
   tags: long
   reports: broke no-false-exit
   edits: *any-close-starts-a-proof
+
+- name: first-key-decides
+  why: The caller has already grouped the items by their owner.
+  package: sim
+  test: TestBatchFromAStaleTableRunsOnlyOnOwners
+  reports: ran on
+  edits: &first-key-decides
+    - file: node/internal/server/batch.go
+      old: r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name ||
+      new: len(r.admitted) == 0 && r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name ||
+
+- name: first-key-decides-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke keys-run-on-their-owner
+  edits: *first-key-decides

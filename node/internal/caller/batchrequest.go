@@ -1,0 +1,87 @@
+package caller
+
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/node/internal/server"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// toOwnerOfMany makes one attempt of a request with several keys. It succeeds without a reply if the keys must go on separately:
+// after any outcome for which a keyed call would be sent again.
+func (cc *clientCall) toOwnerOfMany(ctx context.Context) error {
+	v := cc.caller.router.View()
+	name := cc.call.Dest.Peer
+	var o outcome
+	var err error
+	switch p := v.Peers[name]; {
+	case name == cc.caller.cfg.Name && cc.caller.server != nil:
+		o, err = cc.local(ctx, server.Key{})
+	case p == nil || cc.caller.router.Links.IsDown(p):
+		return nil
+	default:
+		o, _, err = cc.send(ctx, attempt{name: name, peer: p, partition: wire.NoPartition, canFailOver: cc.mayFailOver(v)})
+	}
+	switch {
+	case o == done && cc.limit > 0 && len(cc.body) > cc.limit: // The owner has a lower limit than this node.
+		return nil
+	case o == done:
+		return err
+	case o == ambiguous:
+		_, err = cc.next(ctx, v, o, "", err)
+		return err
+	}
+	return nil
+}
+
+// History is what a keyed call inherits from the request in which its items were first sent. The zero value has no attempts.
+type History struct {
+	repeats   int
+	crashes   []process
+	replaces  []byte
+	isReached bool // one of those attempts may have executed the items
+}
+
+func (cc *clientCall) history() History {
+	past := History{repeats: cc.route.repeats, replaces: rpcstate.OfCall(cc.call).Replaces}
+	past.isReached = past.repeats > 0 && cc.isRepeatable() // Other calls are repeated only after a refusal.
+	if cc.crashes != nil {
+		past.crashes = cc.crashes.all()
+	}
+	return past
+}
+
+// applyTo stores in a new call the part of its history that also holds if a contact node forwards it.
+func (past History) applyTo(call *rpc.Call) {
+	rpcstate.OfCall(call).Replaces = past.replaces
+	if past.isReached {
+		rpcstate.OfCall(call).MarkReached()
+	}
+}
+
+// resume makes a new call continue after past.
+func (cc *clientCall) resume(past History) {
+	cc.route.repeats = past.repeats
+	cc.reached = past.isReached
+	for _, p := range past.crashes {
+		cc.recordCrash(p)
+	}
+}
+
+// sendKeyed is a node's BatchRoute.SendKeyed.
+func (c *Caller) sendKeyed(ctx context.Context, call *rpc.Call, past History) error {
+	cc := clientCall{caller: c, call: call, stats: c.stats.Methods.OfSpec(call.Spec)}
+	cc.resume(past)
+	return finalError(call, cc.run(ctx))
+}
+
+// finalError converts err, which may be nil, to an *rpc.Error that says whether the call may have been executed.
+func finalError(call *rpc.Call, err error) error {
+	if err == nil {
+		return nil
+	}
+	return dispatch.MarkNotExecuted(rpc.AsError(err), !rpcstate.OfCall(call).Reached())
+}

@@ -1,0 +1,242 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/batch"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/visibility"
+	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
+	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// batchRequest is one request of a batch method, from the start of its handler. A keyed request has been admitted like any keyed
+// call, and has only items of its key. The items of any other request are admitted here, one by one.
+//
+// Invariant: an item is admitted only if a call for its key would be without waiting. After an item was returned, so are all
+// later ones of its partition.
+type batchRequest struct {
+	*callContext // the handler's context
+	server       *Server
+	h            *handler
+	view         *routing.View
+	mayServe     bool // the node is ready, and has not just resumed from a pause
+
+	answers   batch.List
+	admitted  []batch.Item
+	positions []int // of the admitted items in answers
+	permits   []handoff.Permit
+	closed    map[uint32]bool // the partitions whose gate has turned an item away
+}
+
+// batchKey is the context key of a handler's *batchRequest.
+type batchKey struct{}
+
+func (r *batchRequest) Value(key any) any {
+	if key == (batchKey{}) {
+		return r
+	}
+	return r.callContext.Value(key)
+}
+
+// serveBatch runs the server interceptors and the handler for the items that this node may serve, and answers all items.
+func (s *Server) serveBatch(ctx *callContext, h *handler, entries batch.List) (any, error) {
+	r := &batchRequest{
+		callContext: ctx, server: s, h: h,
+		answers: make(batch.List, len(entries)), admitted: make([]batch.Item, 0, len(entries)), positions: make([]int, 0, len(entries)),
+	}
+	defer r.release()
+	items := r.decode(entries) // first, because decoders may take long
+	r.view = s.router.View()
+	r.mayServe = r.view.Ready && !s.router.Paused(time.Now())
+	for i, item := range items {
+		if r.answers[i] == nil {
+			r.admit(i, item)
+		}
+	}
+	if len(r.admitted) > 0 {
+		if err := r.run(); err != nil {
+			return nil, err
+		}
+	}
+	return &r.answers, nil
+}
+
+// decode returns the items with their keys. It answers those that are invalid, or that the access policy denies.
+func (r *batchRequest) decode(entries batch.List) []batch.Item {
+	s, name := r.server, r.h.Spec.Name()
+	items := make([]batch.Item, len(entries))
+	for i, entry := range entries {
+		item := &items[i]
+		refused := s.guard.Try("decoder or key function", name, func() (err error) {
+			if item.Req, err = r.h.batch.Request.Decode(entry); err != nil {
+				return rpc.Errorf(rpc.InvalidArgument, "request of %s: %v", name, err)
+			}
+			item.Key = r.h.batch.Key(item.Req)
+			return r.checkKey(item.Key)
+		})
+		if refused != nil {
+			s.stats.Add(stats.BadBodies)
+		} else if r.h.Spec.Role() == rpc.RoleCall {
+			refused = s.Policy.Check(r.Info.Caller, name, item.Key)
+		}
+		if refused != nil { // An earlier attempt may have run at a node with other code or another policy.
+			r.answers[i] = rpcwire.EncodeItemError(dispatch.MarkNotExecuted(refused, r.Info.Attempt == 0))
+		}
+	}
+	return items
+}
+
+func (r *batchRequest) checkKey(key string) error {
+	switch sent := rpcstate.OfInfo(&r.Info).Key(); {
+	case len(key) > wire.MaxKey:
+		return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; want at most %d", len(key), wire.MaxKey)
+	case r.Info.Keyed && key != sent:
+		return rpc.Errorf(rpc.InvalidArgument, "an item of %s has the key %.128q on node %s, but %.128q on its caller; "+
+			"the key function must use only fields that are sent, and be the same everywhere", r.h.Spec.Name(), key, r.server.cfg.Name, sent)
+	}
+	return nil
+}
+
+// admit adds the item at a position to those that run, or returns it.
+func (r *batchRequest) admit(position int, item batch.Item) {
+	if r.Info.Keyed {
+		item.Partition = r.Info.Partition
+		item.Epoch = r.Info.Epoch
+	} else if item.Partition = r.view.Table.Partition(item.Key); r.enter(item.Partition) {
+		item.Epoch = r.h.epochs.Current(item.Partition)
+	} else {
+		r.answers[position] = []byte{batch.Returned}
+		return
+	}
+	r.server.audit(&r.Info, r.h, item.Key)
+	r.admitted = append(r.admitted, item)
+	r.positions = append(r.positions, position)
+}
+
+// enter reports whether this node owns a partition, and has got its permit if the service hands off state.
+func (r *batchRequest) enter(partition uint32) bool {
+	service := r.h.Spec.ServiceID()
+	if !r.mayServe || r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name || r.closed[partition] {
+		return false
+	}
+	key := Key{Keyed: true, Partition: partition}
+	if opened := r.server.EnterPartition(service, &key); opened != nil {
+		if r.closed == nil {
+			r.closed = map[uint32]bool{}
+		}
+		r.closed[partition] = true
+		return false
+	}
+	if key.permit != (handoff.Permit{}) {
+		r.permits = append(r.permits, key.permit)
+	}
+	return true
+}
+
+// release does for a request with many keys what the call of a keyed one does by itself.
+func (r *batchRequest) release() {
+	if !r.Info.Keyed {
+		for _, item := range r.admitted {
+			r.h.epochs.Served(item.Partition)
+		}
+	}
+	for _, permit := range r.permits {
+		permit.Release()
+	}
+}
+
+// run fails if no item has a result.
+func (r *batchRequest) run() error {
+	s := r.server
+	began := s.router.Now()
+	reply, err := dispatch.ChainServer(r, s.cfg.Interceptors, &r.Info, r.h.Handler, r.h.batch.TypedItems(r.admitted))
+	if err != nil {
+		return err
+	}
+	r.count(s.router.Now() - began)
+	results, _ := r.h.batch.Results(reply)
+	if len(results) != len(r.admitted) {
+		s.errorLog.Error().Str("method", r.h.Spec.Name()).Int("items", len(r.admitted)).Int("results", len(results)).
+			Msg("a batch handler must return one result for each item")
+		return visibility.Hide(rpc.Errorf(rpc.Internal, "the handler of %s has returned %d results for %d items", r.h.Spec.Name(), len(results), len(r.admitted)))
+	}
+	r.encode(results)
+	return nil
+}
+
+// count records the admitted items in the metrics, and shares the handler's time among their keys.
+func (r *batchRequest) count(took time.Duration) {
+	s, items := r.server, uint64(len(r.admitted))
+	s.stats.AddN(stats.BatchItemsServed, items)
+	if r.Info.Keyed {
+		return
+	}
+	share := took / time.Duration(items)
+	first := r.h.items.Add(items) - items
+	for i, item := range r.admitted {
+		if r.h.hotKeys.Sampled(first + uint64(i)) {
+			r.h.hotKeys.Add(s.router.Now(), item.Key, hotkeys.Call{Partition: item.Partition, Took: share, Load: share})
+		}
+	}
+}
+
+// encode answers the admitted items. While the answers exceed the limit of a reply, it replaces the largest by an error.
+func (r *batchRequest) encode(results []batch.Result) {
+	s := r.server
+	var buffer batch.Buffer
+	size := r.answers.Size()
+	for i, result := range results {
+		answer := &r.answers[r.positions[i]]
+		failed := s.guard.Try("encoder", r.h.Spec.Name(), func() (err error) {
+			if result.Err != nil {
+				return visibility.Show(dispatch.HandlerError(r, result.Err))
+			}
+			if *answer, err = r.h.batch.Reply.Encode(append(buffer.Next(), batch.Succeeded), result.Reply, s.codec.Limit); err != nil {
+				return s.encodeFailure(r.h, err)
+			}
+			buffer.Keep(*answer)
+			return nil
+		})
+		if failed != nil {
+			*answer = rpcwire.EncodeItemError(dispatch.MarkNotExecuted(failed, false))
+		}
+		for size += len(*answer); size > s.codec.Limit; {
+			freed := r.dropLargest()
+			if size -= freed; freed == 0 {
+				break // The reply fails as a whole.
+			}
+		}
+	}
+}
+
+// dropLargest replaces the largest answer by an error, and returns how many bytes that has saved.
+func (r *batchRequest) dropLargest() (freed int) {
+	largest := 0
+	for i := range r.answers {
+		if len(r.answers[i]) > len(r.answers[largest]) {
+			largest = i
+		}
+	}
+	tooLong := rpc.Errorf(rpc.ResourceExhausted, "the replies of a batch exceed %d bytes; send fewer items", r.server.codec.Limit)
+	replacement := rpcwire.EncodeItemError(tooLong.After(rpc.NeverRetry))
+	if freed = max(len(r.answers[largest])-len(replacement), 0); freed > 0 {
+		r.server.errorLog.Error().Err(tooLong).Str("method", r.h.Spec.Name()).Msg("reply cannot be encoded")
+		r.answers[largest] = replacement
+	}
+	return freed
+}
+
+// holdsMoving reports whether ctx belongs to a handler of many keys, one of whose partitions is moving.
+func holdsMoving(ctx context.Context, isMoving func(partition uint32) bool) bool {
+	r, ok := ctx.Value(batchKey{}).(*batchRequest)
+	return ok && slices.ContainsFunc(r.admitted, func(item batch.Item) bool { return isMoving(item.Partition) })
+}
