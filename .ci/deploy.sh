@@ -53,6 +53,8 @@ run_deploy() {
   create_credentials
   check_chart
   check_postgres_pod
+  check_shared_certificate
+  check_embedded_example
   check_cluster
   start_controllers
   check_scaling
@@ -97,7 +99,7 @@ create_network() {
       on 9 ip link add eth0 address 02:00:00:00:00:09 type bridge
     else
       on 9 ip link add "pod$i" up master eth0 type veth peer name eth0 netns "${netns[$i]}"
-      echo "192.0.2.$i shop-peers.builtin.svc" >>"$dir/rootfs/etc/hosts"
+      echo "192.0.2.$i shop-peers.builtin.svc shop-peers.shared.svc greeter-peers" >>"$dir/rootfs/etc/hosts"
     fi
     printf '%s\n' "address add 192.0.2.$i/24 dev eth0" 'link set eth0 up' 'link set lo up' | on "$i" ip -batch -
   done
@@ -148,7 +150,7 @@ check_chart() {
 create_pod() {
   mkdir "$dir/$1"
   jq -e ".items[] | select(.kind + \"/\" + .metadata.name == \"$3\").spec.template.spec | ${4:-.}" "$dir/$2.json" >"$dir/$1/spec.json"
-  jq -e '.items[] | select(.kind == "ConfigMap")' "$dir/$2.json" >"$dir/$1/config.json"
+  jq '.items[] | select(.kind == "ConfigMap")' "$dir/$2.json" >"$dir/$1/config.json"
 }
 
 # container HOST POD NAME [background]: runs one container.
@@ -180,7 +182,7 @@ restart_node() {
 # await_probe HOST PROBE: like the kubelet, it has no credentials and does not verify the server.
 await_probe() {
   wait_for 60 on 9 curl --noproxy '*' -fk --max-time 5 \
-    "$(jq -r ".containers[0].$2.httpGet | \"\(.scheme)://192.0.2.$1:\(.port)\(.path)\"" "$dir/shop-$1/spec.json")"
+    "$(jq -r ".containers[0].$2.httpGet | \"\(.scheme)://192.0.2.$1:\(.port)\(.path)\"" "$dir/${3:-shop}-$1/spec.json")"
 }
 
 # expect_count HOST COUNT: increments a durable counter through the service's host name.
@@ -203,6 +205,51 @@ check_postgres_pod() {
   jq -e '[.items[] | select(.metadata.name == "shop-public").spec.ports[].port] == [7181]' "$dir/postgres.json" >/dev/null
   grep -qe --http-public=0.0.0.0:7181 "$dir/postgres/spec.json"
   jq -e '[.items[] | select(.kind == "Job").metadata.annotations["helm.sh/hook"]] == ["post-install"]' "$dir/postgres.json" >/dev/null
+}
+
+# create_tls_secret SECRET ARG...: lays out the certificate of "cert issue ARG..." like a Secret of cert-manager.
+create_tls_secret() {
+  local end
+  "$artifact" cert issue --dir "$dir/secret" --out "$dir/secret-$1" "${@:2}" >/dev/null
+  for end in crt key; do mv "$dir/secret-$1/${*: -1}.$end" "$dir/secret-$1/tls.$end"; done
+  cp "$dir/secret/ca.crt" "$dir/secret-$1"
+}
+
+check_shared_certificate() {
+  local i
+  echo 'the nodes share a certificate, and the init job uses its own'
+  create_tls_secret shared shop.shared.svc
+  create_tls_secret operator --client operator
+  for i in 1 2 3; do
+    create_pod "shared-$i" shared StatefulSet/shop
+    container "$i" "shared-$i" node background
+    node_pid[$i]=$!
+  done
+  create_pod shared-init shared Job/shop-init
+  container 9 shared-init store | grep '^store'
+  for i in 1 2 3; do stop_process "${node_pid[$i]}" || true; done # The last voters may fail to hand off.
+}
+
+check_embedded_example() {
+  local i
+  echo 'the pods of examples/kubernetes become ready, and one stops without a failed request'
+  CGO_ENABLED=0 go build -o "$dir/rootfs/greeter" ./examples/kubernetes
+  create_tls_secret greeter-tls greeter.example.com
+  on 9 kubectl create namespace greeter
+  on 9 kubectl label namespace greeter pod-security.kubernetes.io/warn=restricted
+  on 9 kubectl apply --server-side --dry-run=server --warnings-as-errors --namespace greeter -f examples/kubernetes/greeter.yaml -o json >"$dir/greeter.json"
+  jq -e '.items[] | select(.metadata.name == "greeter-peers").spec | .clusterIP == "None" and .publishNotReadyAddresses' "$dir/greeter.json"
+  for i in 1 2 3; do
+    create_pod "greeter-$i" greeter Deployment/greeter
+    container "$i" "greeter-$i" greeter background
+    node_pid[$i]=$!
+  done
+  for i in 1 2 3; do await_probe "$i" readinessProbe greeter; done
+  await_probe 1 livenessProbe greeter
+  kill "${node_pid[3]}"
+  while kill -0 "${node_pid[3]}" 2>/dev/null; do on 9 curl --noproxy '*' -fsS "http://192.0.2.1:8080/hello/$SRANDOM" >/dev/null; done
+  wait "${node_pid[3]}"
+  for i in 1 2; do stop_process "${node_pid[$i]}"; done
 }
 
 check_cluster() {

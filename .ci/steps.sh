@@ -17,7 +17,7 @@ step embedding          idle  no   ''                                   'an appl
 step sim                1     yes  ''                                   'shipped and random scenarios of the simulator'
 step sim-bugs           -     yes  ''                                   'sim test finds ten planted bugs, and replays them after an edit'
 step mesh               2     yes  wamerican                            'joins, leaves, crashes, data directories and TLS'
-step chaos              2     yes  network                              'kills, freezes, restarts and partitions under plain calls'
+step chaos              2     yes  'network openssl'                    'kills, freezes, restarts and partitions under plain calls'
 step sidecar            2     no   'node ruby'                          'apps without an SDK, and their supervision'
 step proxy              2     yes  node                                 'HTTP apps behind the proxy; long: express-session, MCP and gRPC'
 step postgres           2     yes  'postgres openssl'                   'the store on PostgreSQL; long: PgBouncer and outages'
@@ -372,7 +372,7 @@ run_benchmarks() {
   git grep -l '^func Benchmark' -- '*_test.go' ':!bench' ':!entity/bench' | sed -E 's|/[^/]*$||' | sort -u |
     xargs -I FOLDER go -C FOLDER test -run='^$' -bench=. -benchtime=1x
   go -C bench build -o "$work/bench" .
-  for name in calls cluster quorum scaling; do "$work/bench" "$name" --quick; done
+  for name in calls cluster quorum batch scaling; do "$work/bench" "$name" --quick; done
   cd entity/bench || return
   mkdir "$work/python" && ln -s /usr/bin/python3 "$work/python" # Another Python on the PATH may lack aiohttp.
   local PATH=$work/python:$PATH

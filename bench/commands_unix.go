@@ -10,6 +10,7 @@ func unixCommands() []*cobra.Command {
 		clusterCommand(),
 		memberCommand(),
 		quorumCommand(),
+		batchCommand(),
 		scalingCommand(),
 	}
 }

@@ -43,6 +43,7 @@ func startNode(ctx context.Context, with setup, name string, seeds ...string) (n
 	}
 	if name != "client" {
 		meshTyped.Handle(n, func(_ context.Context, req *Message) (*Message, error) { return req, nil })
+		serveChecks(n)
 	}
 	return n, n.Start(ctx)
 }
@@ -60,4 +61,26 @@ func (m meshTypedPeer) Caller(body []byte) func() ([]byte, error) {
 		}
 		return reply.Body, nil
 	}
+}
+
+// check is like a request to a rate limiter.
+type check struct {
+	Key         string
+	Hits, Limit int
+}
+
+var (
+	checkOne = rpc.NewMethod[check, int]("bench.Check", rpc.Idempotent())
+	checkAll = rpc.NewBatchMethod[check, int]("bench.CheckAll", func(c *check) string { return c.Key }, rpc.Idempotent())
+)
+
+func serveChecks(r rpc.Registrar) {
+	checkOne.Handle(r, func(_ context.Context, c *check) (*int, error) { return new(c.Limit - c.Hits), nil })
+	checkAll.Handle(r, func(_ context.Context, items []rpc.Item[check]) []rpc.Result[int] {
+		results := make([]rpc.Result[int], len(items))
+		for i, item := range items {
+			results[i].Reply = new(item.Req.Limit - item.Req.Hits)
+		}
+		return results
+	})
 }

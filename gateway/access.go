@@ -21,7 +21,8 @@ type Access struct {
 	// Tokens are the accepted bearer tokens. Gateway.SetTokens replaces them.
 	Tokens []Token
 	// Certificates accepts clients with a TLS certificate that the server has verified. Their role
-	// is certs.Role of the certificate, or rpc.RoleCall if it has none.
+	// follows from the node's transport.TLSConfig.Identities. Without those, it is certs.Role of the certificate, or
+	// rpc.RoleCall if it has none.
 	Certificates bool
 	// Origins lists the origins, such as "https://app.example.com", that may make cross-origin
 	// browser requests. Other origins are rejected even with valid credentials. With JWT, their pages always need a token.

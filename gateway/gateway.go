@@ -38,6 +38,7 @@ func newGateway(n *node.Node, cfg Config, users usertoken.Issuers) *Gateway {
 		policy:  ext.Policy,
 		budget:  ext.Budget,
 		timeout: ext.Timeout,
+		roleOf:  ext.CertificateRole,
 		// A node has one of each, which its gateways share with its entity hosts.
 		catalog: extension.Attach(n, func() *entityrpc.Catalog { return entityrpc.NewCatalog(n) }),
 		sinks:   extension.Attach(n, func() *chunks.Sinks { return chunks.NewSinks(n) }),

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"crypto/x509"
 	"net/http"
 	"slices"
 	"time"
@@ -48,6 +49,7 @@ type nodeParts struct {
 	policy  *policy.Enforcer
 	budget  *connlimit.Budget
 	timeout time.Duration // the default of calls
+	roleOf  func(*x509.Certificate) (string, error)
 	catalog *entityrpc.Catalog
 	sinks   *chunks.Sinks
 }
@@ -81,6 +83,7 @@ func (w wiring) privateListener(access Access, users usertoken.Issuers, scraper 
 		Required:        access.RequiresCredentials(),
 		Tokens:          convertTokens(access.Tokens),
 		Certificates:    access.Certificates,
+		RoleOf:          w.inside.roleOf,
 		Users:           users,
 		RefuseProxies:   access.JWT.Issuer != "",
 		Origins:         access.Origins,

@@ -40,7 +40,7 @@ type Config struct {
 	// "127.0.0.1:0", a free port that only this machine can reach.
 	Bind string
 	// Advertise is the address at which the other members reach this one. The default is the bound
-	// address, so it is required if Bind is on all interfaces, as "0.0.0.0:7946" is.
+	// address, so it is required if Bind is on all interfaces, as ":7946" is.
 	Advertise netip.AddrPort
 	// Seeds are the "ip:port" or "host:port" of some members. All members can have the same list,
 	// because each skips its own address. Join waits until another of them is up. A member that
@@ -55,7 +55,7 @@ type Config struct {
 	// GossipKey encrypts and authenticates gossip; see GenerateKey. All members must have the same
 	// one. Without it, anyone who can reach the port can join.
 	GossipKey []byte
-	// TLS requires mutual TLS on all connections. Its certificate must contain Name. It needs a
+	// TLS requires mutual TLS on all connections. Its certificate must contain Name, unless it has Identities. It needs a
 	// GossipKey, because TLS does not protect the packets of gossip.
 	TLS *transport.TLS
 
@@ -80,7 +80,7 @@ func (cfg *Config) setDefaults() error {
 	if cfg.Network == nil {
 		cfg.Network = transport.System()
 	}
-	if host, _, err := net.SplitHostPort(cfg.Bind); err != nil || host == "" {
+	if _, _, err := net.SplitHostPort(cfg.Bind); err != nil {
 		return fmt.Errorf("%w: Bind is %q; want ip:port, such as 127.0.0.1:7946", ErrConfig, cfg.Bind)
 	}
 	if cfg.TLS != nil && len(cfg.GossipKey) == 0 {

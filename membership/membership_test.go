@@ -9,7 +9,7 @@ import (
 
 func TestJoinRefusesAnInvalidConfig(t *testing.T) {
 	for name, cfg := range map[string]membership.Config{
-		"no host":               {Name: "a", Bind: ":0"},
+		"no advertise address":  {Name: "a", Bind: ":0"},
 		"nothing to advertise":  {Name: "a", Bind: "0.0.0.0:0"},
 		"a label without a key": {Name: "a", Labels: map[string]string{"": "x"}},
 		"a short gossip key":    {Name: "a", GossipKey: []byte("x")},

@@ -13,7 +13,7 @@ import (
 func TestClosedClientDoesNotWaitForMembers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		cluster := testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
-			return node.Config{Name: h.Name, Bind: h.Bind, Network: h.Network, Logger: h.Logger}
+			return node.Config{Name: h.Name, Cluster: node.DefaultCluster, Bind: h.Bind, Network: h.Network, Logger: h.Logger}
 		})
 		c, err := client.Dial(t.Context(), cluster.Start("a").Addr().String(), client.Config{Network: cluster.Network("client")})
 		if err != nil {

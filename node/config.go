@@ -43,22 +43,30 @@ type Config struct {
 	// Name is unique in the cluster: 1 to 128 printable ASCII characters without spaces and
 	// slashes. Empty: the host's name.
 	Name string
-	// Cluster is the cluster's name. Nodes with different names reject each other. Empty: DefaultCluster.
+	// Cluster is the cluster's name. Nodes with different names reject each other. It is required unless Bind and Advertise
+	// are on loopback, where it defaults to DefaultCluster. Two applications with one name can merge when one gets an address of the other.
 	Cluster string
 	// Bind is the "ip:port" to listen on with TCP and UDP, or "host:port" with a name of this host.
-	// Port 0 takes any free port. Empty: DefaultBind.
+	// ":port" listens on all interfaces. Port 0 takes any free port. Empty: DefaultBind.
 	Bind string
-	// Advertise is the "ip:port" where others reach this node; port 0 means the bound port. Empty: the
+	// Advertise is the "ip:port" where others reach this node, or "host:port" with a name that Start resolves
+	// once. Port 0 means the bound port. Empty: the
 	// bound address. If that is 0.0.0.0 or ::, the node uses its source address for the first remote
 	// seed or known peer, or else the host's first global unicast address, and logs why.
 	Advertise string
-	// Seeds are the members to join through: "ip:port", or "host:port" for every address of a name. Give all
+	// Seeds are the members to join through: "ip:port", "host:port" for every address of a name, or
+	// "dnssrv+name" for the hosts and ports in its SRV records. A name must also list nodes that are not ready. Give all
 	// nodes the same seeds, including the first node: a node skips its own addresses. A node
 	// without other seeds waits for gossip from an existing cluster before it bootstraps one: 3 s
 	// with the profile LAN, 10 s with WAN and 0.75 s with Local. It is not ready meanwhile. A node on
 	// port 0 does not wait, because no member can know its port. Nodes that start together and find
 	// only each other wait about as long.
 	Seeds []string
+	// FindSeeds returns further seeds from your own discovery, in the forms of Seeds. It must also list the nodes that are
+	// still starting, such as this one. The node calls it for each attempt to join, and then periodically, to heal a split
+	// cluster. Calls never overlap, and have 5 s. After an error or an empty result, the node tries again, and starts a
+	// cluster only with Join.Bootstrap. May be nil.
+	FindSeeds func(ctx context.Context) ([]string, error)
 	// Join says when the node is ready, and when it may bootstrap a cluster.
 	Join Join
 	// Observer makes a node that routes calls and tracks the members, but owns no keys and serves
@@ -89,7 +97,7 @@ type Config struct {
 	// Gossip configures the encryption of gossip.
 	Gossip Gossip
 	// TLS encrypts every stream of the mesh and of gossip, with certificates on both sides. This
-	// node's certificate must contain its name. Either all members use TLS or none. Gossip.Key alone
+	// node's certificate must contain its name, unless you set transport.TLSConfig.Identities. Either all members use TLS or none. Gossip.Key alone
 	// protects gossip over UDP. Nil: no TLS.
 	TLS *transport.TLS
 	// Table holds the parameters of the ownership table, which must be the same on all members.
@@ -203,11 +211,12 @@ func (c Config) withDefaults() (Config, error) {
 	if strings.Contains(c.Name, "/") {
 		return c, bad("node name %q; want printable ASCII without spaces and slashes", c.Name)
 	}
-	c.Cluster = cmp.Or(c.Cluster, DefaultCluster)
 	if err := member.CheckZone(c.Zone); err != nil {
 		return c, bad("%w", err)
 	}
-	c.Bind = cmp.Or(c.Bind, DefaultBind)
+	if err := c.setAddressDefaults(); err != nil {
+		return c, err
+	}
 	if c.Network == nil {
 		c.Network = transport.System()
 	}
@@ -243,12 +252,24 @@ func (c Config) withDefaults() (Config, error) {
 		return c, bad("%w", err)
 	}
 	c.Table = c.Table.WithDefaults()
+	return c, nil
+}
+
+func (c *Config) setAddressDefaults() error {
+	c.Bind = cmp.Or(c.Bind, DefaultBind)
 	if c.Advertise != "" {
-		if _, err := advertise.Parse(c.Advertise); err != nil {
-			return c, bad("%w", err)
+		if err := advertise.Check(c.Advertise); err != nil {
+			return bad("%w", err)
 		}
 	}
-	return c, nil
+	for _, addr := range []string{c.Bind, cmp.Or(c.Advertise, c.Bind)} {
+		if c.Cluster == "" && !advertise.IsLoopback(addr) {
+			return bad("Cluster is empty, and %q is not on loopback; set it to your application's name, so that no other application merges with yours. "+
+				"To join a cluster of 0.5 that has no name, set it to %q", addr, DefaultCluster)
+		}
+	}
+	c.Cluster = cmp.Or(c.Cluster, DefaultCluster)
+	return nil
 }
 
 // Outliers says when a peer is ejected: it temporarily gets no calls to [rpc.Any]. Zero fields mean

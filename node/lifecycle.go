@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/advertise"
+	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
 	"github.com/meshnode/meshnode/transport/portmux"
 )
@@ -191,11 +192,12 @@ func (n *core) openLocked(ctx context.Context) error {
 
 // startGossip loads the known peers, chooses the advertised address, and starts the membership.
 func (n *core) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Cluster, error) {
-	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, Network: n.cfg.Network}
+	findSeeds := join.GuardFindSeeds(n.guard, n.cfg.FindSeeds)
+	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, FindSeeds: findSeeds, Network: n.cfg.Network}
 	cfg := gossip.Config{
 		Cluster: n.cfg.Cluster, Network: n.cfg.Network, Packets: port.Packets(), GossipKey: n.cfg.Gossip.Key, SecondaryKey: n.cfg.Gossip.Secondary,
 		Meta: member.Meta{Protocol: Protocol}, Damping: n.cfg.Limits.Damping, Budget: n.budget,
-		Join: member.JoinConfig{Seeds: n.cfg.Seeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},
+		Join: member.JoinConfig{Seeds: n.cfg.Seeds, FindSeeds: findSeeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},
 	}
 	cfg.Meta.Placement = member.Placement{Version: placement.VersionID(n.cfg.AppVersion), Rebalance: n.cfg.Rebalance}
 	var knownAt string

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"math/rand/v2"
 	"net/netip"
 	"sync/atomic"
@@ -44,6 +45,7 @@ import (
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/connlimit"
+	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/portmux"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -116,7 +118,8 @@ func New(cfg Config) (*Node, error) {
 	*extension.Of(n) = extension.Node{
 		Epochs: n.epochs.ForApp, Announcer: n.announcer, Memory: n.memory, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
-		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
+		CertificateRole: func(leaf *x509.Certificate) (string, error) { return mtls.RoleOf(cfg.TLS, leaf) },
+		MaxBody:         n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
 		HandleService: n.server.HandleAll, ResetService: n.server.ResetService, InterceptStep: cfg.Interceptors.Step,
 		SetConcurrency: n.server.SetConcurrency, LimitsOf: n.server.LimitsOf,
 		Policy: n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, ReportTransactions: n.stats.ReportTransactions,

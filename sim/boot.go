@@ -46,7 +46,7 @@ func (c *Cluster) boot(ctx context.Context, p *process, seeds []string, bootstra
 	m := p.member
 	stack := m.host.Boot()
 	cfg := node.Config{
-		Name: m.Name, Bind: hostPort(m.host.Addr()), Seeds: seeds, Join: node.Join{Bootstrap: bootstrap}, Zone: m.Zone,
+		Name: m.Name, Cluster: node.DefaultCluster, Bind: hostPort(m.host.Addr()), Seeds: seeds, Join: node.Join{Bootstrap: bootstrap}, Zone: m.Zone,
 		Profile: c.cfg.Profile, Table: c.cfg.Table, Network: stack, Logger: c.processLogger(stack),
 	}
 	if c.cfg.Node != nil {

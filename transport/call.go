@@ -46,7 +46,7 @@ type Identity struct {
 	Cluster  string
 	Boot     uint64 // distinguishes successive processes with the same name
 	Subject  string // Name or, for a client, the name in its certificate; empty: none
-	Role     string // from the certificate; see certs.Role
+	Role     string // from the certificate; see certs.Role and TLSConfig
 	Verified bool   // authenticated by TLS
 }
 

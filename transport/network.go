@@ -17,5 +17,10 @@ type Network = sockets.Network
 //	Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error)
 type SourceResolver = sockets.SourceResolver
 
+// SRVResolver is an optional interface of a Network, which seeds from SRV records need:
+//
+//	ResolveSRV(ctx context.Context, name string) ([]*net.SRV, error)
+type SRVResolver = sockets.SRVResolver
+
 // System returns the operating system's network.
 func System() Network { return sockets.System() }

@@ -27,6 +27,16 @@ type TLS = mtls.TLS
 //	Load    func() (*Credentials, error)
 //	Recheck time.Duration // minimum interval between calls of Load; 0: one second
 //	Logger  zerolog.Logger
+//
+//	// Identities maps a name in a certificate to "node", "admin", "call" or
+//	// "read". The name is a DNS name, a URI such as a SPIFFE ID, or "cn:" and
+//	// a common name. Nil: a node's certificate must contain the node's name,
+//	// and every certificate of the CAs may call.
+//	Identities map[string]string
+//
+// With Identities, a certificate with the role "node" can be used by a node of any name, so all nodes can share one. The map is
+// then the only source of roles, and a certificate without a match is refused. Names match exactly, so a wildcard matches only a
+// certificate with that wildcard. Of several matches, the lowest role applies. A client needs only the entries of the nodes.
 type TLSConfig = mtls.Config
 
 // Credentials are a process's certificate and the CAs that it trusts. They are immutable. Fields:

@@ -52,7 +52,7 @@ func MainWithData(size int, serve Setup, run func(context.Context, *Cluster) err
 }
 
 func runNode(ctx context.Context, dir string, seeds []string, serve Setup) error {
-	n, err := node.New(node.Config{Name: filepath.Base(dir), Zone: os.Getenv("DEMO_ZONE"), Seeds: seeds, Profile: membership.Local})
+	n, err := node.New(node.Config{Name: filepath.Base(dir), Cluster: "demo", Zone: os.Getenv("DEMO_ZONE"), Seeds: seeds, Profile: membership.Local})
 	if err != nil {
 		return err
 	}

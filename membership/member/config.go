@@ -1,6 +1,7 @@
 package member
 
 import (
+	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
@@ -20,6 +21,8 @@ type JoinConfig struct {
 	// Unreachable seeds are retried. A seed rejects a node with a different cluster name, gossip
 	// key, protocol version or table parameters before any state is exchanged.
 	Seeds []string
+	// FindSeeds returns further Seeds for each round. It must return by its deadline, and may be nil.
+	FindSeeds func(context.Context) ([]string, error)
 	// KnownPeers are members saved by a previous run of this node, most likely to be alive first.
 	// They are tried along with the seeds. Invalid entries and those beyond MaxKnownPeers are
 	// ignored. A node with known peers does not bootstrap: it retries until it joins. Nodes that

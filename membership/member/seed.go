@@ -1,6 +1,8 @@
 package member
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -9,21 +11,27 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
+	"github.com/meshnode/meshnode/transport/sockets"
 )
 
 // dnsPrefix is an optional prefix of a host name. It has no effect.
 const dnsPrefix = "dns+"
+
+// srvPrefix precedes the name of SRV records, as in Thanos and Mimir.
+const srvPrefix = "dnssrv+"
 
 // Seed is an address through which a node joins its cluster.
 type Seed struct {
 	// Host is an IP address or a DNS name. A name is resolved on every attempt, and each of its
 	// addresses, except this node's own, is tried.
 	Host string
-	Port uint16 // 1 to 65535
+	Port uint16 // 1 to 65535; 0 with IsSRV
+	// IsSRV means that Host has SRV records, each with a host and a port. Their priorities and weights are ignored.
+	IsSRV bool
 }
 
-// ParseSeed parses "ip:port", "[ipv6]:port", "host:port" or "dns+host:port". The last two are
-// equivalent. The error wraps ErrSeed and is a single line.
+// ParseSeed parses "ip:port", "[ipv6]:port", "host:port", the equivalent "dns+host:port", or
+// "dnssrv+name". The error wraps ErrSeed and is a single line.
 func ParseSeed(text string) (Seed, error) {
 	rest, all := strings.CutPrefix(text, dnsPrefix)
 	bad := func(problem string) (Seed, error) {
@@ -31,6 +39,12 @@ func ParseSeed(text string) (Seed, error) {
 	}
 	if text == "" {
 		return bad("it is empty, want host:port")
+	}
+	if name, isSRV := strings.CutPrefix(text, srvPrefix); isSRV {
+		if name == "" || hostProblem(name, true) != "" {
+			return bad("want the name of SRV records without a port, such as dnssrv+_mesh._tcp.example.com")
+		}
+		return Seed{Host: name, IsSRV: true}, nil
 	}
 	if addr, err := netip.ParseAddr(strings.Trim(rest, "[]")); err == nil && addr.Is6() && !strings.Contains(rest, "]:") {
 		return bad("missing port, want [ip]:port")
@@ -79,4 +93,45 @@ func hostProblem(host string, all bool) string {
 }
 
 // String returns the text that ParseSeed reads.
-func (s Seed) String() string { return net.JoinHostPort(s.Host, strconv.Itoa(int(s.Port))) }
+func (s Seed) String() string {
+	if s.IsSRV {
+		return srvPrefix + s.Host
+	}
+	return net.JoinHostPort(s.Host, strconv.Itoa(int(s.Port)))
+}
+
+// IsName reports whether the seed's addresses come from DNS.
+func (s Seed) IsName() bool {
+	_, err := netip.ParseAddr(s.Host)
+	return err != nil
+}
+
+// Resolve returns the seed's addresses, or an error if it has none. It returns both if only some of the hosts in SRV records resolve.
+func (s Seed) Resolve(ctx context.Context, network sockets.Network) (addrs []netip.AddrPort, err error) {
+	if s.IsSRV {
+		return s.resolveSRV(ctx, network)
+	}
+	ips, err := network.Resolve(ctx, s.Host)
+	for _, ip := range ips {
+		if ip.IsValid() {
+			addrs = append(addrs, netip.AddrPortFrom(ip.Unmap().WithZone(""), s.Port))
+		}
+	}
+	if err == nil && len(addrs) == 0 {
+		err = fmt.Errorf("%w %s: the name has no addresses", ErrSeed, s)
+	}
+	return addrs, err
+}
+
+func (s Seed) resolveSRV(ctx context.Context, network sockets.Network) (addrs []netip.AddrPort, err error) {
+	records, err := sockets.ResolveSRV(ctx, network, s.Host)
+	for _, record := range records {
+		more, failed := Seed{Host: record.Target, Port: record.Port}.Resolve(ctx, network)
+		addrs = append(addrs, more...)
+		err = cmp.Or(err, failed)
+	}
+	if err == nil && len(addrs) == 0 {
+		err = fmt.Errorf("%w %s: the name has no records", ErrSeed, s)
+	}
+	return addrs, err
+}

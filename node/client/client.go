@@ -95,7 +95,7 @@ const forwardPeriod = 10 * time.Second
 // only the dial. Call [Client.Close] to release the client.
 //
 // addr is a comma-separated list of "ip:port" or "host:port" addresses. Like a seed, an address may
-// have the prefix "dns+". Dial tries every IP address of a host name, and the client resolves the
+// have the prefix "dns+", or be "dnssrv+name" for SRV records. Dial tries every IP address of a host name, and the client resolves the
 // names again whenever no known node is reachable.
 func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	if cfg.Network == nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,26 +23,35 @@ import (
 
 // resolve returns an "ip:port" for each IP address of the host in addr.
 func resolve(ctx context.Context, network transport.Network, addr string) ([]string, error) {
+	seed, err := parseAddress(addr)
+	if err != nil {
+		return nil, err
+	}
+	addrs, err := seed.Resolve(ctx, network)
+	if len(addrs) == 0 {
+		return nil, fmt.Errorf("address %q: %w", addr, err)
+	}
+	all := make([]string, len(addrs))
+	for i, a := range addrs {
+		all[i] = a.String()
+	}
+	return all, nil
+}
+
+// parseAddress accepts more than a node's seeds, such as 0.0.0.0 for this host.
+func parseAddress(addr string) (member.Seed, error) {
+	if seed, err := member.ParseSeed(addr); err == nil {
+		return seed, nil
+	}
 	host, portText, err := net.SplitHostPort(addr)
 	if err != nil {
-		return nil, fmt.Errorf("address %q: want host:port, such as 127.0.0.1:7101", addr)
+		return member.Seed{}, fmt.Errorf("address %q: want host:port, such as 127.0.0.1:7101", addr)
 	}
 	port, err := strconv.ParseUint(portText, 10, 16)
 	if err != nil || port == 0 {
-		return nil, fmt.Errorf("address %q: port %q; want a number from 1 to 65535", addr, portText)
+		return member.Seed{}, fmt.Errorf("address %q: port %q; want a number from 1 to 65535", addr, portText)
 	}
-	ips, err := network.Resolve(ctx, host)
-	if err != nil {
-		return nil, fmt.Errorf("address %q: %w", addr, err)
-	}
-	if len(ips) == 0 {
-		return nil, fmt.Errorf("address %q: the name has no address", addr)
-	}
-	all := make([]string, len(ips))
-	for i, ip := range ips {
-		all[i] = netip.AddrPortFrom(ip, uint16(port)).String()
-	}
-	return all, nil
+	return member.Seed{Host: host, Port: uint16(port)}, nil
 }
 
 // candidates holds the addresses to try as the contact node, in addition to the known members.

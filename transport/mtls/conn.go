@@ -27,6 +27,7 @@ const closeTimeout = time.Second
 // a TLS 1.3 client learns only from its first read that its certificate was rejected.
 type Conn struct {
 	*tls.Conn
+	own *TLS
 }
 
 func (c *Conn) Read(b []byte) (int, error) {
@@ -66,7 +67,7 @@ func Client(ctx context.Context, t *TLS, raw net.Conn, config *tls.Config) (*Con
 		return nil, err
 	}
 	t.handshakes.Add(1)
-	return &Conn{tc}, nil
+	return &Conn{tc, t}, nil
 }
 
 // Server performs the server side of a handshake, within timeout. On failure, the caller must close
@@ -88,12 +89,18 @@ func Server(t *TLS, raw net.Conn, timeout time.Duration) (*Conn, error) {
 		return nil, serverError(err, offer, tc)
 	}
 	t.handshakes.Add(1)
-	return &Conn{tc}, nil
+	return &Conn{tc, t}, nil
 }
 
 // VerifyName returns an error unless the peer's certificate is that of the node called name.
 func (c *Conn) VerifyName(name string) error {
-	return checkNodeName(c.ConnectionState().PeerCertificates[0], name)
+	return c.own.checkNodeName(c.ConnectionState().PeerCertificates[0], name)
+}
+
+// Role returns the RoleOf the peer's certificate.
+func (c *Conn) Role() string {
+	role, _ := RoleOf(c.own, c.ConnectionState().PeerCertificates[0]) // The handshake has checked it.
+	return role
 }
 
 // configs are the TLS configurations for one set of credentials. Connections share them, because
@@ -107,7 +114,7 @@ func (t *TLS) currentConfigs() *configs {
 	creds := t.Own()
 	c := t.configs.Load()
 	if c == nil || c.creds != creds {
-		c = &configs{creds, serverConfig(creds), clientConfig(creds, ProtoMesh), clientConfig(creds, ProtoGossip)}
+		c = &configs{creds, t.serverConfig(creds), t.clientConfig(creds, ProtoMesh), t.clientConfig(creds, ProtoGossip)}
 		t.configs.Store(c)
 	}
 	return c
@@ -132,7 +139,7 @@ func baseConfig() *tls.Config {
 	}
 }
 
-func serverConfig(creds *Credentials) *tls.Config {
+func (t *TLS) serverConfig(creds *Credentials) *tls.Config {
 	config := baseConfig()
 	config.Certificates = []tls.Certificate{creds.Certificate}
 	config.ClientAuth = tls.RequireAndVerifyClientCert
@@ -140,14 +147,15 @@ func serverConfig(creds *Credentials) *tls.Config {
 	config.NextProtos = []string{ProtoMesh, ProtoGossip, protoHTTP1}
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
 		if cs.NegotiatedProtocol == ProtoGossip {
-			return checkNodeUsage(cs.PeerCertificates[0])
+			return t.checkNode(cs.PeerCertificates[0])
 		}
-		return nil
+		_, err := RoleOf(t, cs.PeerCertificates[0])
+		return err
 	}
 	return config
 }
 
-func clientConfig(creds *Credentials, proto string) *tls.Config {
+func (t *TLS) clientConfig(creds *Credentials, proto string) *tls.Config {
 	config := baseConfig()
 	config.NextProtos = []string{proto}
 	// By default, a client sends no certificate if the server's list of CAs does not match it. The
@@ -158,7 +166,10 @@ func clientConfig(creds *Credentials, proto string) *tls.Config {
 	// Node names are not host names, so VerifyConnection checks the chain and VerifyName the name.
 	config.InsecureSkipVerify = true
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
-		return verifyServer(cs.PeerCertificates, creds.CAs)
+		if err := verifyServer(cs.PeerCertificates, creds.CAs); err != nil || t.cfg.Identities == nil {
+			return err
+		}
+		return t.checkNode(cs.PeerCertificates[0]) // The CA also signs other workloads.
 	}
 	return config
 }

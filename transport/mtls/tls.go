@@ -10,6 +10,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime"
 	"slices"
 	"sync"
@@ -34,9 +35,11 @@ type Config struct {
 	// Load returns the current credentials, and the same pointer as before if they have not
 	// changed. New calls it, and then Own does, at most once per Recheck and never concurrently.
 	// Own, which every handshake calls, waits up to one second for it. Required.
-	Load    func() (*Credentials, error)
-	Recheck time.Duration // minimum interval between calls of Load; 0: one second
-	Logger  zerolog.Logger
+	Load func() (*Credentials, error)
+	// Identities maps names in certificates to roles; see transport.TLSConfig. It is copied.
+	Identities map[string]string
+	Recheck    time.Duration // minimum interval between calls of Load; 0: one second
+	Logger     zerolog.Logger
 }
 
 // TLS holds the reloadable credentials of one process. New credentials apply from the next
@@ -71,6 +74,10 @@ func New(cfg Config) (*TLS, error) {
 	if cfg.Recheck <= 0 {
 		cfg.Recheck = defaultRecheck
 	}
+	if err := checkIdentities(cfg.Identities); err != nil {
+		return nil, err
+	}
+	cfg.Identities = maps.Clone(cfg.Identities)
 	t := &TLS{cfg: cfg, start: time.Now()}
 	creds, err := t.load()
 	if err != nil {
@@ -141,7 +148,7 @@ func RequireName(t *TLS, name string) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if err := checkNodeName(t.creds.Load().Certificate.Leaf, name); err != nil {
+	if err := t.checkNodeName(t.creds.Load().Certificate.Leaf, name); err != nil {
 		return fmt.Errorf("this node cannot use its certificate: %w", err)
 	}
 	if !slices.Contains(t.names, name) {
@@ -201,7 +208,7 @@ func (t *TLS) replace(creds *Credentials, err error) {
 	err = validate(creds)
 	if err == nil {
 		for _, name := range t.names {
-			err = errors.Join(err, checkNodeName(creds.Certificate.Leaf, name))
+			err = errors.Join(err, t.checkNodeName(creds.Certificate.Leaf, name))
 		}
 	}
 	if err != nil {

@@ -6,29 +6,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/meshnode/meshnode/transport/certs"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// checkNodeName returns an error unless leaf is a node certificate for name.
-func checkNodeName(leaf *x509.Certificate, name string) error {
-	names := certs.Names(leaf)
-	switch {
-	case slices.Contains(names, name):
-		return checkNodeUsage(leaf)
-	case len(names) == 0:
-		return fmt.Errorf("%w: the certificate belongs to the client %.128q, so no node can use it; want a certificate for the node %q",
-			connerr.ErrCertificateName, leaf.Subject.CommonName, name)
-	}
-	return fmt.Errorf("%w: it names %.256q, not %q", connerr.ErrCertificateName, names, name)
-}
-
-// checkNodeUsage returns an error if leaf is restricted to clients: it has a role other than
-// "admin", or its extended key usages exclude serverAuth.
-func checkNodeUsage(leaf *x509.Certificate) error {
-	if role := certs.Role(leaf); role != "" && role != "admin" { // a node has admin rights
-		return fmt.Errorf("%w: it is for clients with the role %s, not for nodes", connerr.ErrCertificateUse, role)
-	}
+// checkServerUsage returns an error if the extended key usages of leaf exclude serverAuth.
+func checkServerUsage(leaf *x509.Certificate) error {
 	if slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageServerAuth) || slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny) {
 		return nil
 	}

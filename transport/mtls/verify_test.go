@@ -13,7 +13,7 @@ import (
 func TestNodeCertificateNeedsAdminRole(t *testing.T) {
 	for role, want := range map[string]error{"read": connerr.ErrCertificateUse, "call": connerr.ErrCertificateUse, "admin": nil} {
 		leaf := &x509.Certificate{DNSNames: []string{"a"}, URIs: []*url.URL{{Scheme: "meshnode-role", Opaque: role}}}
-		if err := checkNodeName(leaf, "a"); !errors.Is(err, want) {
+		if err := new(TLS).checkNodeName(leaf, "a"); !errors.Is(err, want) {
 			t.Errorf("role %s: %v, want %v", role, err, want)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 // Identity is the identity of a peer, from its hello and, with TLS, from its certificate.
 //
-// Invariant: a Verified peer holds the key of a certificate for Name or, if Name is empty, for
+// Invariant: a Verified peer holds the key of a certificate that Name may use or, if Name is empty, of one for
 // Subject. The certificate was valid during the handshake, but may have expired since. An inbound
 // connection then gets a goaway (see Config.AllowExpired), and its in-flight calls continue.
 type Identity struct {
@@ -22,7 +22,7 @@ type Identity struct {
 	Cluster  string
 	Boot     uint64 // distinguishes successive processes with the same name
 	Subject  string // Name or, for a client, the name in its certificate; empty: none
-	Role     string // from the certificate; see certs.Role
+	Role     string // from the certificate; see certs.Role and transport.TLSConfig
 	Verified bool   // authenticated by TLS
 }
 
@@ -73,7 +73,7 @@ func CertificateIdentity(nc net.Conn) Identity {
 		return Identity{}
 	}
 	leaf := s.ConnectionState().PeerCertificates[0]
-	return Identity{Subject: certs.Subject(leaf), Role: certs.Role(leaf), Verified: true}
+	return Identity{Subject: certs.Subject(leaf), Role: s.Role(), Verified: true}
 }
 
 func (c *Conn) Certificates() []*x509.Certificate {

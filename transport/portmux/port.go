@@ -63,8 +63,11 @@ func bindAddr(ctx context.Context, network sockets.Network, addr string) (netip.
 	}
 	host, text, err := net.SplitHostPort(addr)
 	port, portErr := strconv.ParseUint(text, 10, 16)
-	if err != nil || portErr != nil || host == "" {
+	if err != nil || portErr != nil {
 		return netip.AddrPort{}, errors.New("want ip:port or host:port, such as 127.0.0.1:7101")
+	}
+	if host == "" { // The sockets of this address accept both families.
+		return netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(port)), nil
 	}
 	ips, err := network.Resolve(ctx, host)
 	if err != nil {
@@ -268,6 +271,10 @@ func GossipNetwork(t *mtls.TLS, n sockets.Network) sockets.Network {
 type gossipNetwork struct {
 	sockets.Network
 	tls *mtls.TLS
+}
+
+func (n *gossipNetwork) ResolveSRV(ctx context.Context, name string) ([]*net.SRV, error) {
+	return sockets.ResolveSRV(ctx, n.Network, name)
 }
 
 func (n *gossipNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {

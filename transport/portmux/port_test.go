@@ -75,7 +75,7 @@ func TestPortInUse(t *testing.T) {
 		_ = pc.Close()
 		_ = openPort(l, l.net, addr).Close() // the failed attempt has released TCP again
 	})
-	for _, addr := range []string{"", "localhost", "localhost:x", "127.0.0.1", "127.0.0.1:99999", ":7101"} {
+	for _, addr := range []string{"", "localhost", "localhost:x", "127.0.0.1", "127.0.0.1:99999"} {
 		_, err := Open(ctx, sockets.System(), addr)
 		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", addr)) || !strings.Contains(err.Error(), "ip:port") {
 			t.Errorf("%q: %v", addr, err)

@@ -4,6 +4,7 @@ package sockets
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
 )
@@ -31,6 +32,20 @@ type Network interface {
 type SourceResolver interface {
 	// Source returns the local address that packets to the given address would use. It sends none.
 	Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error)
+}
+
+// SRVResolver is an optional interface of a Network, which seeds from SRV records need.
+type SRVResolver interface {
+	// ResolveSRV returns the SRV records of a full name, such as "_mesh._tcp.example.com".
+	ResolveSRV(ctx context.Context, name string) ([]*net.SRV, error)
+}
+
+// ResolveSRV is SRVResolver.ResolveSRV for any Network. It fails if n lacks that method.
+func ResolveSRV(ctx context.Context, n Network, name string) ([]*net.SRV, error) {
+	if resolver, ok := n.(SRVResolver); ok {
+		return resolver.ResolveSRV(ctx, name)
+	}
+	return nil, fmt.Errorf("the network, a %T, has no method ResolveSRV", n)
 }
 
 // System returns the operating system's network.
@@ -65,6 +80,11 @@ func (systemNetwork) Resolve(ctx context.Context, host string) ([]netip.Addr, er
 		addrs[i] = a.Unmap()
 	}
 	return addrs, nil
+}
+
+func (systemNetwork) ResolveSRV(ctx context.Context, name string) ([]*net.SRV, error) {
+	_, records, err := net.DefaultResolver.LookupSRV(ctx, "", "", name)
+	return records, err
 }
 
 func (systemNetwork) Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error) {

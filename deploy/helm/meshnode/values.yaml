@@ -3,7 +3,7 @@ image: ""
 imagePullSecrets: []
 replicas: 3
 
-# Required: a Secret with gossip.key, tokens (for --http-token) and, unless you set tls.csi, ca.crt and ca.key.
+# Required: a Secret with gossip.key, tokens (for --http-token) and, unless you set tls.csi or tls.secret, ca.crt and ca.key.
 # An SDK app in app.image also needs app.key, of at least 16 characters.
 secret: ""
 
@@ -58,9 +58,15 @@ tls:
   csi:
     issuer: ""
     issuerKind: Issuer
+  # Or let all nodes share the certificate in this Secret, with tls.crt, tls.key and ca.crt. The chart's jobs use
+  # the one in adminSecret. Both must be among the identities.
+  secret: ""
+  adminSecret: ""
+  # The only certificates that are accepted, as NAME=ROLE: [shop.example.com=node, "cn:operator=admin"].
+  identities: []
 
 # An issuer adds the Service RELEASE-public, which serves only end users, on port 7181. Point your ingress
-# at it. It speaks HTTPS with a certificate of the cluster's CA, or plain HTTP with tls.csi.
+# at it. It speaks HTTPS with a certificate of the cluster's CA, or plain HTTP with tls.csi or tls.secret.
 jwt:
   issuer: ""
   audience: ""

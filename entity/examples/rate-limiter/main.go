@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/entity/examples/internal/entitydemo"
 	"github.com/meshnode/meshnode/entity/examples/rate-limiter/limiter"
 	"github.com/meshnode/meshnode/internal/demo"
+	"github.com/meshnode/meshnode/node"
 )
 
 const (
@@ -18,7 +19,12 @@ const (
 
 var limit = limiter.Limit{Burst: 5, Interval: 10 * time.Minute}
 
-func main() { entitydemo.Main(3, limiter.Serve, run) }
+func main() { entitydemo.MainWithNode(3, serve, run) }
+
+func serve(n *node.Node, host *entity.Host) error {
+	limiter.Serve(host)
+	return limiter.ServeBatched(n)
+}
 
 func run(ctx context.Context, c *demo.Cluster) error {
 	fmt.Printf("%d users have %d tokens each, and send %d requests per round\n", users, limit.Burst, requests)
@@ -42,6 +48,24 @@ func round(ctx context.Context, c *demo.Cluster) error {
 			}
 		}
 	}
-	fmt.Printf("durable buckets allowed %d, in-memory buckets allowed %d\n", allowed[0], allowed[1])
-	return nil
+	batched, err := takeAll(ctx, c)
+	fmt.Printf("durable buckets allowed %d, in-memory buckets allowed %d, batched ones %d\n", allowed[0], allowed[1], batched)
+	return err
+}
+
+// takeAll sends all requests of a round in one call.
+func takeAll(ctx context.Context, c *demo.Cluster) (allowed int, err error) {
+	batch := make([]limiter.Request, users*requests)
+	for i := range batch {
+		batch[i] = limiter.Request{Key: fmt.Sprint("user-", i%users), Limit: limit}
+	}
+	for _, result := range limiter.Batched.Call(ctx, c, batch) {
+		if result.Err != nil {
+			return allowed, result.Err
+		}
+		if *result.Reply {
+			allowed++
+		}
+	}
+	return allowed, nil
 }

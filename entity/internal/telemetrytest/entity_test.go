@@ -49,7 +49,7 @@ func providerOf(spans *tracetest.SpanRecorder) trace.TracerProvider {
 func tracedCluster(t *testing.T, spans *tracetest.SpanRecorder) *testcluster.Cluster[node.Config, *node.Node] {
 	tracer := telemetry.New(telemetry.Config{Provider: providerOf(spans)})
 	return testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
-		return node.Config{Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Interceptors: node.Interceptors{
+		return node.Config{Name: h.Name, Cluster: node.DefaultCluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Interceptors: node.Interceptors{
 			Client: []rpc.ClientInterceptor{tracer.Client}, Server: []rpc.ServerInterceptor{tracer.Server}, Step: tracer.Server, Skip: tracer.Skip,
 		}}
 	})

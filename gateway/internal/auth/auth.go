@@ -39,8 +39,10 @@ type Config struct {
 	// Required means that every client needs a credential. Otherwise a client that is not a user is an admin.
 	Required     bool
 	Tokens       []Token
-	Certificates bool              // a verified TLS certificate is a credential
-	Users        usertoken.Issuers // nil if no users are accepted
+	Certificates bool // a verified TLS certificate is a credential
+	// RoleOf returns the role of such a certificate, or an error if it has none. It is nil on a listener that ignores certificates.
+	RoleOf func(*x509.Certificate) (string, error)
+	Users  usertoken.Issuers // nil if no users are accepted
 	// RefuseProxies rejects a proxied request without a token, even if Required is false.
 	RefuseProxies  bool
 	TrustedProxies clientaddr.Proxies
@@ -160,7 +162,7 @@ func (a *Authenticator) identify(ctx context.Context, c *Credentials) (Principal
 	expires := certificateExpiry(c.tls)
 	readsCertificate := (a.cfg.Certificates || !a.cfg.Required) && !fromUsersPage
 	if readsCertificate && time.Now().Before(expires) {
-		who.Identity = certificateIdentity(c.tls.PeerCertificates[0])
+		who.Identity = a.certificateIdentity(c.tls.PeerCertificates[0])
 	}
 	if !a.cfg.Required {
 		who.Role = rpc.RoleAdmin
@@ -205,6 +207,11 @@ func (a *Authenticator) identifyUser(ctx context.Context, token string) (Princip
 // missingCredential returns the refusal that says which credentials the listener accepts.
 func (a *Authenticator) missingCredential(c *Credentials) error {
 	const text = `a token is required in the header "Authorization: Bearer"`
+	if a.cfg.Certificates && c.tls != nil && len(c.tls.VerifiedChains) > 0 && c.Token == "" {
+		if _, err := a.cfg.RoleOf(c.tls.PeerCertificates[0]); err != nil {
+			return problem.New(http.StatusUnauthorized, "the client certificate is none of the node's identities")
+		}
+	}
 	switch {
 	case a.cfg.Certificates && len(a.tokens.all()) == 0:
 		return problem.New(http.StatusUnauthorized, "a client certificate is required")
@@ -216,8 +223,13 @@ func (a *Authenticator) missingCredential(c *Credentials) error {
 	return Unauthorized(text)
 }
 
-func certificateIdentity(leaf *x509.Certificate) rpc.Identity {
-	role, _ := dispatch.ParseRole(certs.Role(leaf)) // zero selects the default role
+// certificateIdentity returns the zero Identity if the certificate has no role.
+func (a *Authenticator) certificateIdentity(leaf *x509.Certificate) rpc.Identity {
+	name, err := a.cfg.RoleOf(leaf)
+	if err != nil {
+		return rpc.Identity{}
+	}
+	role, _ := dispatch.ParseRole(name) // zero selects the default role
 	return rpc.Identity{Name: certs.Subject(leaf), Verified: true, Role: dispatch.EffectiveRole(role)}
 }
 

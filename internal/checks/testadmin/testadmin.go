@@ -41,7 +41,7 @@ func Run(t *testing.T, setup func(*node.Node), test func(t *testing.T, m *Cluste
 
 func (m *Cluster) config(h testcluster.Host) node.Config {
 	cfg := node.Config{
-		Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger, AppVersion: "app-" + h.Name,
+		Name: h.Name, Cluster: node.DefaultCluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger, AppVersion: "app-" + h.Name,
 		Profile: membership.Local, Table: router.Params{Partitions: 256}, Limits: node.Limits{Damping: -1},
 	}
 	cfg.Gossip.Key, cfg.Gossip.Save = m.FirstKey, func(keys [][]byte) error {

@@ -113,7 +113,7 @@ func (l *Harness) defaults(h testcluster.Host) node.Config {
 		return next(ctx, req)
 	}
 	return node.Config{
-		Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
+		Name: h.Name, Cluster: node.DefaultCluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
 		Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
 		Limits:       node.Limits{ProbeTimeout: Timeout}, // do not fail over from a node that is only slow
 		Interceptors: node.Interceptors{Server: []rpc.ServerInterceptor{freeze}},

@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -16,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mtls"
 )
 
 // DefaultAddr is the default of both run's --bind and the other commands' --addr.
@@ -120,8 +123,11 @@ func checkEcho(a *forward.Answer, key string) (EchoResult, error) {
 	return result, nil
 }
 
-// TLSFlags are the paths of the TLS files. Either all three are set, or none.
-type TLSFlags struct{ Cert, Key, CA string }
+// TLSFlags are the paths of the TLS files, and the identities. Either all three paths are set, or none.
+type TLSFlags struct {
+	Cert, Key, CA string
+	identities    []string // as NAME=ROLE
+}
 
 // paths and tlsFlagNames have the same order.
 func (f *TLSFlags) paths() []string { return []string{f.Cert, f.Key, f.CA} }
@@ -133,6 +139,34 @@ func (f *TLSFlags) AddTo(cmd *cobra.Command) {
 	flags.StringVar(&f.Cert, "tls-cert", "", "enable TLS with the PEM certificate in `file` (see 'meshnode cert')")
 	flags.StringVar(&f.Key, "tls-key", "", "PEM private key `file` for --tls-cert")
 	flags.StringVar(&f.CA, "tls-ca", "", "PEM `file` with one or more trusted CA certificates")
+	flags.Var(&List{Items: &f.identities, Check: checkIdentity, Commas: true}, "tls-identity",
+		"accept only certificates listed as `NAME=ROLE`: a DNS name, a URI or cn:NAME, and node, admin, call or read; lets nodes share a certificate; repeatable or comma-separated")
+}
+
+// cutIdentity splits at the last "=", because a URI may contain one.
+func cutIdentity(text string) (name, role string) {
+	if i := strings.LastIndex(text, "="); i >= 0 {
+		return text[:i], text[i+1:]
+	}
+	return text, ""
+}
+
+func checkIdentity(text string) error { return mtls.CheckIdentity(cutIdentity(text)) }
+
+// identityMap returns nil without the flag.
+func (f *TLSFlags) identityMap() (map[string]string, error) {
+	if len(f.identities) == 0 {
+		return nil, nil
+	}
+	identities := map[string]string{}
+	for _, text := range f.identities {
+		name, role := cutIdentity(text)
+		if other := cmp.Or(identities[name], role); other != role {
+			return nil, Usagef("--tls-identity gives %s the roles %s and %s; want one", name, other, role)
+		}
+		identities[name] = role
+	}
+	return identities, nil
 }
 
 // Load reads the files. It returns nil if no path is set, and a usage error if only some are.
@@ -149,9 +183,16 @@ func (f *TLSFlags) Load(log zerolog.Logger) (*transport.TLS, error) {
 	case 2:
 		return nil, Usagef("--tls-cert, --tls-key and --tls-ca go together; %s and %s are missing", missing[0], missing[1])
 	case 3:
+		if len(f.identities) > 0 {
+			return nil, Usagef("--tls-identity needs --tls-cert, --tls-key and --tls-ca")
+		}
 		return nil, nil
 	}
-	t, err := transport.NewTLS(transport.TLSConfig{Load: transport.CredentialFiles(f.Cert, f.Key, f.CA), Logger: log})
+	identities, err := f.identityMap()
+	if err != nil {
+		return nil, err
+	}
+	t, err := transport.NewTLS(transport.TLSConfig{Load: transport.CredentialFiles(f.Cert, f.Key, f.CA), Identities: identities, Logger: log})
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", f.flagFor(err), err)
 	}
@@ -164,6 +205,9 @@ func (f *TLSFlags) flagFor(err error) string {
 		if i := slices.Index(f.paths(), pathErr.Path); i >= 0 {
 			return tlsFlagNames()[i]
 		}
+	}
+	if errors.Is(err, mtls.ErrNoNodeIdentity) {
+		return "--tls-identity"
 	}
 	return "--tls-cert, --tls-key and --tls-ca"
 }

@@ -39,7 +39,7 @@ func runEpochTest(t *testing.T, test func(c *epochCluster), modes ...string) {
 			testcluster.Run(t, func(t *testing.T) {
 				c := &epochCluster{t: t, mode: mode, clients: map[string]*http.Client{}}
 				c.Cluster = testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
-					cfg := node.Config{Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger, Profile: membership.LAN}
+					cfg := node.Config{Name: h.Name, Cluster: node.DefaultCluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger, Profile: membership.LAN}
 					cfg.Table.Partitions = 256
 					return cfg
 				})

@@ -58,7 +58,7 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	c, flags := &f.node, cmd.Flags()
 	f.set = flags
 	flags.StringVarP(&c.Name, "name", "n", "", "node `name`, unique in the cluster; defaults to the name saved in --data-dir, then the hostname")
-	cli.Flag(cmd, &c.Bind, "bind", "b", cli.DefaultAddr, "listen for TCP and UDP on `ip:port` or hostname:port; port 0 picks a free port", parseBind)
+	cli.Flag(cmd, &c.Bind, "bind", "b", cli.DefaultAddr, "listen for TCP and UDP on `ip:port`, hostname:port, or :port for all interfaces; port 0 picks a free port", parseBind)
 	cli.Flag(cmd, &f.advertise, "advertise", "", "",
 		"`host:port` that peers connect to; defaults to the bound address or, for 0.0.0.0, the local address used to reach the seeds", parseAdvertise)
 	flags.StringVarP(&c.Zone, "zone", "z", "", "`name` of the node's failure domain, such as a rack; fallback owners are placed in other zones")
@@ -118,7 +118,7 @@ func (f *runFlags) addCluster(cmd *cobra.Command) {
 	c, flags := &f.node, cmd.Flags()
 	flags.StringVarP(&c.Cluster, "cluster", "c", node.DefaultCluster, "cluster `name`; nodes of other clusters are rejected")
 	flags.VarP(&cli.List{Items: &c.Seeds, Check: checkSeed, Commas: true}, "join", "j",
-		"seed `host:port` to join through; a hostname stands for all its addresses; repeatable or comma-separated; also --seed")
+		"seed `host:port` to join through; a hostname stands for all its addresses, and dnssrv+NAME for those in SRV records; repeatable or comma-separated; also --seed")
 	flags.BoolVar(&c.Join.Bootstrap, "bootstrap", false, "start a new cluster immediately if no seed responds; use it only for the first start of the first node")
 	cli.Flag(cmd, &c.Join.MinMembers, "bootstrap-expect", "e", "1", "in a new cluster, become ready only after seeing `n` members, including this node", cli.ParseCount(1, 1<<16))
 	flags.SetNormalizeFunc(resolveAlias)
@@ -248,16 +248,17 @@ var errBind = errors.New("want ip:port or hostname:port, such as 127.0.0.1:7101 
 // parseBind validates a listen address without resolving its host. Port 0 is allowed.
 func parseBind(text string) (string, error) {
 	host, port, err := net.SplitHostPort(text)
-	if err != nil || host == "" {
+	if err != nil {
 		return "", errBind
 	}
+	host = cmp.Or(host, "0.0.0.0")
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return "", errBind
 	}
 	if _, err := netip.ParseAddr(host); err != nil && !isHostname(host) {
 		return "", errBind
 	}
-	return text, nil
+	return net.JoinHostPort(host, port), nil
 }
 
 // isHostname reports whether text is a valid hostname. A malformed IP address is not.

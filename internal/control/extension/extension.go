@@ -6,6 +6,7 @@ package extension
 
 import (
 	"context"
+	"crypto/x509"
 	"sync"
 	"time"
 
@@ -51,8 +52,10 @@ type Node struct {
 	Memory    *membudget.Budget
 	Hooks     *simhook.Hooks // nil outside the simulator
 	MaxBody   int            // the limit on a request or reply, in bytes
-	Zone      string         // node.Config.Zone
-	Timeout   time.Duration  // of a call for which neither the caller nor the method sets one
+	// CertificateRole is mtls.RoleOf with the node's TLS.
+	CertificateRole func(*x509.Certificate) (string, error)
+	Zone            string        // node.Config.Zone
+	Timeout         time.Duration // of a call for which neither the caller nor the method sets one
 	// Lifetime is done when the node closes: at the end of Stop, or at once on Close.
 	Lifetime context.Context
 	// OnStop adds a function like node.Node.OnDrain does. Its error makes Stop fail.

@@ -87,7 +87,7 @@ func TestJoinSaysWhyItFailed(t *testing.T) {
 		valid, _ := onHost(network, 2, "b")
 
 		embedded, _ := onHost(network, 3, "node")
-		n, err := node.New(node.Config{Name: embedded.Name, Bind: embedded.Bind, Network: embedded.Network})
+		n, err := node.New(node.Config{Name: embedded.Name, Cluster: node.DefaultCluster, Bind: embedded.Bind, Network: embedded.Network})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -29,7 +28,7 @@ func (d *search) decideBootstrap(err error) (reason string, listen time.Duration
 		return "", 0
 	}
 	noPeers := "no seeds or known peers"
-	if len(c.join.seeds) > 0 {
+	if c.hasSeeds() {
 		noPeers = "every seed is this node itself"
 	}
 	if c.cfg.Join.FreePort {
@@ -57,8 +56,7 @@ func (d *search) decideBootstrap(err error) (reason string, listen time.Duration
 // cluster.
 func (d *search) bootstrap(reason string) {
 	d.bootstrapped = true
-	isName := func(s member.Seed) bool { _, err := netip.ParseAddr(s.Host); return err != nil }
-	if join := &d.c.cfg.Join; join.Bootstrap || join.FreePort || slices.ContainsFunc(d.c.join.seeds, isName) {
+	if join := &d.c.cfg.Join; join.Bootstrap || join.FreePort || join.FindSeeds != nil || slices.ContainsFunc(d.c.join.seeds, member.Seed.IsName) {
 		d.c.log.Info().Str("reason", reason).Msg("bootstrapping a new cluster")
 		return
 	}

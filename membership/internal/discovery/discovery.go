@@ -79,7 +79,7 @@ func (d *search) step(ctx context.Context) time.Duration {
 		d.announce--
 		c.hooks.Announce()
 	}
-	if len(c.join.seeds) > 0 && c.roster.Others(c.cfg.Name) == 0 {
+	if c.hasSeeds() && c.roster.Others(c.cfg.Name) == 0 {
 		return d.rejoin(ctx)
 	}
 	c.logMerge()
@@ -247,7 +247,7 @@ func (d *search) round(ctx context.Context) error {
 	if len(failed) > 0 {
 		return failed
 	}
-	if len(c.join.seeds) > 0 {
+	if c.hasSeeds() {
 		if err := c.checkOwnAddr(ctx); err != nil {
 			return seedErrors{{seed: c.cfg.Advertise.String(), err: err}}
 		}
@@ -334,7 +334,7 @@ func (d *search) logRefusals(err error) {
 // logRetry logs why a round failed, with rate limiting. Call it only if another round follows.
 func (d *search) logRetry(err error) {
 	if d.c.ctx.Err() == nil && d.c.log.Allow("round", time.Now()) {
-		d.c.log.Warn().Err(err).Int("round", d.failures+1).Msg("failed to join any " + d.c.targetKinds() + "; retrying")
+		d.c.log.Warn().Err(d.c.explain(err)).Int("round", d.failures+1).Msg("failed to join any " + d.c.targetKinds() + "; retrying")
 	}
 }
 
@@ -342,7 +342,7 @@ func (c *Controller) targetKinds() string {
 	switch {
 	case len(c.join.known) == 0:
 		return "seed"
-	case len(c.join.seeds) == 0:
+	case !c.hasSeeds():
 		return "known peer"
 	}
 	return "seed or known peer"

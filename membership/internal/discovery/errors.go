@@ -30,6 +30,8 @@ var (
 	// errAlone means that a round had no one to contact: there are no seeds, or all of their
 	// addresses are this node's own.
 	errAlone = errors.New("membership: no other node to contact")
+	// errNoSeeds means that JoinConfig.FindSeeds has failed.
+	errNoSeeds = errors.New("membership: found no seeds")
 	// errIsolated is the ErrUnreachable of a node that reaches its seed but too few other members.
 	errIsolated = fmt.Errorf("%w", member.ErrUnreachable)
 	// errDuplicate rejects a merge of two member lists that have the same name at different
@@ -119,7 +121,7 @@ func unanswered(err error) bool {
 	var op *net.OpError
 	var name *net.DNSError
 	return errors.As(err, &op) && op.Op == "dial" || errors.As(err, &name) ||
-		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errLoopsBack)
+		isAny(err, context.DeadlineExceeded, errLoopsBack, errNoSeeds)
 }
 
 // allUnanswered reports whether a round that failed with err has reached no process but this one.

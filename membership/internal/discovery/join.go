@@ -51,12 +51,20 @@ func (c *Controller) Join(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	if last := c.JoinError(); last != nil {
-		return fmt.Errorf("membership: join: %w; last round: %w", ctx.Err(), last)
+		return fmt.Errorf("membership: join: %w; last round: %w", ctx.Err(), c.explain(last))
 	}
 	if len(c.join.seeds) > 0 {
 		return fmt.Errorf("membership: join: %w; no answer yet from the seeds %v", ctx.Err(), c.join.seeds)
 	}
 	return fmt.Errorf("membership: join: %w", ctx.Err())
+}
+
+// explain adds the likely cause to the error of a round in which a seed's name has led to no process.
+func (c *Controller) explain(err error) error {
+	if c.Joined() || !allUnanswered(err) || !slices.ContainsFunc(c.join.seeds, member.Seed.IsName) {
+		return err
+	}
+	return fmt.Errorf("%w; a seed's name must also list the nodes that are not ready yet: on Kubernetes, use a headless service with publishNotReadyAddresses: true", err)
 }
 
 // Joined reports whether this node has joined or bootstrapped a cluster.

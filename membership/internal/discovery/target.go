@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/meshnode/meshnode/membership/member"
@@ -62,13 +63,12 @@ func usablePeers(cfg *Config) []member.KnownPeer {
 // an error for each seed that does not resolve.
 func (c *Controller) resolve(ctx context.Context) ([]target, seedErrors) {
 	var targets []target
-	var failed seedErrors
+	found, failed := c.findSeeds(ctx)
 	seen := map[netip.AddrPort]bool{c.cfg.Advertise: true}
-	for _, s := range c.join.seeds {
+	for _, s := range slices.Concat(c.join.seeds, found) {
 		addrs, err := c.lookup(ctx, s)
 		if err != nil {
 			failed = append(failed, &seedError{seed: s.String(), err: err})
-			continue
 		}
 		for _, a := range addrs {
 			if seen[a] {
@@ -85,23 +85,43 @@ func (c *Controller) resolve(ctx context.Context) ([]target, seedErrors) {
 	return targets, failed
 }
 
+// findSeeds returns the result of JoinConfig.FindSeeds. An empty one is an error, like a name without addresses: it does not
+// prove that no cluster exists.
+func (c *Controller) findSeeds(ctx context.Context) (seeds []member.Seed, failed seedErrors) {
+	if c.cfg.Join.FindSeeds == nil {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, findSeedsTimeout)
+	defer cancel()
+	fail := func(err error) { failed = append(failed, &seedError{seed: "from FindSeeds", err: err}) }
+	texts, err := c.cfg.Join.FindSeeds(ctx)
+	if err == nil && len(texts) == 0 {
+		err = errors.New("it returned none; it must also list the nodes that are still starting")
+	}
+	if err != nil {
+		fail(fmt.Errorf("%w: %w", errNoSeeds, err))
+		return nil, failed
+	}
+	for _, text := range texts {
+		if seed, err := member.ParseSeed(text); err != nil {
+			fail(err)
+		} else {
+			seeds = append(seeds, seed)
+		}
+	}
+	return seeds, failed
+}
+
+const findSeedsTimeout = 5 * time.Second
+
+// hasSeeds reports whether this node was given seeds, or a way to find them.
+func (c *Controller) hasSeeds() bool { return len(c.join.seeds) > 0 || c.cfg.Join.FindSeeds != nil }
+
 // lookup returns the addresses of a seed, those of this node's own IP family first.
 func (c *Controller) lookup(ctx context.Context, s member.Seed) ([]netip.AddrPort, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.tune.ContactTimeout)
 	defer cancel()
-	ips, err := c.cfg.Network.Resolve(ctx, s.Host)
-	if err != nil {
-		return nil, err
-	}
-	addrs := make([]netip.AddrPort, 0, len(ips))
-	for _, ip := range ips {
-		if ip.IsValid() {
-			addrs = append(addrs, netip.AddrPortFrom(ip.Unmap().WithZone(""), s.Port))
-		}
-	}
-	if len(addrs) == 0 {
-		return nil, fmt.Errorf("%w %s: the name has no addresses", member.ErrSeed, s)
-	}
+	addrs, err := s.Resolve(ctx, c.cfg.Network)
 	own := c.cfg.Advertise.Addr().Is4()
 	slices.SortFunc(addrs, func(a, b netip.AddrPort) int {
 		if fa, fb := a.Addr().Is4() == own, b.Addr().Is4() == own; fa != fb {
@@ -112,7 +132,7 @@ func (c *Controller) lookup(ctx context.Context, s member.Seed) ([]netip.AddrPor
 		}
 		return a.Compare(b)
 	})
-	return slices.Compact(addrs), nil
+	return slices.Compact(addrs), err
 }
 
 // ownAddr reports whether only this node can be at addr. err is the result of inspecting addr. An

@@ -2,12 +2,14 @@
 package advertise
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
@@ -19,22 +21,70 @@ import (
 type Config struct {
 	Bind, Advertise string
 	Seeds           []string
+	FindSeeds       func(context.Context) ([]string, error) // may be nil
 	Network         transport.Network
 }
 
 // resolveTimeout limits the DNS lookup of each seed.
 const resolveTimeout = 2 * time.Second
 
-// Parse parses an advertise address. It rejects addresses that other nodes cannot dial.
-func Parse(text string) (netip.AddrPort, error) {
-	addr, err := netip.ParseAddrPort(text)
+// Check rejects an advertise address that is malformed, or that other nodes cannot dial.
+func Check(text string) error {
+	_, _, err := split(text)
+	return err
+}
+
+func split(text string) (host string, port uint16, err error) {
+	const want = "want ip:port or host:port that others can reach, such as 10.0.0.1:7101"
+	host, portText, err := net.SplitHostPort(text)
+	number, portErr := strconv.ParseUint(portText, 10, 16)
+	if err != nil || portErr != nil || host == "" {
+		return "", 0, fmt.Errorf("advertise address %q; %s", text, want)
+	}
+	if ip, err := netip.ParseAddr(host); err == nil && member.AddrProblem(ip) != "" {
+		return "", 0, fmt.Errorf("advertise address %q: %s; %s", text, member.AddrProblem(ip), want)
+	}
+	return host, uint16(number), nil
+}
+
+// IsLoopback reports whether only this host can reach a bind or advertise address. It resolves no name but localhost.
+func IsLoopback(text string) bool {
+	host, _, _ := net.SplitHostPort(text)
+	ip, _ := netip.ParseAddr(host)
+	return ip.IsLoopback() || host == "localhost"
+}
+
+// configured resolves Advertise. Of a name's addresses, it prefers the family of the bound one, and then those of this host.
+func (c *Config) configured(ctx context.Context, bound netip.AddrPort) (netip.AddrPort, error) {
+	host, port, err := split(c.Advertise)
 	if err != nil {
-		return addr, fmt.Errorf("advertise address %q; want ip:port that others can reach, such as 10.0.0.1:7101", text)
+		return netip.AddrPort{}, err
 	}
-	if problem := member.AddrProblem(addr.Addr()); problem != "" {
-		return netip.AddrPort{}, fmt.Errorf("advertise address %q: %s; want ip:port that others can reach, such as 10.0.0.1:7101", text, problem)
+	port = cmp.Or(port, bound.Port())
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return netip.AddrPortFrom(ip, port), nil
 	}
-	return addr, nil
+	addrs, err := member.Seed{Host: host, Port: port}.Resolve(ctx, c.Network)
+	if err != nil {
+		return netip.AddrPort{}, fmt.Errorf("advertise address %q: %w", c.Advertise, err)
+	}
+	prefer := func(matches func(netip.Addr) bool) {
+		if kept := slices.DeleteFunc(slices.Clone(addrs), func(a netip.AddrPort) bool { return !matches(a.Addr()) }); len(kept) > 0 {
+			addrs = kept
+		}
+	}
+	wantsIPv6 := c.prefersIPv6() || bound.Addr().Is6() && !bound.Addr().IsUnspecified()
+	prefer(func(ip netip.Addr) bool { return member.AddrProblem(ip) == "" })
+	prefer(func(ip netip.Addr) bool { return ip == bound.Addr() })
+	prefer(func(ip netip.Addr) bool { return ip.Is6() == wantsIPv6 })
+	if isOnHost := c.OnHost(); isOnHost != nil {
+		prefer(isOnHost)
+	}
+	slices.SortFunc(addrs, netip.AddrPort.Compare)
+	if addrs = slices.Compact(addrs); len(addrs) > 1 {
+		return netip.AddrPort{}, fmt.Errorf("advertise address %q has the addresses %v; want a name or an IP address of this node alone", c.Advertise, addrs)
+	}
+	return addrs[0], Check(addrs[0].String())
 }
 
 type Choice struct {
@@ -43,13 +93,10 @@ type Choice struct {
 }
 
 // Choose returns the address to advertise. bound is the listen address, and known are the peers
-// stored by an earlier run. Its only network traffic is DNS lookups of the seeds.
+// stored by an earlier run. Its only network traffic is DNS lookups, and that of FindSeeds.
 func (c *Config) Choose(ctx context.Context, bound netip.AddrPort, known []membership.KnownPeer) (Choice, error) {
 	if c.Advertise != "" {
-		addr, err := Parse(c.Advertise)
-		if err == nil && addr.Port() == 0 {
-			addr = netip.AddrPortFrom(addr.Addr(), bound.Port())
-		}
+		addr, err := c.configured(ctx, bound)
 		return Choice{Addr: addr}, err
 	}
 	if !bound.Addr().IsUnspecified() {
@@ -89,16 +136,16 @@ func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer
 		to = fmt.Sprintf("%s (%v)", name, addr.Addr())
 		return true
 	}
-	for _, text := range c.Seeds {
+	for _, text := range c.allSeeds(ctx) {
 		seed, err := member.ParseSeed(text)
 		if err != nil {
 			continue // membership reports the error
 		}
 		bounded, cancel := context.WithTimeout(ctx, resolveTimeout)
-		ips, _ := c.Network.Resolve(bounded, seed.Host)
+		addrs, _ := seed.Resolve(bounded, c.Network)
 		cancel()
-		for _, ip := range ips {
-			if try("the seed "+text, netip.AddrPortFrom(ip.Unmap(), seed.Port)) {
+		for _, addr := range addrs {
+			if try("the seed "+text, addr) {
 				return from, to
 			}
 		}
@@ -109,6 +156,16 @@ func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer
 		}
 	}
 	return from, ""
+}
+
+func (c *Config) allSeeds(ctx context.Context) []string {
+	if c.FindSeeds == nil {
+		return c.Seeds
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	found, _ := c.FindSeeds(ctx) // membership reports the error
+	return slices.Concat(c.Seeds, found)
 }
 
 func hostAddr(preferIPv6 bool) (netip.Addr, error) {

@@ -62,7 +62,7 @@ func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 		j.announcer.ReviewMembers()
 		j.router.Update(s)
 	}
-	j.hasSeeds = len(cfg.Join.Seeds) > 0
+	j.hasSeeds = len(cfg.Join.Seeds) > 0 || cfg.Join.FindSeeds != nil
 	j.knownPeers = len(cfg.Join.KnownPeers)
 	j.storeName = storeName
 	cfg.Name = j.cfg.Name

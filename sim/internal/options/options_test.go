@@ -16,7 +16,7 @@ var notDrawn = map[string]string{
 		router.Params.Partitions`,
 	"it only groups other options": `node.Config.Join node.Config.Gossip node.Config.Table node.Config.Limits node.Config.Interceptors
 		node.Limits.Outliers node.Limits.Transport client.Config.Limits`,
-	"the simulator sets it": `node.Config.Name node.Config.Bind node.Config.Advertise node.Config.Seeds node.Config.Network node.Config.Logger
+	"the simulator sets it": `node.Config.Name node.Config.Bind node.Config.Advertise node.Config.Seeds node.Config.FindSeeds node.Config.Network node.Config.Logger
 		node.Join.Bootstrap client.Config.Network client.Config.Logger`,
 	"node.Config.TLS sets it":           "client.Config.TLS node.Gossip.Insecure",
 	"rpc.MethodTimeout has that effect": "rpc.CallPolicy.Timeout client.Config.Timeout",

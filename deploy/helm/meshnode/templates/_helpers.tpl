@@ -6,6 +6,9 @@
 {{- define "meshnode.host" }}{{ .Release.Name }}.{{ .Release.Namespace }}.svc{{ end }}
 {{- define "meshnode.seeds" }}{{ .Release.Name }}-peers.{{ .Release.Namespace }}.svc:7101{{ end }}
 
+{{/* Not empty if the pods issue their own certificates, with the CA's key. */}}
+{{- define "meshnode.issuesCertificates" }}{{ if not (or .Values.tls.csi.issuer .Values.tls.secret) }}true{{ end }}{{ end }}
+
 {{- define "meshnode.pod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false {{- /* a service named meshnode would add MESHNODE_* variables */}}
@@ -30,15 +33,18 @@ A container that runs meshnode. Its credentials are variables, so that commands 
 find them too. The caller may append to env.
 */}}
 {{- define "meshnode.container" -}}
-{{- $csi := .Values.tls.csi.issuer -}}
+{{- $mounted := not (include "meshnode.issuesCertificates" .) -}}
 image: {{ required "set image" .Values.image | quote }}
 command: [/usr/bin/meshnode]
 {{ include "meshnode.restricted" . }}
 env:
   - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-  - {name: MESHNODE_TLS_CA, value: {{ if $csi }}/tls{{ else }}/secret{{ end }}/ca.crt}
-  - {name: MESHNODE_TLS_CERT, value: /tls/{{ if $csi }}tls{{ else }}$(POD_NAME){{ end }}.crt}
-  - {name: MESHNODE_TLS_KEY, value: /tls/{{ if $csi }}tls{{ else }}$(POD_NAME){{ end }}.key}
+  - {name: MESHNODE_TLS_CA, value: {{ if $mounted }}/tls{{ else }}/secret{{ end }}/ca.crt}
+  - {name: MESHNODE_TLS_CERT, value: /tls/{{ if $mounted }}tls{{ else }}$(POD_NAME){{ end }}.crt}
+  - {name: MESHNODE_TLS_KEY, value: /tls/{{ if $mounted }}tls{{ else }}$(POD_NAME){{ end }}.key}
+  {{- with .Values.tls.identities }}
+  - {name: MESHNODE_TLS_IDENTITY, value: {{ join "," . | quote }}}
+  {{- end }}
 {{- end }}
 
 {{/* The variables with which an SDK app in its own container connects to the node. Both need them. */}}
@@ -64,7 +70,7 @@ args:
   - $(POD_NAME)
 {{- end }}
 
-{{/* The volumes with credentials. It takes the root context and the CSI attributes of the certificate. */}}
+{{/* The volumes with credentials. It takes the root context, the Secret that may hold the certificate, and its CSI attributes. */}}
 {{- define "meshnode.credentials" -}}
 {{- $values := (first .).Values -}}
 - name: secret
@@ -73,12 +79,15 @@ args:
     items:
       - {key: gossip.key, path: gossip.key}
       - {key: tokens, path: tokens}
-{{- if not $values.tls.csi.issuer }}
+{{- if include "meshnode.issuesCertificates" (first .) }}
       - {key: ca.crt, path: ca.crt}
 - name: ca
   secret: {secretName: {{ quote $values.secret }}}
 - name: tls
   emptyDir: {medium: Memory}
+{{- else if $values.tls.secret }}
+- name: tls
+  secret: {secretName: {{ required "tls.secret needs tls.adminSecret" (index . 1) | quote }}}
 {{- else }}
 - name: tls
   csi:
@@ -100,7 +109,7 @@ args:
 {{- $root := first . -}}
 {{ include "meshnode.pod" $root }}
 restartPolicy: {{ index . 1 }}
-{{- if not $root.Values.tls.csi.issuer }}
+{{- if include "meshnode.issuesCertificates" $root }}
 initContainers:
   - name: issue-cert
     {{- include "meshnode.issuer" $root | nindent 4 }}
@@ -117,5 +126,5 @@ containers:
       - {name: tls, mountPath: /tls, readOnly: true}
 volumes:
   {{- $cert := dict "common-name" (print "store-" (first (last .))) "uri-sans" "meshnode-role:admin" "key-usages" "digital signature,client auth" }}
-  {{- include "meshnode.credentials" (list $root $cert) | nindent 2 }}
+  {{- include "meshnode.credentials" (list $root $root.Values.tls.adminSecret $cert) | nindent 2 }}
 {{- end }}

@@ -4,6 +4,8 @@
   {{- fail "store.type must be builtin, postgres or mongodb" }}
 {{- else if and $builtin (lt (int .Values.replicas) (int $store.builtin.replicas)) }}
   {{- fail "replicas must be at least store.builtin.replicas" }}
+{{- else if and .Values.tls.secret (or .Values.tls.csi.issuer (not .Values.tls.identities)) }}
+  {{- fail "tls.secret needs tls.identities, and excludes tls.csi" }}
 {{- else if and (.Values.jwt).issuer (not .Values.policy) }}
   {{- fail "jwt.issuer needs a policy; without one, users can do nothing" }}
 {{- end }}
@@ -74,7 +76,7 @@ spec:
                 labelSelector:
                   matchLabels: {{ include "meshnode.selector" . }}
       initContainers:
-        {{- if not .Values.tls.csi.issuer }}
+        {{- if include "meshnode.issuesCertificates" . }}
         - name: issue-cert
           {{- include "meshnode.issuer" . | nindent 10 }}
             - {{ $host }}
@@ -138,7 +140,7 @@ spec:
             - --drain-timeout={{ .Values.drainTimeoutSeconds }}s
             - --http=0.0.0.0:7180
             - --http-token=@/secret/tokens
-            {{- if not .Values.tls.csi.issuer }}
+            {{- if include "meshnode.issuesCertificates" . }}
             - --http-cert=/tls/{{ $host }}.crt
             - --http-key=/tls/{{ $host }}.key
             {{- end }}
@@ -219,7 +221,7 @@ spec:
             {{- end }}
       volumes:
         {{- $cert := dict "dns-names" (print "${POD_NAME}," $host) "key-usages" "digital signature,server auth,client auth" }}
-        {{- include "meshnode.credentials" (list . $cert) | nindent 8 }}
+        {{- include "meshnode.credentials" (list . .Values.tls.secret $cert) | nindent 8 }}
         - {name: config, configMap: {name: {{ .Release.Name }}}}
         - {name: tmp, emptyDir: {}}
         {{- with $database.passwordSecret }}

@@ -28,5 +28,5 @@ metadata:
 spec:
   selector: {{ include "meshnode.selector" . }}
   ports:
-    - {name: public, port: 7181, appProtocol: {{ if .Values.tls.csi.issuer }}http{{ else }}https{{ end }}}
+    - {name: public, port: 7181, appProtocol: {{ if include "meshnode.issuesCertificates" . }}https{{ else }}http{{ end }}}
 {{- end }}

@@ -38,7 +38,9 @@ func Serve(host *entity.Host) {
 	Durable.Handle(host, take)
 }
 
-func take(_ *entity.Context, bucket *Bucket, limit *Limit) (*bool, error) {
+func take(_ *entity.Context, bucket *Bucket, limit *Limit) (*bool, error) { return bucket.take(limit) }
+
+func (bucket *Bucket) take(limit *Limit) (*bool, error) {
 	now := time.Now().UnixMicro()
 	interval := limit.Interval.Microseconds()
 	if interval <= 0 || limit.Burst <= 0 || limit.Burst > Expiry.Microseconds()/interval {

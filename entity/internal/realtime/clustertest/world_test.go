@@ -71,7 +71,7 @@ func newWorld(t *testing.T, dropHints bool) *world {
 	w := &world{t: t}
 	w.Cluster = testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
 		return node.Config{
-			Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
+			Name: h.Name, Cluster: node.DefaultCluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
 			Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
 			Interceptors: node.Interceptors{Client: []rpc.ClientInterceptor{intercept}},
 		}

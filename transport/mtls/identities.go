@@ -1,0 +1,108 @@
+package mtls
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/meshnode/meshnode/transport/certs"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+)
+
+// nodeRole is the role in Config.Identities that lets a certificate be used by a node of any name.
+const nodeRole = "node"
+
+// commonNamePrefix marks an identity that is a certificate's common name.
+const commonNamePrefix = "cn:"
+
+// ErrNoNodeIdentity is an error of New.
+var ErrNoNodeIdentity = errors.New("transport: no identity has the role node, so no server would be accepted; add the name in the nodes' certificate")
+
+// rolesByRank returns the roles of Config.Identities, the lowest first.
+func rolesByRank() []string { return []string{"read", "call", "admin", nodeRole} }
+
+// CheckIdentity validates one entry of Config.Identities.
+func CheckIdentity(name, role string) error {
+	switch {
+	case strings.TrimPrefix(name, commonNamePrefix) == "":
+		return errors.New("an identity without a name; want a DNS name, a URI or cn:NAME")
+	case !slices.Contains(rolesByRank(), role):
+		return fmt.Errorf("the identity %q has the role %q; want node, admin, call or read", name, role)
+	}
+	return nil
+}
+
+func checkIdentities(identities map[string]string) error {
+	for name, role := range identities {
+		if err := CheckIdentity(name, role); err != nil {
+			return fmt.Errorf("transport: %w", err)
+		}
+	}
+	if identities != nil && !slices.Contains(slices.Collect(maps.Values(identities)), nodeRole) {
+		return ErrNoNodeIdentity
+	}
+	return nil
+}
+
+// identitiesOf returns the names by which Config.Identities can match a certificate. No kind of name can pose as another.
+func identitiesOf(leaf *x509.Certificate) (names []string) {
+	for _, name := range leaf.DNSNames {
+		if !strings.Contains(name, ":") {
+			names = append(names, name)
+		}
+	}
+	for _, uri := range leaf.URIs {
+		if uri.Scheme != "" && uri.Scheme+":" != commonNamePrefix {
+			names = append(names, uri.String())
+		}
+	}
+	if leaf.Subject.CommonName != "" {
+		names = append(names, commonNamePrefix+leaf.Subject.CommonName)
+	}
+	return names
+}
+
+// RoleOf returns the role of a trusted certificate, on every listener: "read", "call", "admin" or "node", or "" for the default. It
+// fails if t has identities, and none matches. t may be nil.
+func RoleOf(t *TLS, leaf *x509.Certificate) (string, error) {
+	if t == nil || t.cfg.Identities == nil {
+		return certs.Role(leaf), nil
+	}
+	names := identitiesOf(leaf)
+	for _, role := range rolesByRank() {
+		if slices.ContainsFunc(names, func(name string) bool { return t.cfg.Identities[name] == role }) {
+			return role, nil
+		}
+	}
+	return "", fmt.Errorf("%w: it names %.256q, none of which is in TLSConfig.Identities (--tls-identity)", connerr.ErrCertificateName, names)
+}
+
+// checkNode returns an error unless leaf may be used by some node.
+func (t *TLS) checkNode(leaf *x509.Certificate) error {
+	role, err := RoleOf(t, leaf)
+	hasAdminRights := t.cfg.Identities == nil && (role == "" || role == "admin")
+	switch {
+	case err != nil:
+		return err
+	case role != nodeRole && !hasAdminRights:
+		return fmt.Errorf("%w: it is for clients with the role %s, not for nodes", connerr.ErrCertificateUse, role)
+	}
+	return checkServerUsage(leaf)
+}
+
+// checkNodeName returns an error unless leaf may be used by the node called name.
+func (t *TLS) checkNodeName(leaf *x509.Certificate, name string) error {
+	const remedy = "to share one certificate among the nodes, give its name the role node in TLSConfig.Identities (--tls-identity), also on each client"
+	names := certs.Names(leaf)
+	switch {
+	case t.cfg.Identities != nil || slices.Contains(names, name):
+		return t.checkNode(leaf)
+	case len(names) == 0:
+		return fmt.Errorf("%w: the certificate belongs to the client %.128q, so no node can use it; want a certificate for the node %q; %s",
+			connerr.ErrCertificateName, certs.Subject(leaf), name, remedy)
+	}
+	return fmt.Errorf("%w: it names %.256q, not %q; %s", connerr.ErrCertificateName, names, name, remedy)
+}
