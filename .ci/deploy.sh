@@ -249,7 +249,7 @@ check_embedded_example() {
   kill "${node_pid[3]}"
   while kill -0 "${node_pid[3]}" 2>/dev/null; do on 9 curl --noproxy '*' -fsS "http://192.0.2.1:8080/hello/$SRANDOM" >/dev/null; done
   wait "${node_pid[3]}"
-  for i in 1 2; do stop_process "${node_pid[$i]}"; done
+  for i in 3 2 1; do stop_process "${node_pid[$i]}" || ((i == 3)); done
 }
 
 check_cluster() {
