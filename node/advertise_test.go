@@ -13,7 +13,7 @@ import (
 func TestUnusableAdvertiseAddrIsRejected(t *testing.T) {
 	for _, text := range []string{
 		"255.255.255.255:7101", "0.0.0.0:7101", "[::]:7101", "224.0.0.1:7101", "240.0.0.1:7101", "[ff02::1]:7101",
-		"[fe80::1%eth0]:7101", "host:7101", "10.0.0.1",
+		"[fe80::1%eth0]:7101", ":7101", "10.0.0.1",
 	} {
 		if _, err := New(Config{Name: "a", Advertise: text}); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "advertise address") {
 			t.Errorf("%s: %v", text, err)

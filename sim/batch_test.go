@@ -292,6 +292,7 @@ func TestItemWaitsForNoOtherPartition(t *testing.T) {
 	j.test(t, 3, func(t *testing.T, c *sim.Cluster) {
 		sent := append([]entry{{Key: ownedBy(c, 1, 2)[0]}}, entries(200, 200)...)
 		table := c.Node(0).TableOf("log")
+		wantSuccess(t, appendOnce.Call(t.Context(), c.Node(0), sent)) // Each partition has reached its owner.
 		stuck.Store(int64(table.Partition(sent[0].Key)))
 		c.Crash(2)
 		time.Sleep(5 * time.Second)

@@ -93,6 +93,7 @@ func (c *Cluster) runExtra(host *simnet.Host, salt uint64, cfg node.Config, run 
 	defer host.Kill()
 	extra := &Member{Index: -1}
 	c.mu.Lock()
+	cfg.Cluster = node.DefaultCluster
 	cfg.Seeds = c.seedsLocked(extra)
 	c.mu.Unlock()
 	cfg.Bind = hostPort(host.Addr())

@@ -48,7 +48,7 @@ func TestDemotedReplicaKeepsAQuorumAfterACrash(t *testing.T) {
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		c := startValues(t, network, 3, "-values", "plain")
 		fault.LosePackets(c, c.Node(1), 0.2)
-		testkit.Eventually(t, 5*time.Minute, "the member is demoted", func() bool { return c.Local.TableOf("values").IsDemoted(c.Node(1).Name) })
+		testkit.Eventually(t, 3*testkit.Timeout, "the member is demoted", func() bool { return c.Local.TableOf("values").IsDemoted(c.Node(1).Name) })
 		c.Node(2).Kill()
 		for range 10 {
 			if _, err := values.Get.Gather(t.Context(), c.Local, nil, rpc.Owners("alice", 3), rpc.Quorum(2)); err != nil {

@@ -101,7 +101,7 @@ func applyEnv(cmd *cobra.Command) error {
 // expand. Treating it as unset would silently turn the protection off.
 func rejectEmptySecurity(flags *pflag.FlagSet) error {
 	for _, name := range []string{
-		"gossip-key", "tls-cert", "tls-key", "tls-ca", "http-token", "http-cert", "http-key", "policy", "config",
+		"gossip-key", "tls-cert", "tls-key", "tls-ca", "tls-identity", "http-token", "http-cert", "http-key", "policy", "config",
 		"backup-encrypt-to", "encrypt-to", credentialsFlag,
 	} {
 		f := flags.Lookup(name)

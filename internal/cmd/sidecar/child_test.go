@@ -62,7 +62,8 @@ func newChildTest(t *testing.T) *childTest {
 	c := &childTest{T: t, network: simnet.New(simnet.Config{Seed: 1}).Host("a", netip.MustParseAddr("10.0.0.1")).Boot()}
 	var err error
 	c.node, err = node.New(node.Config{
-		Name: "a", Network: c.network, Bind: "10.0.0.1:7101", Profile: membership.Local,
+		Cluster: t.Name(),
+		Name:    "a", Network: c.network, Bind: "10.0.0.1:7101", Profile: membership.Local,
 		Join: node.Join{Bootstrap: true}, Limits: node.Limits{ShutdownDelay: time.Minute},
 	})
 	if err != nil {

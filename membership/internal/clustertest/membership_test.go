@@ -103,7 +103,7 @@ func TestJoinSaysWhyItFailed(t *testing.T) {
 		}{
 			{"no name", func(c *membership.Config) { c.Name = "" }, membership.ErrConfig},
 			{"seed without port", func(c *membership.Config) { c.Seeds = []string{"10.0.0.1"} }, membership.ErrConfig},
-			{"bind without host", func(c *membership.Config) { c.Bind = ":7946" }, membership.ErrConfig},
+			{"bind without port", func(c *membership.Config) { c.Bind = "10.0.0.1" }, membership.ErrConfig},
 			{"TLS without key", func(c *membership.Config) { c.TLS = testca.TLS(t, testca.New(t).Credentials(t, "b")) }, membership.ErrConfig},
 			{"short key", func(c *membership.Config) { c.GossipKey = []byte("short") }, membership.ErrConfig},
 			{"all interfaces", func(c *membership.Config) { c.Advertise = netip.MustParseAddrPort("0.0.0.0:7946") }, membership.ErrConfig},

@@ -7,6 +7,7 @@ package options
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -37,7 +38,7 @@ type Write struct {
 // Invariant: package rpc accepts the method and its calls, and a Set does not change after Parse.
 type Set struct {
 	Pool       rpc.Method[Write, int]
-	PoolBatch  *rpc.BatchMethod[Write, int] // with the same options; nil if a batch method refuses them
+	PoolBatch  *rpc.BatchMethod[Write, int] // with the same options; if it is not nil, the callers use it instead
 	Client     client.Config
 	Handoff    node.Handoff // only the settings, without Export, Import and Drop
 	HasHandoff bool
@@ -49,6 +50,7 @@ type Set struct {
 	call         []rpc.CallOption
 	destinations []func(key, peer string) rpc.CallOption // none: by key
 	gathers      bool
+	usesBatches  bool
 	shardQuorum  string // empty, a number or majority
 	nodeEdits    []func(*node.Config)
 }
@@ -113,15 +115,13 @@ func Parse(choices []string) (_ *Set, err error) {
 	if _, err := s.Call(context.Background(), noCluster{}, &Write{}, "peer"); rpc.CodeOf(err) == rpc.InvalidArgument {
 		return nil, err
 	}
-	if s.IsKeyed() && !s.gathers {
-		s.declareBatch()
+	if s.usesBatches {
+		if !s.IsKeyed() {
+			return nil, errors.New("a batch has no other destination than its keys")
+		}
+		s.PoolBatch = new(BatchOf(s.Pool, s.method...))
 	}
 	return s, nil
-}
-
-func (s *Set) declareBatch() {
-	defer func() { _ = recover() }() // PoolBatch stays nil.
-	s.PoolBatch = new(BatchOf(s.Pool, s.method...))
 }
 
 // BatchOf declares a batch method beside a method.

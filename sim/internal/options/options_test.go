@@ -59,7 +59,7 @@ func TestEachPublicOptionIsDrawnOrExcluded(t *testing.T) {
 		}
 	}
 	for _, name := range known {
-		if !slices.Contains(public, name) && name != "node.Node.OnHandoff" {
+		if !slices.Contains(public, name) && name != "node.Node.OnHandoff" && name != "rpc.NewBatchMethod" {
 			t.Errorf("%s is not a public option", name)
 		}
 	}

@@ -76,8 +76,9 @@ func (c *caller) hasEnded() bool {
 func (c *caller) call(method rpc.Method[write, int], req write) (reply int, ok bool) {
 	began := time.Now()
 	var result rpc.Result[int]
-	if items, i := c.drawBatch(c.rnd, method, req, 7); items != nil {
-		result = c.twins[method.Name()].Call(c.ctx, c.node, items)[i]
+	if twin := c.twins[method.Name()]; twin != nil && c.rnd.IntN(3) == 0 {
+		items, i := amongFillers(c.rnd, req, 7)
+		result = twin.Call(c.ctx, c.node, items)[i]
 	} else {
 		result.Reply, result.Err = method.Call(c.ctx, c.node, &req, rpc.Key(req.Key))
 	}

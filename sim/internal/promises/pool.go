@@ -182,7 +182,8 @@ func (c *caller) startPoolCall(from rpc.Caller) {
 	req := write{Key: fmt.Sprint("pool-", c.rnd.IntN(10_000)), Value: int(c.pool.calls.Add(1))}
 	peer := c.cfg.Cluster.Member(c.pool.servers[c.rnd.IntN(len(c.pool.servers))]).Name
 	call := func() (int, error) { return c.options.Call(c.ctx, from, &req, peer) }
-	if items, i := c.drawBatch(c.rnd, c.options.Pool, req, 2); items != nil {
+	if c.options.PoolBatch != nil {
+		items, i := amongFillers(c.rnd, req, 2)
 		call = func() (int, error) {
 			return valueOf(c.options.PoolBatch.Call(c.ctx, from, items, c.options.CallOptions()...)[i])
 		}

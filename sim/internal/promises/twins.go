@@ -13,7 +13,8 @@ import (
 )
 
 // Each keyed method has a twin: a batch method that runs the same handler for each item. A caller sends some of its
-// requests through the twin, among fillers for other keys. So every promise is checked for items as for calls.
+// requests through the twin, among fillers for other keys. The pool gets only one of the two, because each has its own slots.
+// So every promise is checked for items as for calls.
 
 // filler is the Value of an item that only has its owner checked.
 const filler = -1
@@ -51,11 +52,8 @@ func (p *process) handle(single rpc.Method[write, int], fn func(context.Context,
 	})
 }
 
-// drawBatch returns req among fillers, and its index. It returns no items if req is to be a call of its own.
-func (p *process) drawBatch(rnd *rand.Rand, single rpc.Method[write, int], req write, fillers int) (items []write, index int) {
-	if p.twins[single.Name()] == nil || rnd.IntN(3) > 0 {
-		return nil, 0
-	}
+// amongFillers returns a batch with req, and its index.
+func amongFillers(rnd *rand.Rand, req write, fillers int) (items []write, index int) {
 	for range 1 + fillers {
 		items = append(items, write{Key: fmt.Sprint("filler-", rnd.IntN(1000)), Value: filler})
 	}
