@@ -33,12 +33,12 @@ func newGateway(n *node.Node, cfg Config, users usertoken.Issuers) *Gateway {
 	blocks.Attach(n)
 	ext := extension.Of(n)
 	inside := nodeParts{
-		routing: ext.Routing,
-		history: ext.History,
-		policy:  ext.Policy,
-		budget:  ext.Budget,
-		timeout: ext.Timeout,
-		roleOf:  ext.CertificateRole,
+		routing:  ext.Routing,
+		history:  ext.History,
+		policy:   ext.Policy,
+		budget:   ext.Budget,
+		timeout:  ext.Timeout,
+		identify: ext.Identify,
 		// A node has one of each, which its gateways share with its entity hosts.
 		catalog: extension.Attach(n, func() *entityrpc.Catalog { return entityrpc.NewCatalog(n) }),
 		sinks:   extension.Attach(n, func() *chunks.Sinks { return chunks.NewSinks(n) }),

@@ -44,14 +44,14 @@ type listener struct {
 
 // nodeParts is what the gateway needs of its node beyond the public API.
 type nodeParts struct {
-	routing invoke.Routing
-	history func() []adminrpc.TableChange
-	policy  *policy.Enforcer
-	budget  *connlimit.Budget
-	timeout time.Duration // the default of calls
-	roleOf  func(*x509.Certificate) (string, error)
-	catalog *entityrpc.Catalog
-	sinks   *chunks.Sinks
+	routing  invoke.Routing
+	history  func() []adminrpc.TableChange
+	policy   *policy.Enforcer
+	budget   *connlimit.Budget
+	timeout  time.Duration // the default of calls
+	identify func(*x509.Certificate) (name, role string, err error)
+	catalog  *entityrpc.Catalog
+	sinks    *chunks.Sinks
 }
 
 // wiring has what both listeners are built from.
@@ -83,7 +83,7 @@ func (w wiring) privateListener(access Access, users usertoken.Issuers, scraper 
 		Required:        access.RequiresCredentials(),
 		Tokens:          convertTokens(access.Tokens),
 		Certificates:    access.Certificates,
-		RoleOf:          w.inside.roleOf,
+		Identify:        w.inside.identify,
 		Users:           users,
 		RefuseProxies:   access.JWT.Issuer != "",
 		Origins:         access.Origins,

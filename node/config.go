@@ -64,7 +64,7 @@ type Config struct {
 	Seeds []string
 	// FindSeeds returns further seeds from your own discovery, in the forms of Seeds. It must also list the nodes that are
 	// still starting, such as this one. The node calls it for each attempt to join, and then periodically, to heal a split
-	// cluster. Calls never overlap, and have 5 s. After an error or an empty result, the node tries again, and starts a
+	// cluster. Calls never overlap, and have up to 5 s. After an error or an empty result, the node tries again, and starts a
 	// cluster only with Join.Bootstrap. May be nil.
 	FindSeeds func(ctx context.Context) ([]string, error)
 	// Join says when the node is ready, and when it may bootstrap a cluster.

@@ -68,7 +68,7 @@ type Handoff struct {
 type Arrival struct {
 	Partition uint32
 	// State reads the output of Export on the node From. It is nil, and From is empty, if no
-	// live member holds the partition: it is new, or its owner was declared dead.
+	// live member holds the partition: it is new, or its owner has exited or was declared dead.
 	State io.Reader
 	From  string
 	// Merge is true if this node holds the partition already. There are two copies after a member

@@ -118,8 +118,8 @@ func New(cfg Config) (*Node, error) {
 	*extension.Of(n) = extension.Node{
 		Epochs: n.epochs.ForApp, Announcer: n.announcer, Memory: n.memory, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
-		CertificateRole: func(leaf *x509.Certificate) (string, error) { return mtls.RoleOf(cfg.TLS, leaf) },
-		MaxBody:         n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
+		Identify: func(leaf *x509.Certificate) (name, role string, err error) { return mtls.Identify(cfg.TLS, leaf) },
+		MaxBody:  n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
 		HandleService: n.server.HandleAll, ResetService: n.server.ResetService, InterceptStep: cfg.Interceptors.Step,
 		SetConcurrency: n.server.SetConcurrency, LimitsOf: n.server.LimitsOf,
 		Policy: n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, ReportTransactions: n.stats.ReportTransactions,

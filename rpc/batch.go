@@ -15,7 +15,7 @@ import (
 // Only nodes and Go clients can call it. It has no hedging, spills, quorums or messages, and the gateway rejects it.
 //
 // A client interceptor sees one call, whose Req is a []Req, and whose Reply is a []Result[Reply]. A server interceptor sees each
-// request, with a []Item[Req] and a []Result[Reply]. It must take the keys from those items, and not from [Info].
+// request, with a []Item[Req] and a []Result[Reply]. Its [Info] is not Keyed, because the items have the keys.
 type BatchMethod[Req, Reply any] struct{ spec *Spec }
 
 // Item is one request of a batch, as its handler gets it.
@@ -77,8 +77,8 @@ func (m BatchMethod[Req, Reply]) Handle(r Registrar, fn func(ctx context.Context
 // Call sends each item to the owner of its key, and returns one result for each, in order. Errors are *Error.
 //
 // It sends one request to each owner, or several if that would exceed 1,000 items or 256 KiB. An item is sent only together with
-// the earlier items of its key, or after their outcome. If an owner is unreachable, or a key is moving, that key's items go on as a
-// call of their own, with its redirects, failover and retries. An error that the handler returns for an item is not retried.
+// the earlier items of its key, or after their outcome. The items of an unreachable owner, or of moving keys, are grouped again,
+// and get the redirects, failover and retries of a keyed call. An error that the handler returns for an item is not retried.
 // A client that depends on its contact node always sends one call for each key.
 //
 // The timeout applies to the whole batch. The replies of one request must fit into Limits.Transport.MaxBody; otherwise the largest

@@ -14,7 +14,8 @@ import (
 // Invariant: an identity with Member set has a Name.
 type Identity struct {
 	// Name is the name of the calling node. For a TLS client it comes from the certificate: the
-	// common name, else the first DNS name, URI or e-mail address. For an HTTP client with a token
+	// common name, else the first DNS name, URI or e-mail address; with transport.TLSConfig.Identities,
+	// the one that matches. For an HTTP client with a token
 	// it is the token's name, and for a user the claim "sub". Otherwise it is empty.
 	Name string
 	// Member reports whether the caller is a live member in the serving node's view, which may not

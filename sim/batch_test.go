@@ -235,7 +235,7 @@ func TestBatchFromAStaleTableRunsOnlyOnOwners(t *testing.T) {
 		})
 		wantSuccess(t, appendOnce.Call(t.Context(), c.Node(0), sent))
 		if c.Node(0).Stats()["batch_items_regrouped"] == 0 {
-			t.Error("no item was returned")
+			t.Error("no item was redirected")
 		}
 		for key, seqs := range j.seqs {
 			if len(seqs) != 4 || !slices.IsSorted(seqs[2:]) {
@@ -372,4 +372,53 @@ func TestGatherCanLeaveOutItsCaller(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestBatchesStayBatchesWhileAnOwnerIsDown(t *testing.T) {
+	for _, hasHandoff := range []bool{false, true} {
+		for name, fault := range map[string]func(*sim.Cluster, int){"crash": (*sim.Cluster).Crash, "power loss": (*sim.Cluster).PowerOff} {
+			j := &journal{hasHandoff: hasHandoff}
+			j.test(t, 5, func(t *testing.T, c *sim.Cluster) {
+				outsider, err := c.Client(t.Context(), 0)
+				if err != nil {
+					t.Fatal(err)
+				}
+				wantSuccess(t, appendAll.Call(t.Context(), outsider, entries(1000, 1000)))
+				fault(c, 2)
+				const batches = 20
+				var callers sync.WaitGroup
+				for i := range batches {
+					from := []rpc.Caller{c.Node(0), outsider}[i%2]
+					callers.Go(func() {
+						wantSuccess(t, appendAll.Call(t.Context(), from, entries(1000, 1000), rpc.Timeout(time.Minute)))
+					})
+					time.Sleep(200 * time.Millisecond)
+				}
+				callers.Wait()
+				if t.Log(name, hasHandoff, j.requests.Load()); j.requests.Load() > 20*batches {
+					t.Errorf("%s: %d requests", name, j.requests.Load())
+				}
+			})
+		}
+	}
+}
+
+func TestFallbackOwnerTakesOverOnlyTheItemsOfTheOwnerThatIsDown(t *testing.T) {
+	j := &journal{before: func(ctx context.Context, n *node.Node, items []rpc.Item[entry]) {
+		table := n.TableOf("log")
+		for _, item := range items {
+			owners := slices.DeleteFunc(table.Owners(item.Partition, 2, nil), func(name string) bool { return name == "n002" })
+			if info, _ := rpc.InfoFrom(ctx); owners[0] != n.Name() || info.Keyed {
+				t.Errorf("%s ran on %s, not on %s", item.Key, n.Name(), owners[0])
+			}
+		}
+	}}
+	j.test(t, 5, func(t *testing.T, c *sim.Cluster) {
+		deadKey := ownedBy(c, 1, 2)[0]
+		c.Crash(2)
+		byDeadKey := rpc.NewBatchMethod[entry, []byte](appendAll.Name(), func(*entry) string { return deadKey })
+		if first := byDeadKey.Call(t.Context(), c.Node(0), append([]entry{{Key: deadKey}}, entries(200, 200)...))[0]; first.Err != nil {
+			t.Error(first.Err)
+		}
+	})
 }

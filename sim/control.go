@@ -137,7 +137,9 @@ func defaultTimeoutOf(n *node.Node) time.Duration { return extension.Of(n).Timeo
 func (Control) DampedUntil(n *node.Node) time.Time { return extension.Of(n).DampedUntil() }
 
 // HasProvedExit reports whether n has proved the exit of a member that it still lists.
-func (Control) HasProvedExit(n *node.Node, name string) bool { return extension.Of(n).HasExited(name) }
+func (Control) HasProvedExit(n *node.Node, name string) bool {
+	return extension.Of(n).HasProvedExit(name)
+}
 
 // LinkOf returns DefaultLink with a scenario's settings.
 func (Control) LinkOf(settings *scenario.Link) Link {

@@ -25,6 +25,12 @@ type withRecords struct {
 }
 
 func (n withRecords) Resolve(ctx context.Context, host string) ([]netip.Addr, error) {
+	if host == "silent.example." {
+		<-ctx.Done()
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
 	if addrs := n.hosts[host]; addrs != nil {
 		return addrs, nil
 	}
@@ -61,7 +67,7 @@ func TestSeedsFromSRVRecords(t *testing.T) {
 		seed := c.Node(1).Addr()
 		network := withRecords{
 			hosts: map[string][]netip.Addr{"b.example.": {seed.Addr()}},
-			srv:   []*net.SRV{{Target: "gone.example.", Port: 1}, {Target: "b.example.", Port: seed.Port()}},
+			srv:   []*net.SRV{{Target: "silent.example.", Port: 1}, {Target: "gone.example.", Port: 1}, {Target: "b.example.", Port: seed.Port()}},
 		}
 		err := start(func(cfg *node.Config) {
 			network.Network = cfg.Network

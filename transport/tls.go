@@ -36,7 +36,8 @@ type TLS = mtls.TLS
 //
 // With Identities, a certificate with the role "node" can be used by a node of any name, so all nodes can share one. The map is
 // then the only source of roles, and a certificate without a match is refused. Names match exactly, so a wildcard matches only a
-// certificate with that wildcard. Of several matches, the lowest role applies. A client needs only the entries of the nodes.
+// certificate with that wildcard. Of several matches, the lowest role applies. The name that matches, without "cn:", is the
+// caller's name. A client needs only the entries of the nodes.
 type TLSConfig = mtls.Config
 
 // Credentials are a process's certificate and the CAs that it trusts. They are immutable. Fields:

@@ -91,7 +91,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} has started {{ $value }} times within an hour.'
-          description: 'Each crash moves keys. A flapping node is held down and temporarily owns none.'
+          description: 'Each crash moves keys. A flapping node is temporarily demoted.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnoderestarts
       # A workflow's Result waits for its run and returns that run's error, so the next two alerts ignore it.
       - alert: MeshnodeCallsFail

@@ -211,7 +211,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: warning}
             exp_annotations:
               summary: 'b has started 3 times within an hour.'
-              description: 'Each crash moves keys. A flapping node is held down and temporarily owns none.'
+              description: 'Each crash moves keys. A flapping node is temporarily demoted.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnoderestarts
       - eval_time: 1h
         alertname: MeshnodeCallsFail

@@ -36,6 +36,8 @@ type state struct {
 
 type service struct {
 	store Store
+	// reloading is a lock. Without it, a second claim would fence the first one's copy, with its acknowledged writes.
+	reloading chan struct{}
 
 	mu         sync.Mutex
 	partitions map[uint32]*state
@@ -43,7 +45,7 @@ type service struct {
 
 // Serve registers the service on a node that has not started.
 func Serve(n *node.Node, store Store) error {
-	s := &service{store: store, partitions: map[uint32]*state{}}
+	s := &service{store: store, reloading: make(chan struct{}, 1), partitions: map[uint32]*state{}}
 	Add.Handle(n, func(ctx context.Context, item *string) (*struct{}, error) {
 		return nil, s.use(ctx, func(p *state, key string) {
 			if !slices.Contains(p.Carts[key], *item) {
@@ -73,10 +75,27 @@ func (s *service) use(ctx context.Context, f func(p *state, key string)) error {
 			return nil
 		}
 		s.mu.Unlock()
-		if err := s.load(ctx, info.Partition); err != nil {
+		if err := s.reload(ctx, info.Partition); err != nil {
 			return rpc.Errorf(rpc.Unavailable, "loading partition %d: %v", info.Partition, err)
 		}
 	}
+}
+
+// reload loads a partition, unless another call has just done so.
+func (s *service) reload(ctx context.Context, partition uint32) error {
+	select {
+	case s.reloading <- struct{}{}:
+		defer func() { <-s.reloading }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	s.mu.Lock()
+	isLoaded := s.partitions[partition] != nil
+	s.mu.Unlock()
+	if isLoaded {
+		return nil
+	}
+	return s.load(ctx, partition)
 }
 
 // load claims a partition, which fences all other copies, and starts from its latest checkpoint.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -28,6 +29,7 @@ type fakeStore struct {
 }
 
 func (f fakeStore) Claim(ctx context.Context, partition uint32) (generation uint64, data []byte, err error) {
+	time.Sleep(2 * time.Millisecond)
 	err = database.Call(ctx, f.node, func() error {
 		r := f.rows[partition]
 		generation, data = r.version.Generation+1, r.data
@@ -50,7 +52,10 @@ func (f fakeStore) Save(ctx context.Context, partition uint32, v Version, data [
 }
 
 func simulate(t *testing.T, f func(*testing.T, *sim.Cluster)) {
-	rows := map[uint32]row{}
+	simulateWith(t, map[uint32]row{}, f)
+}
+
+func simulateWith(t *testing.T, rows map[uint32]row, f func(*testing.T, *sim.Cluster)) {
 	sim.Test(t, sim.Config{
 		Nodes: 4, Table: router.Params{Partitions: 64}, Dependencies: []*sim.Dependency{database},
 		Setup: func(_ int, n *node.Node) {
@@ -122,6 +127,26 @@ func TestOldOwnerOverwritesNoNewerCheckpoint(t *testing.T) {
 		}
 		if c.MustConverge(t, time.Hour); countWith(t, c.Node(0), "new") != carts {
 			t.Errorf("only %d carts have the item that the new owners have saved", countWith(t, c.Node(0), "new"))
+		}
+	})
+}
+
+func TestConcurrentCallsReloadAFencedPartitionOnce(t *testing.T) {
+	rows := map[uint32]row{}
+	simulateWith(t, rows, func(t *testing.T, c *sim.Cluster) {
+		addToAll(t, c.Node(0), "first")
+		for partition := range uint32(64) { // as another owner would
+			_, _, _ = fakeStore{c.Node(0), rows}.Claim(t.Context(), partition)
+		}
+		addToAll(t, c.Node(0), "fenced")
+		time.Sleep(2 * Interval)
+		var callers sync.WaitGroup
+		for _, item := range []string{"a", "b"} {
+			callers.Go(func() { addToAll(t, c.Node(0), item) })
+			time.Sleep(time.Millisecond)
+		}
+		if callers.Wait(); countWith(t, c.Node(0), "a")+countWith(t, c.Node(0), "b") != 2*carts {
+			t.Error("an acknowledged item is missing")
 		}
 	})
 }

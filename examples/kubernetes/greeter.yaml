@@ -28,7 +28,7 @@ metadata:
 spec:
   replicas: 3
   strategy:
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+    rollingUpdate: {maxSurge: 2, maxUnavailable: 0} # Two new pods can become ready even if all old ones crash.
   selector:
     matchLabels: {app: greeter}
   template:
@@ -47,6 +47,8 @@ spec:
         runAsGroup: 65532
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {app: greeter}}}
       containers:
         - name: greeter
           image: example.com/greeter:1
@@ -59,6 +61,8 @@ spec:
             - {name: http, containerPort: 8080}
             - {name: mesh, containerPort: 7101, protocol: TCP}
             - {name: gossip, containerPort: 7101, protocol: UDP}
+          resources:
+            requests: {cpu: 100m, memory: 256Mi}
           livenessProbe:
             httpGet: {port: 8080, path: /livez}
           readinessProbe:

@@ -39,23 +39,24 @@ func run() error {
 		return new(fmt.Sprintf("hello %s, from %s", *name, n.Name())), nil
 	})
 
-	// The probes must answer while the node joins, and while it leaves.
+	// The probes must answer while the node joins.
 	server := &http.Server{Addr: ":8080", Handler: routes(n), ReadHeaderTimeout: 10 * time.Second}
 	go func() {
 		if err := server.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
 			log.Fatal(err)
 		}
 	}()
+	n.OnDrain(func(ctx context.Context) { _ = server.Shutdown(ctx) }) // The process exits after a timeout anyway.
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
-	return errors.Join(n.Run(ctx), server.Shutdown(context.Background()))
+	return n.Run(ctx)
 }
 
 func newNode() (*node.Node, error) {
 	logger := zerolog.New(os.Stderr).Level(zerolog.InfoLevel)
 	credentials, err := transport.NewTLS(transport.TLSConfig{
 		Load:       transport.CredentialFiles("/tls/tls.crt", "/tls/tls.key", "/tls/ca.crt"),
-		Identities: map[string]string{"greeter.example.com": "node"},
+		Identities: map[string]string{"greeter.example.com": "node", "cn:operator": "admin"},
 		Logger:     logger,
 	})
 	if err != nil {
@@ -83,7 +84,7 @@ func routes(n *node.Node) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if ready, why := n.Ready(); !ready {
+		if healthy, why := n.Healthy(); !healthy {
 			http.Error(w, why, http.StatusServiceUnavailable)
 		}
 	})

@@ -16,7 +16,7 @@ func (c *Cluster) damp(wait time.Duration) {
 }
 
 // DampedUntil returns when this node's hold-down expires. A node that repeatedly fails and returns
-// is held down: it should own no keys until then. The result is zero without such a request.
+// is held down: it should ask to be demoted until then. The result is zero without such a request.
 func (c *Cluster) DampedUntil() time.Time { return c.damping.Until() }
 
 // RejectHoldDown resets DampedUntil if it is still until, so that the next request counts as new.

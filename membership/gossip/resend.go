@@ -18,7 +18,7 @@ const askAlive = 16
 
 // resender lets a member that is reachable again refute its suspicion in time. memberlist gossips each message only for a few
 // hundred milliseconds, so an outage swallows the suspicion, or its refutation. The resender repeats this node's suspicions to
-// their suspects. It also asks them for their alive messages, because a suspect ignores a suspicion that it has already outdated.
+// their suspects. It also asks them for their alive messages, because a suspect does not answer a suspicion that it has already refuted.
 //
 // Invariant: due is nil exactly while nothing is pending. Only suspectLoop uses a resender.
 type resender struct {
@@ -46,7 +46,8 @@ func (r *resender) send() {
 		r.c.list.SendSuspect(suspect, suspect.Addr)
 		r.c.list.SendMessage(append([]byte{askAlive}, r.c.cfg.Name...), suspect.Addr)
 	}
-	if r.due = nil; len(r.pending) > 0 {
+	r.due = nil
+	if len(r.pending) > 0 {
 		r.schedule()
 	}
 }

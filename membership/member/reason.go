@@ -14,7 +14,7 @@ const (
 	StoreMismatch                  // the layer above disagrees with the other members about a service
 	Unreachable                    // no member can connect to this one
 	CutOff                         // it cannot connect to any member either, so it cannot hand off its state
-	Drained                        // it is leaving, and has nothing left of a service
+	Retired                        // it is leaving, and has nothing left of a service
 	PacketLoss                     // its probes get lost
 	Flapping                       // it has failed and returned repeatedly
 
@@ -23,7 +23,7 @@ const (
 )
 
 var reasonNames = [ReasonCount]string{
-	"standby", "cordoned", "service down", "store unavailable", "store mismatch", "unreachable", "cut off", "drained", "packet loss", "flapping",
+	"standby", "cordoned", "service down", "store unavailable", "store mismatch", "unreachable", "cut off", "retired", "packet loss", "flapping",
 }
 
 // String returns the name that operators see.

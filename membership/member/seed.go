@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/meshnode/meshnode/transport/sockets"
@@ -20,20 +22,23 @@ const dnsPrefix = "dns+"
 // srvPrefix precedes the name of SRV records, as in Thanos and Mimir.
 const srvPrefix = "dnssrv+"
 
+// maxRecords limits the SRV records of a seed that are resolved. The resolver shuffles those of equal priority.
+const maxRecords = 64
+
 // Seed is an address through which a node joins its cluster.
 type Seed struct {
 	// Host is an IP address or a DNS name. A name is resolved on every attempt, and each of its
 	// addresses, except this node's own, is tried.
 	Host string
 	Port uint16 // 1 to 65535; 0 with IsSRV
-	// IsSRV means that Host has SRV records, each with a host and a port. Their priorities and weights are ignored.
+	// IsSRV means that Host has SRV records, each with a host and a port.
 	IsSRV bool
 }
 
 // ParseSeed parses "ip:port", "[ipv6]:port", "host:port", the equivalent "dns+host:port", or
 // "dnssrv+name". The error wraps ErrSeed and is a single line.
 func ParseSeed(text string) (Seed, error) {
-	rest, all := strings.CutPrefix(text, dnsPrefix)
+	rest, mustBeName := strings.CutPrefix(text, dnsPrefix)
 	bad := func(problem string) (Seed, error) {
 		return Seed{}, fmt.Errorf("%w %q: %s", ErrSeed, text, problem)
 	}
@@ -68,16 +73,16 @@ func ParseSeed(text string) (Seed, error) {
 	case err != nil || n == 0:
 		return bad(fmt.Sprintf("port %q is not within 1 to 65535", port))
 	}
-	if problem := hostProblem(host, all); problem != "" {
+	if problem := hostProblem(host, mustBeName); problem != "" {
 		return bad(problem)
 	}
 	return Seed{Host: host, Port: uint16(n)}, nil
 }
 
-func hostProblem(host string, all bool) string {
+func hostProblem(host string, mustBeName bool) string {
 	addr, err := netip.ParseAddr(host)
 	switch {
-	case err == nil && all:
+	case err == nil && mustBeName:
 		return "dns+ goes before a name, not before an IP address"
 	case err == nil:
 		return endpoint.AddrProblem(addr)
@@ -114,7 +119,7 @@ func (s Seed) Resolve(ctx context.Context, network sockets.Network) (addrs []net
 	ips, err := network.Resolve(ctx, s.Host)
 	for _, ip := range ips {
 		if ip.IsValid() {
-			addrs = append(addrs, netip.AddrPortFrom(ip.Unmap().WithZone(""), s.Port))
+			addrs = append(addrs, netip.AddrPortFrom(ip.Unmap(), s.Port))
 		}
 	}
 	if err == nil && len(addrs) == 0 {
@@ -125,11 +130,16 @@ func (s Seed) Resolve(ctx context.Context, network sockets.Network) (addrs []net
 
 func (s Seed) resolveSRV(ctx context.Context, network sockets.Network) (addrs []netip.AddrPort, err error) {
 	records, err := sockets.ResolveSRV(ctx, network, s.Host)
-	for _, record := range records {
-		more, failed := Seed{Host: record.Target, Port: record.Port}.Resolve(ctx, network)
-		addrs = append(addrs, more...)
-		err = cmp.Or(err, failed)
+	records = records[:min(len(records), maxRecords)]
+	found := make([][]netip.AddrPort, len(records))
+	errs := make([]error, len(records))
+	var lookups sync.WaitGroup
+	for i, record := range records { // at once, because one may take until the deadline
+		lookups.Go(func() { found[i], errs[i] = Seed{Host: record.Target, Port: record.Port}.Resolve(ctx, network) })
 	}
+	lookups.Wait()
+	addrs = slices.Concat(found...)
+	err = cmp.Or(err, cmp.Or(errs...))
 	if err == nil && len(addrs) == 0 {
 		err = fmt.Errorf("%w %s: the name has no records", ErrSeed, s)
 	}

@@ -187,7 +187,7 @@ func (c *core) invoke(ctx context.Context, call *rpc.Call) error {
 		if call.OneWay {
 			c.awaitRoutes(ctx, call) // Otherwise a later direct call could overtake this forwarded one.
 		}
-		return c.toOne(ctx, call, caller.History{})
+		return c.toOne(ctx, call, nil)
 	}
 	return rpc.Errorf(rpc.InvalidArgument, "the call has many destinations; use Gather")
 }
@@ -200,7 +200,7 @@ func (c *core) awaitRoutes(ctx context.Context, call *rpc.Call) {
 }
 
 // toOne sends a call to its key's owner or to its peer, directly if possible.
-func (c *core) toOne(ctx context.Context, call *rpc.Call, past caller.History) error {
+func (c *core) toOne(ctx context.Context, call *rpc.Call, past *caller.History) error {
 	if !c.canRouteDirectly() {
 		return c.forward(ctx, call, c.deadline(ctx, call))
 	}
@@ -219,7 +219,7 @@ func (c *core) sendBatch(ctx context.Context, call *rpc.Call) error {
 	ctx, cancel := context.WithDeadline(ctx, c.deadline(ctx, call))
 	defer cancel()
 	c.awaitRoutes(ctx, call) // Without them, each key would need a call of its own.
-	sendKeyed := func(ctx context.Context, call *rpc.Call, past caller.History) error {
+	sendKeyed := func(ctx context.Context, call *rpc.Call, past *caller.History) error {
 		return clientError(call, c.toOne(ctx, call, past))
 	}
 	return c.caller.Batch(ctx, call, caller.BatchRoute{IsDirect: c.canRouteDirectly(), SendKeyed: sendKeyed})

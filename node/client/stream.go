@@ -7,7 +7,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
-	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
@@ -76,6 +75,6 @@ func (c *core) openDirect(ctx context.Context, call *rpc.Call) error {
 		}
 		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline", call.Spec.Name())
 	}
-	_, err := c.caller.Direct(ctx, call, caller.History{})
+	_, err := c.caller.Direct(ctx, call, nil)
 	return err
 }

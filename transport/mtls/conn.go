@@ -97,10 +97,10 @@ func (c *Conn) VerifyName(name string) error {
 	return c.own.checkNodeName(c.ConnectionState().PeerCertificates[0], name)
 }
 
-// Role returns the RoleOf the peer's certificate.
-func (c *Conn) Role() string {
-	role, _ := RoleOf(c.own, c.ConnectionState().PeerCertificates[0]) // The handshake has checked it.
-	return role
+// Identity returns what Identify does for the peer's certificate.
+func (c *Conn) Identity() (name, role string) {
+	name, role, _ = Identify(c.own, c.ConnectionState().PeerCertificates[0]) // The handshake has checked it.
+	return name, role
 }
 
 // configs are the TLS configurations for one set of credentials. Connections share them, because
@@ -149,7 +149,7 @@ func (t *TLS) serverConfig(creds *Credentials) *tls.Config {
 		if cs.NegotiatedProtocol == ProtoGossip {
 			return t.checkNode(cs.PeerCertificates[0])
 		}
-		_, err := RoleOf(t, cs.PeerCertificates[0])
+		_, _, err := Identify(t, cs.PeerCertificates[0])
 		return err
 	}
 	return config

@@ -65,32 +65,35 @@ func identitiesOf(leaf *x509.Certificate) (names []string) {
 	return names
 }
 
-// RoleOf returns the role of a trusted certificate, on every listener: "read", "call", "admin" or "node", or "" for the default. It
-// fails if t has identities, and none matches. t may be nil.
-func RoleOf(t *TLS, leaf *x509.Certificate) (string, error) {
+// Identify returns the name and the role of a trusted certificate, for every listener. The role is "read", "call", "admin" or
+// "node", or "" for the default. If t has identities, the name is the one that matches, without "cn:", because the CA may
+// not vouch for the others. Identify fails if none matches. t may be nil.
+func Identify(t *TLS, leaf *x509.Certificate) (name, role string, err error) {
 	if t == nil || t.cfg.Identities == nil {
-		return certs.Role(leaf), nil
+		return certs.Subject(leaf), certs.Role(leaf), nil
 	}
 	names := identitiesOf(leaf)
 	for _, role := range rolesByRank() {
-		if slices.ContainsFunc(names, func(name string) bool { return t.cfg.Identities[name] == role }) {
-			return role, nil
+		if i := slices.IndexFunc(names, func(name string) bool { return t.cfg.Identities[name] == role }); i >= 0 {
+			return strings.TrimPrefix(names[i], commonNamePrefix), role, nil
 		}
 	}
-	return "", fmt.Errorf("%w: it names %.256q, none of which is in TLSConfig.Identities (--tls-identity)", connerr.ErrCertificateName, names)
+	return "", "", fmt.Errorf("%w: it names %.256q, none of which is, with this exact spelling, in TLSConfig.Identities (--tls-identity)", connerr.ErrCertificateName, names)
 }
 
 // checkNode returns an error unless leaf may be used by some node.
 func (t *TLS) checkNode(leaf *x509.Certificate) error {
-	role, err := RoleOf(t, leaf)
+	_, role, err := Identify(t, leaf)
 	hasAdminRights := t.cfg.Identities == nil && (role == "" || role == "admin")
 	switch {
 	case err != nil:
 		return err
 	case role != nodeRole && !hasAdminRights:
 		return fmt.Errorf("%w: it is for clients with the role %s, not for nodes", connerr.ErrCertificateUse, role)
+	case !allowsUsage(leaf, x509.ExtKeyUsageServerAuth):
+		return fmt.Errorf("%w: it is for clients, not for nodes", connerr.ErrCertificateUse)
 	}
-	return checkServerUsage(leaf)
+	return nil
 }
 
 // checkNodeName returns an error unless leaf may be used by the node called name.
@@ -105,4 +108,12 @@ func (t *TLS) checkNodeName(leaf *x509.Certificate, name string) error {
 			connerr.ErrCertificateName, certs.Subject(leaf), name, remedy)
 	}
 	return fmt.Errorf("%w: it names %.256q, not %q; %s", connerr.ErrCertificateName, names, name, remedy)
+}
+
+// checkOwn is checkNodeName for this node's certificate. One that was issued for a service often lacks the usage for clients.
+func (t *TLS) checkOwn(leaf *x509.Certificate, name string) error {
+	if err := t.checkNodeName(leaf, name); err != nil || t.cfg.Identities == nil || allowsUsage(leaf, x509.ExtKeyUsageClientAuth) {
+		return err
+	}
+	return fmt.Errorf("%w: it lacks the extended key usage clientAuth, which a node needs to connect to the others", connerr.ErrCertificateUse)
 }

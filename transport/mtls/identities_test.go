@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"net/url"
+	"strings"
 	"testing"
 )
 
@@ -31,7 +32,7 @@ func TestRoleOfACertificate(t *testing.T) {
 		"a URI like a common name":     {x509.Certificate{URIs: uri("cn:operator")}, ""},
 		"a URI like a DNS name":        {x509.Certificate{URIs: uri("shop.example")}, ""},
 	} {
-		if role, err := RoleOf(own, &test.leaf); role != test.want || (err != nil) != (role == "") {
+		if _, role, err := Identify(own, &test.leaf); role != test.want || (err != nil) != (role == "") {
 			t.Errorf("%s: got %q, %v; want %q", name, role, err, test.want)
 		}
 		if err := own.checkNodeName(&test.leaf, "any"); (err == nil) != (test.want == nodeRole) {
@@ -45,5 +46,21 @@ func TestInvalidIdentitiesAreRefused(t *testing.T) {
 		if checkIdentities(identities) == nil {
 			t.Errorf("%v was accepted", identities)
 		}
+	}
+}
+
+func TestSharedCertificateNeedsTheUsageForClients(t *testing.T) {
+	own := &TLS{cfg: Config{Identities: map[string]string{"shop.example": "node"}}}
+	leaf := &x509.Certificate{DNSNames: []string{"shop.example"}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}
+	if err := own.checkOwn(leaf, "a"); err == nil || !strings.Contains(err.Error(), "clientAuth") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestCallerIsKnownByTheIdentityThatMatches(t *testing.T) {
+	own := &TLS{cfg: Config{Identities: map[string]string{"web.example": "call"}}}
+	leaf := &x509.Certificate{Subject: pkix.Name{CommonName: "billing.example"}, DNSNames: []string{"web-7f9.example", "web.example"}}
+	if name, _, _ := Identify(own, leaf); name != "web.example" {
+		t.Errorf("got %q", name)
 	}
 }

@@ -148,7 +148,7 @@ func RequireName(t *TLS, name string) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if err := t.checkNodeName(t.creds.Load().Certificate.Leaf, name); err != nil {
+	if err := t.checkOwn(t.creds.Load().Certificate.Leaf, name); err != nil {
 		return fmt.Errorf("this node cannot use its certificate: %w", err)
 	}
 	if !slices.Contains(t.names, name) {
@@ -208,7 +208,7 @@ func (t *TLS) replace(creds *Credentials, err error) {
 	err = validate(creds)
 	if err == nil {
 		for _, name := range t.names {
-			err = errors.Join(err, t.checkNodeName(creds.Certificate.Leaf, name))
+			err = errors.Join(err, t.checkOwn(creds.Certificate.Leaf, name))
 		}
 	}
 	if err != nil {

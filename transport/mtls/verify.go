@@ -5,19 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-
-	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// checkServerUsage returns an error if the extended key usages of leaf exclude serverAuth.
-func checkServerUsage(leaf *x509.Certificate) error {
-	if slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageServerAuth) || slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny) {
-		return nil
-	}
-	if len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) == 0 {
-		return nil // the certificate does not restrict its use
-	}
-	return fmt.Errorf("%w: it is for clients, not for nodes", connerr.ErrCertificateUse)
+// allowsUsage reports whether the extended key usages of leaf, if it has any, include usage.
+func allowsUsage(leaf *x509.Certificate, usage x509.ExtKeyUsage) bool {
+	isUnrestricted := len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) == 0
+	return isUnrestricted || slices.Contains(leaf.ExtKeyUsage, usage) || slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)
 }
 
 // verifyChain verifies leaf at the current time. Its errors wrap connerr.ErrCertificate.

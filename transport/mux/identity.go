@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/transport/certs"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -72,8 +71,8 @@ func CertificateIdentity(nc net.Conn) Identity {
 	if !ok {
 		return Identity{}
 	}
-	leaf := s.ConnectionState().PeerCertificates[0]
-	return Identity{Subject: certs.Subject(leaf), Role: s.Role(), Verified: true}
+	name, role := s.Identity()
+	return Identity{Subject: name, Role: role, Verified: true}
 }
 
 func (c *Conn) Certificates() []*x509.Certificate {

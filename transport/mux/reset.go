@@ -5,7 +5,7 @@ import (
 	"net"
 )
 
-// closeAbruptly closes a connection on which no goaway has explained that. A node resets it, because its peer would take an orderly
+// closeAbruptly closes a connection without a goaway. A node resets it, because its peer would take an orderly
 // close for the exit of its process; see Config.OnOrderlyClose. A client closes in order, so that its last one-way calls arrive.
 func (ep *Endpoint) closeAbruptly(nc net.Conn) {
 	if socket := socketOf(nc); socket != nil && ep.cfg.Name != "" {

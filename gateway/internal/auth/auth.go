@@ -24,7 +24,6 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/certs"
 )
 
 // Policy is the part of the access policy that concerns users as a whole; see policy.Enforcer.
@@ -40,9 +39,9 @@ type Config struct {
 	Required     bool
 	Tokens       []Token
 	Certificates bool // a verified TLS certificate is a credential
-	// RoleOf returns the role of such a certificate, or an error if it has none. It is nil on a listener that ignores certificates.
-	RoleOf func(*x509.Certificate) (string, error)
-	Users  usertoken.Issuers // nil if no users are accepted
+	// Identify is mtls.Identify for such a certificate. It is nil on a listener that ignores certificates.
+	Identify func(*x509.Certificate) (name, role string, err error)
+	Users    usertoken.Issuers // nil if no users are accepted
 	// RefuseProxies rejects a proxied request without a token, even if Required is false.
 	RefuseProxies  bool
 	TrustedProxies clientaddr.Proxies
@@ -208,7 +207,7 @@ func (a *Authenticator) identifyUser(ctx context.Context, token string) (Princip
 func (a *Authenticator) missingCredential(c *Credentials) error {
 	const text = `a token is required in the header "Authorization: Bearer"`
 	if a.cfg.Certificates && c.tls != nil && len(c.tls.VerifiedChains) > 0 && c.Token == "" {
-		if _, err := a.cfg.RoleOf(c.tls.PeerCertificates[0]); err != nil {
+		if _, _, err := a.cfg.Identify(c.tls.PeerCertificates[0]); err != nil {
 			return problem.New(http.StatusUnauthorized, "the client certificate is none of the node's identities")
 		}
 	}
@@ -225,12 +224,12 @@ func (a *Authenticator) missingCredential(c *Credentials) error {
 
 // certificateIdentity returns the zero Identity if the certificate has no role.
 func (a *Authenticator) certificateIdentity(leaf *x509.Certificate) rpc.Identity {
-	name, err := a.cfg.RoleOf(leaf)
+	name, roleName, err := a.cfg.Identify(leaf)
 	if err != nil {
 		return rpc.Identity{}
 	}
-	role, _ := dispatch.ParseRole(name) // zero selects the default role
-	return rpc.Identity{Name: certs.Subject(leaf), Verified: true, Role: dispatch.EffectiveRole(role)}
+	role, _ := dispatch.ParseRole(roleName) // zero selects the default role
+	return rpc.Identity{Name: name, Verified: true, Role: dispatch.EffectiveRole(role)}
 }
 
 // certificateExpiry returns when the client's certificate expires, which a connection may outlast. It is zero

@@ -15,9 +15,9 @@ type List [][]byte
 type Status = byte
 
 const (
-	Succeeded Status = iota // the encoded reply follows
-	Failed                  // an encoded error follows
-	Returned                // the item was not executed, and must be sent again under its own key
+	Succeeded  Status = iota // the encoded reply follows
+	Failed                   // an encoded error follows
+	Redirected               // the item was not executed, and must be sent again under its own key
 )
 
 // marker starts each List. MessagePack never uses it, so a plain method rejects a List, and a batch method a plain request.

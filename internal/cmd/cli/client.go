@@ -221,6 +221,8 @@ func dialHint(err error) string {
 		return "the node does not use TLS: omit --tls-cert, --tls-key and --tls-ca"
 	case errors.Is(err, transport.ErrUnknownCA):
 		return "are --tls-ca and --tls-cert from the node's CA?"
+	case errors.Is(err, transport.ErrCertificateName):
+		return "if the nodes share a certificate, give its name as --tls-identity NAME=node"
 	case errors.Is(err, transport.ErrTLS):
 		return "see the node's log for details"
 	}

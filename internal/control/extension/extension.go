@@ -52,10 +52,10 @@ type Node struct {
 	Memory    *membudget.Budget
 	Hooks     *simhook.Hooks // nil outside the simulator
 	MaxBody   int            // the limit on a request or reply, in bytes
-	// CertificateRole is mtls.RoleOf with the node's TLS.
-	CertificateRole func(*x509.Certificate) (string, error)
-	Zone            string        // node.Config.Zone
-	Timeout         time.Duration // of a call for which neither the caller nor the method sets one
+	// Identify is mtls.Identify with the node's TLS.
+	Identify func(*x509.Certificate) (name, role string, err error)
+	Zone     string        // node.Config.Zone
+	Timeout  time.Duration // of a call for which neither the caller nor the method sets one
 	// Lifetime is done when the node closes: at the end of Stop, or at once on Close.
 	Lifetime context.Context
 	// OnStop adds a function like node.Node.OnDrain does. Its error makes Stop fail.
@@ -131,8 +131,8 @@ type Routing interface {
 	History() []adminrpc.TableChange
 	// DampedUntil returns when the node's flap damping hold-down expires, or the zero time.
 	DampedUntil() time.Time
-	// HasExited reports whether the node has proved the exit of a member that gossip still lists.
-	HasExited(name string) bool
+	// HasProvedExit reports whether the node has proved the exit of a member that gossip still lists.
+	HasProvedExit(name string) bool
 	// Now returns the time since the node was created.
 	Now() time.Duration
 }

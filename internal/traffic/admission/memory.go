@@ -103,7 +103,8 @@ func (m *Memory) refundLocked(w *Waiter) {
 		return
 	}
 	own := m.backlogs[w.backlogKey()]
-	if own.waiters.Remove(w.charge); own.waiters.Len() == 0 {
+	own.waiters.Remove(w.charge)
+	if own.waiters.Len() == 0 {
 		delete(m.backlogs, w.backlogKey())
 	}
 	w.charge = nil
@@ -112,8 +113,8 @@ func (m *Memory) refundLocked(w *Waiter) {
 	m.account.Add(-w.bytes())
 }
 
-// victimsLocked returns the newest waiters whose rejection makes room for w, or nil if there are not enough. It leaves
-// the other queues their guaranteedBytes.
+// victimsLocked returns the newest waiters whose rejection makes room for w, or nil if there are not enough. It takes
+// no waiter from another queue that holds at most guaranteedBytes.
 func (m *Memory) victimsLocked(w *Waiter) (victims []*Waiter) {
 	freed := 0
 	taken := map[*Queue]int{}
@@ -134,7 +135,7 @@ func (m *Memory) victimsLocked(w *Waiter) (victims []*Waiter) {
 }
 
 // yieldingLocked returns the backlogs that w may displace: the lowest priority first, and within a lane the largest. In the lane of w, a
-// backlog yields only if it would not become smaller than that of w.
+// backlog yields only if it is larger than the backlog of w would become, by at least the size of w.
 func (m *Memory) yieldingLocked(w *Waiter) (all []*backlog) {
 	ownBytes := w.bytes()
 	if own := m.backlogs[w.backlogKey()]; own != nil {

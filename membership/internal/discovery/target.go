@@ -122,6 +122,9 @@ func (c *Controller) lookup(ctx context.Context, s member.Seed) ([]netip.AddrPor
 	ctx, cancel := context.WithTimeout(ctx, c.tune.ContactTimeout)
 	defer cancel()
 	addrs, err := s.Resolve(ctx, c.cfg.Network)
+	for i, a := range addrs {
+		addrs[i] = netip.AddrPortFrom(a.Addr().WithZone(""), a.Port())
+	}
 	own := c.cfg.Advertise.Addr().Is4()
 	slices.SortFunc(addrs, func(a, b netip.AddrPort) int {
 		if fa, fb := a.Addr().Is4() == own, b.Addr().Is4() == own; fa != fb {

@@ -25,7 +25,7 @@ type Config struct {
 	Network         transport.Network
 }
 
-// resolveTimeout limits the DNS lookup of each seed.
+// resolveTimeout limits the DNS lookup of each seed, and the call of FindSeeds.
 const resolveTimeout = 2 * time.Second
 
 // Check rejects an advertise address that is malformed, or that other nodes cannot dial.
@@ -54,7 +54,7 @@ func IsLoopback(text string) bool {
 	return ip.IsLoopback() || host == "localhost"
 }
 
-// configured resolves Advertise. Of a name's addresses, it prefers the family of the bound one, and then those of this host.
+// configured resolves Advertise. Of a name's usable addresses, it prefers the bound one, then those of its family, then those of this host.
 func (c *Config) configured(ctx context.Context, bound netip.AddrPort) (netip.AddrPort, error) {
 	host, port, err := split(c.Advertise)
 	if err != nil {

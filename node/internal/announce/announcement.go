@@ -36,7 +36,7 @@ var rules = [member.ReasonCount]struct {
 	member.StoreMismatch:    {effect: hides, refusesOwnCalls: true},
 	member.Unreachable:      {effect: marksDown},
 	member.CutOff:           {effect: hides},
-	member.Drained:          {effect: hides},
+	member.Retired:          {effect: hides},
 	member.PacketLoss:       {effect: demotes, sparesState: true}, // Their state would have to cross the bad link.
 	member.Flapping:         {effect: demotes},
 }
@@ -72,13 +72,16 @@ func everythingIf(yes bool) serviceNames {
 // namesOf returns the set of some sorted names.
 func namesOf(sorted []string) serviceNames { return serviceNames(strings.Join(sorted, " ")) }
 
-func (s serviceNames) all() []string { return strings.Fields(string(s)) }
+// names returns the listed names, and none for everything.
+func (s serviceNames) names() []string { return strings.Fields(string(s)) }
 
-func (s serviceNames) has(name string) bool { return s == everything || slices.Contains(s.all(), name) }
+func (s serviceNames) has(name string) bool {
+	return s == everything || slices.Contains(s.names(), name)
+}
 
 // with returns a copy of the set that contains name if yes is true, and omits it otherwise.
 func (s serviceNames) with(name string, yes bool) serviceNames {
-	names := slices.DeleteFunc(s.all(), func(one string) bool { return one == name })
+	names := slices.DeleteFunc(s.names(), func(one string) bool { return one == name })
 	if yes {
 		names = append(names, name)
 		slices.Sort(names)
@@ -87,7 +90,7 @@ func (s serviceNames) with(name string, yes bool) serviceNames {
 }
 
 func (s serviceNames) filter(keep func(name string) bool) serviceNames {
-	return namesOf(slices.DeleteFunc(s.all(), func(name string) bool { return !keep(name) }))
+	return namesOf(slices.DeleteFunc(s.names(), func(name string) bool { return !keep(name) }))
 }
 
 // setLayer applies the announcement of the layer above.
@@ -143,8 +146,8 @@ func (a *announcement) state() member.State {
 func (a *announcement) fill(m *member.Meta) {
 	hidden := a.affected(hides)
 	announced := a.served.filter(func(service string) bool { return !hidden.has(service) })
-	m.Services = member.NewServices(announced.all()...).WithDown(a.affected(marksDown).all()...)
-	m.Demoted = member.NewServices(a.affected(demotes).all()...)
+	m.Services = member.NewServices(announced.names()...).WithDown(a.affected(marksDown).names()...)
+	m.Demoted = member.NewServices(a.affected(demotes).names()...)
 	m.Reasons = 0
 	for r := range member.ReasonCount {
 		if a.reasons[r] != "" {

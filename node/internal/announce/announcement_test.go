@@ -17,7 +17,7 @@ func TestEffectOfEachReason(t *testing.T) {
 		member.StoreMismatch:    "serving: hidden, hidden",
 		member.Unreachable:      "serving: down, down; serves itself",
 		member.CutOff:           "serving: hidden, hidden; serves itself",
-		member.Drained:          "serving: hidden, hidden; serves itself",
+		member.Retired:          "serving: hidden, hidden; serves itself",
 		member.PacketLoss:       "serving: demoted, up; serves itself",
 		member.Flapping:         "serving: demoted, demoted; serves itself",
 	}

@@ -69,11 +69,11 @@ func (an *Announcer) AddService(service string) error {
 }
 
 func (an *Announcer) publish(edit func(*announcement)) error {
-	next, err := an.updateAnnouncement(edit)
+	changed, err := an.updateAnnouncement(edit)
 	if err != nil {
 		return err
 	}
-	if cluster := an.node.Cluster(); cluster != nil && next {
+	if cluster := an.node.Cluster(); cluster != nil && changed {
 		return cluster.UpdateMeta(an.Fill)
 	}
 	return nil
@@ -86,8 +86,9 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 	defer an.mu.Unlock()
 	next := an.announced
 	edit(&next)
-	services := member.NewServices(next.served.all()...)
-	largest := member.Meta{ // LossPercent fits into what the real Protocol and Params leave unused.
+	services := member.NewServices(next.served.names()...)
+	// The largest metadata at BaseLevel. There, LossPercent fits into the bytes that the real Protocol and Params leave unused.
+	largest := member.Meta{
 		Boot: math.MaxUint64, Zone: an.cfg.Zone, Protocol: math.MaxUint16, Services: services, Labels: next.labels,
 		Attributes: string(make([]byte, extension.AttributeBytes)),
 		Params:     member.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
@@ -96,6 +97,7 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 	if _, err := largest.Encode(); err != nil {
 		return false, err
 	}
+	// Announce the higher level only if its fields fit too.
 	largest.Level = an.cfg.Level
 	largest.Reasons = 1<<member.ReasonCount - 1
 	largest.LossPercent = 100
@@ -160,7 +162,7 @@ func (an *Announcer) MarkStateful(service string) {
 
 // Retire stops announcing services of a leaving node, so that no member waits for it. The names must be sorted.
 func (an *Announcer) Retire(services []string) {
-	_ = an.publish(func(a *announcement) { a.reasons[member.Drained] = namesOf(services) }) // fails only after the node has left
+	_ = an.publish(func(a *announcement) { a.reasons[member.Retired] = namesOf(services) }) // fails only after the node has left
 }
 
 // MarkJoined records that the node has seen the members, so that the layer above gets them. It gossips nothing.
@@ -224,15 +226,15 @@ func (an *Announcer) App() *admin.AppStatus {
 }
 
 // Services returns the services that the node has handlers for, sorted.
-func (an *Announcer) Services() []string { return an.announcement().served.all() }
+func (an *Announcer) Services() []string { return an.announcement().served.names() }
 
 // Stateful returns the services that MarkStateful has named, sorted.
-func (an *Announcer) Stateful() []string { return an.announcement().stateful.all() }
+func (an *Announcer) Stateful() []string { return an.announcement().stateful.names() }
 
 // Offered returns those of Services that the layer above does not hide.
 func (an *Announcer) Offered() []string {
 	a := an.announcement()
-	return slices.DeleteFunc(a.served.all(), a.reasons[member.StoreMismatch].has)
+	return slices.DeleteFunc(a.served.names(), a.reasons[member.StoreMismatch].has)
 }
 
 // CanServe reports whether the node may serve its own calls to a service while no member is available.

@@ -44,5 +44,5 @@ func (an *Announcer) reviewLayerLocked(served serviceNames) extension.Announceme
 	if an.joined {
 		members = an.node.Cluster().Snapshot()
 	}
-	return an.layer.Review(served.all(), members)
+	return an.layer.Review(served.names(), members)
 }

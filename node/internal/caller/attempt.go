@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dedup"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -74,7 +75,7 @@ func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Durat
 	case err != nil:
 		f, owner, failed := cc.handleFailure(ctx, t.name, err)
 		if f == ambiguous && rpcwire.BrokenByPeer(err) {
-			cc.recordCrash(process{t.name, t.boot})
+			cc.recordCrash(member.Identity{Name: t.name, Boot: t.boot})
 		}
 		if f == ambiguous {
 			if err := cc.abandon(ctx, t, err); err != nil {

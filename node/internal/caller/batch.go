@@ -12,18 +12,20 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/call/visibility"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// A batch has no retry loop of its own. Its items take at most two steps, each of which is an ordinary clientCall:
+// A batch has no retry loop of its own. Its items take up to two steps, and each request is an ordinary clientCall:
 //
 //  1. A request for many keys makes one attempt at their owner (batchrequest.go). The owner runs the items that it may serve
-//     at once, and returns the others (server/batch.go). So no item waits for another key's partition.
-//  2. The items of each key that remains are one keyed call, with its redirects, waits, failover and retries. It inherits
-//     the attempts of the first step.
+//     at once, and redirects the others (server/batch.go). So no healthy key waits for another.
+//  2. The remaining items are grouped by their owner and their first fallback owner. Each group is a keyed call for its first
+//     key, with the redirects, waits, failover and retries of that key. It inherits the earlier attempts. The node that serves it
+//     also runs the other items that it may serve in the same role, and redirects the rest. Those repeat this step in smaller groups.
 //
 // The items of a key share a request. If they do not fit into one, they skip the first step, and are sent in order.
 
@@ -39,9 +41,9 @@ func IsBatch(call *rpc.Call) bool { return rpcstate.OfSpec(call.Spec).Batch != n
 
 // BatchRoute is what differs between the batches of nodes and clients.
 type BatchRoute struct {
-	IsDirect bool // requests may go straight to the owners; otherwise all items skip the first step
-	// SendKeyed makes a keyed call. Its error says whether the call may have been executed.
-	SendKeyed func(context.Context, *rpc.Call, History) error
+	IsDirect bool // requests may go straight to the owners; otherwise each key is a group of the second step
+	// SendKeyed makes a keyed call, and adds its attempts to the history. Its error says whether the call may have been executed.
+	SendKeyed func(context.Context, *rpc.Call, *History) error
 }
 
 // batchCall is one call of a batch method.
@@ -140,7 +142,7 @@ func (b *batchCall) start(ctx context.Context, owner string, items []*batchItem)
 	var request []*batchItem
 	var size int
 	for _, ofKey := range groupByKey(items) {
-		if owner == "" || b.countFitting(ofKey) < len(ofKey) {
+		if owner == "" || len(ofKey) > batch.MaxItems || sizeOf(ofKey) > b.limit {
 			b.startKeyed(ctx, ofKey, History{})
 			continue
 		}
@@ -198,27 +200,61 @@ func (b *batchCall) sendToOwner(ctx context.Context, owner string, items []*batc
 	if err != nil || call.Reply != nil {
 		remaining = record(items, call, err, past)
 	}
-	b.caller.stats.AddN(stats.RegroupedItems, uint64(len(remaining)))
-	for _, ofKey := range groupByKey(remaining) {
-		b.startKeyed(ctx, ofKey, past)
+	b.regroup(ctx, remaining, past, len(remaining))
+}
+
+// regroup starts the second step for the rest of one request. A group takes no further key once it has maxItems.
+func (b *batchCall) regroup(ctx context.Context, items []*batchItem, past History, maxItems int) {
+	b.caller.stats.AddN(stats.RegroupedItems, uint64(len(items)))
+	placement := b.caller.router.View().Of(b.call.Spec.ServiceID())
+	groups := map[[2]string][]*batchItem{}
+	for _, ofKey := range groupByKey(items) {
+		var owners [2]string
+		copy(owners[:], placement.Owners(placement.Table.Partition(ofKey[0].key), routing.MaxOwners))
+		groups[owners] = append(groups[owners], ofKey...)
+		if len(groups[owners]) >= maxItems {
+			b.startKeyed(ctx, groups[owners], past)
+			delete(groups, owners)
+		}
+	}
+	for _, group := range groups {
+		b.startKeyed(ctx, group, past)
 	}
 }
 
-// startKeyed starts the second step for the items of one key.
+// startKeyed takes the second step for a group. The items of several keys must fit into one request.
 func (b *batchCall) startKeyed(ctx context.Context, items []*batchItem, past History) {
 	b.keyedSlots <- struct{}{}
 	b.requests.Go(func() {
-		defer func() { <-b.keyedSlots }()
-		for len(items) > 0 {
-			next := items[:b.countFitting(items)]
-			items = items[len(next):]
-			call := b.newRequest(next, rpc.Dest{Kind: rpc.ToKey, Key: next[0].key})
-			past.applyTo(call)
-			err := b.route.SendKeyed(ctx, call, past)
-			for _, item := range record(next, call, err, past) {
-				item.err = rpc.Errorf(rpc.Internal, "reply of %s by %s: it has returned an item of a keyed call", call.Spec.Name(), call.Peer)
-			}
+		var redirected []*batchItem
+		latest := past
+		for rest := items; len(rest) > 0; {
+			next := rest[:b.countFitting(rest)]
+			rest = rest[len(next):]
+			latest = past
+			redirected = b.sendKeyed(ctx, next, &latest)
 		}
+		<-b.keyedSlots
+		if len(redirected) > 0 { // Halving them bounds the rounds, even if each serves only its first key.
+			b.regroup(ctx, redirected, latest, (len(redirected)+1)/2)
+		}
+	})
+}
+
+// sendKeyed makes one call for the key of the first item. That key's items always get their outcome.
+func (b *batchCall) sendKeyed(ctx context.Context, items []*batchItem, past *History) (redirected []*batchItem) {
+	key := items[0].key
+	call := b.newRequest(items, rpc.Dest{Kind: rpc.ToKey, Key: key})
+	past.applyTo(call)
+	before := *past
+	err := b.route.SendKeyed(ctx, call, past)
+	past.isReached = call.Spec.Idempotent() // A contact node does not report its retries.
+	return slices.DeleteFunc(record(items, call, err, before), func(item *batchItem) bool {
+		if item.key == key {
+			item.err = dispatch.MarkNotExecuted(rpc.Errorf(rpc.InvalidArgument, "an item of %s has another key than %.128q on node %s; "+
+				"the key function must use only fields that are sent, and be the same everywhere", call.Spec.Name(), key, call.Peer), !before.isReached)
+		}
+		return item.err != nil
 	})
 }
 
@@ -236,8 +272,8 @@ func (b *batchCall) newRequest(items []*batchItem, dest rpc.Dest) *rpc.Call {
 	return call
 }
 
-// record stores the result of a request in its items, and returns those that the server has returned.
-func record(items []*batchItem, call *rpc.Call, err error, past History) (returned []*batchItem) {
+// record stores the result of a request in its items, and returns those that the server has redirected.
+func record(items []*batchItem, call *rpc.Call, err error, past History) (redirected []*batchItem) {
 	var answers batch.List
 	if err == nil {
 		answers = *call.Reply.(*batch.List)
@@ -249,8 +285,8 @@ func record(items []*batchItem, call *rpc.Call, err error, past History) (return
 		switch {
 		case err != nil:
 			item.err = visibility.Hide(err)
-		case answers[i][0] == batch.Returned:
-			returned = append(returned, item)
+		case answers[i][0] == batch.Redirected:
+			redirected = append(redirected, item)
 			continue
 		default:
 			item.answer = answers[i]
@@ -258,7 +294,7 @@ func record(items []*batchItem, call *rpc.Call, err error, past History) (return
 		item.peer = call.Peer
 		item.isRetried = past.isReached
 	}
-	return returned
+	return redirected
 }
 
 // decode runs on the caller's goroutine, because a decoder may be application code.

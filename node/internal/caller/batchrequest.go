@@ -5,12 +5,13 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// toOwnerOfMany makes one attempt of a request with several keys. It succeeds without a reply if the keys must go on separately:
+// toOwnerOfMany makes one attempt of a request with several keys. It succeeds without a reply if the items must take the second step:
 // after any outcome for which a keyed call would be sent again.
 func (cc *clientCall) toOwnerOfMany(ctx context.Context) error {
 	v := cc.caller.router.View()
@@ -37,10 +38,10 @@ func (cc *clientCall) toOwnerOfMany(ctx context.Context) error {
 	return nil
 }
 
-// History is what a keyed call inherits from the request in which its items were first sent. The zero value has no attempts.
+// History is what a keyed call inherits from the earlier requests with its items. The zero value has no attempts.
 type History struct {
 	repeats   int
-	crashes   []process
+	crashes   []member.Identity
 	replaces  []byte
 	isReached bool // one of those attempts may have executed the items
 }
@@ -62,20 +63,25 @@ func (past History) applyTo(call *rpc.Call) {
 	}
 }
 
-// resume makes a new call continue after past.
-func (cc *clientCall) resume(past History) {
+// runAfter is run for a call that continues a history, and extends it. past is nil for a call without one.
+func (cc *clientCall) runAfter(ctx context.Context, past *History) error {
+	if past == nil {
+		return cc.run(ctx)
+	}
 	cc.route.repeats = past.repeats
 	cc.reached = past.isReached
 	for _, p := range past.crashes {
 		cc.recordCrash(p)
 	}
+	err := cc.run(ctx)
+	*past = cc.history()
+	return err
 }
 
 // sendKeyed is a node's BatchRoute.SendKeyed.
-func (c *Caller) sendKeyed(ctx context.Context, call *rpc.Call, past History) error {
+func (c *Caller) sendKeyed(ctx context.Context, call *rpc.Call, past *History) error {
 	cc := clientCall{caller: c, call: call, stats: c.stats.Methods.OfSpec(call.Spec)}
-	cc.resume(past)
-	return finalError(call, cc.run(ctx))
+	return finalError(call, cc.runAfter(ctx, past))
 }
 
 // finalError converts err, which may be nil, to an *rpc.Error that says whether the call may have been executed.

@@ -130,15 +130,14 @@ func interceptorsError(err error) error {
 
 // Direct sends a client's call to its destination node, skipping the interceptors. It does not wait
 // for an owner to become reachable. Instead it sets forwardBy to the call's deadline if the contact
-// node can safely forward the call: it was not executed, is idempotent or has an id.
-func (c *Caller) Direct(ctx context.Context, call *rpc.Call, past History) (forwardBy time.Time, err error) {
+// node can safely forward the call: it was not executed, is idempotent or has an id. past may be nil.
+func (c *Caller) Direct(ctx context.Context, call *rpc.Call, past *History) (forwardBy time.Time, err error) {
 	if !c.calls.Enter() {
 		return time.Time{}, c.notRunning()
 	}
 	defer c.calls.Leave()
 	cc := clientCall{caller: c, call: call, stats: c.stats.Methods.OfSpec(call.Spec)}
-	cc.resume(past)
-	if err = cc.run(ctx); err != nil && cc.unreachable {
+	if err = cc.runAfter(ctx, past); err != nil && cc.unreachable {
 		forwardBy = cc.deadline
 	}
 	return forwardBy, err

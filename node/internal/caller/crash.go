@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/reach"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -17,20 +18,14 @@ import (
 // fallback owner too.
 const maxCrashes = 2
 
-// process identifies one run of a node.
-type process struct {
-	name string
-	boot uint64
-}
-
 // crashSet holds the distinct processes whose connections broke while they served one call. Both
 // attempts of a hedged call share it.
 type crashSet struct {
 	mu        sync.Mutex
-	processes []process
+	processes []member.Identity
 }
 
-func (v *crashSet) add(p process) {
+func (v *crashSet) add(p member.Identity) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !slices.Contains(v.processes, p) {
@@ -38,13 +33,13 @@ func (v *crashSet) add(p process) {
 	}
 }
 
-func (v *crashSet) all() []process {
+func (v *crashSet) all() []member.Identity {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return slices.Clone(v.processes)
 }
 
-func (cc *clientCall) recordCrash(p process) {
+func (cc *clientCall) recordCrash(p member.Identity) {
 	if cc.crashes == nil {
 		cc.crashes = new(crashSet)
 	}
@@ -52,10 +47,10 @@ func (cc *clientCall) recordCrash(p process) {
 }
 
 // exited returns the names of the processes that have exited. It may probe them.
-func (c *Caller) exited(ctx context.Context, processes []process) (names []string) {
+func (c *Caller) exited(ctx context.Context, processes []member.Identity) (names []string) {
 	for _, p := range processes {
 		if c.seemsToHaveExited(ctx, p) {
-			names = append(names, p.name)
+			names = append(names, p.Name)
 		}
 	}
 	return names
@@ -63,13 +58,13 @@ func (c *Caller) exited(ctx context.Context, processes []process) (names []strin
 
 // seemsToHaveExited accepts less than a proof, because a mistake only fails a call that could have been retried. It also counts a process that is no
 // longer a member, and one whose address drops connections. A process that is merely silent may still be running.
-func (c *Caller) seemsToHaveExited(ctx context.Context, p process) bool {
-	member := c.router.View().Peers[p.name]
-	if member == nil || member.Boot() > p.boot { // Boot ids increase with the start time.
+func (c *Caller) seemsToHaveExited(ctx context.Context, p member.Identity) bool {
+	peer := c.router.View().Peers[p.Name]
+	if peer == nil || peer.Boot() > p.Boot { // Boot ids increase with the start time.
 		return true
 	}
-	probe := c.router.Links.ProbeSince(ctx, member, c.router.Now())
-	return probe.SuggestsExit(p.boot) || probe.Outcome == reach.Dropped
+	probe := c.router.Links.ProbeSince(ctx, peer, c.router.Now())
+	return probe.SuggestsExit(p.Boot) || probe.Outcome == reach.Dropped
 }
 
 // reportLoss fills in the CallState.Loss of a failed call. Its probe may outlast the call's deadline.

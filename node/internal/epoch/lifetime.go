@@ -6,7 +6,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 )
 
-// stepsPerLifetime is into how many groups the partitions are divided, so that their caches do not all miss at once.
+// stepsPerLifetime is the number of groups of partitions. One group expires per step, so that the caches do not all miss at once.
 const stepsPerLifetime = 256
 
 // expire ends the epochs of one group of partitions per step, and so each epoch once per lifetime. The call path reads no clock.

@@ -222,7 +222,7 @@ func (t *Tracker) onView(old, next *routing.View) {
 func (t *Tracker) endOmittedLocked(old, next *routing.View) {
 	for i := range next.Members.Members {
 		m := &next.Members.Members[i]
-		if was, is := old.HasExited(m.Name), next.HasExited(m.Name); is && !was {
+		if was, is := old.HasProvedExit(m.Name), next.HasProvedExit(m.Name); is && !was {
 			t.endServableLocked(m.Name, m.Services.Filter(func(id uint64) bool { return next.Omits(id, m.Name) }), old, next)
 		} else if was && !is && old.Peers[m.Name].Boot() == m.Boot {
 			t.resetSharedLocked(m)

@@ -5,7 +5,7 @@
 //
 //  1. Less than a second ago, some member saw the process close a direct connection in order (FIN), without a goaway. A firewall
 //     resets or drops, but does not close, and a node that closes a connection on purpose sends a goaway or a reset.
-//  2. This node's own dial is refused, and its own gossip pings stay unanswered; see routing.Links.HasExited.
+//  2. This node's own dial is refused, and its own gossip pings stay unanswered; see routing.Links.CheckLiveness.
 //  3. Another member has just found the same.
 //
 // # The path of a proof
@@ -20,6 +20,7 @@
 //  4. After 50 ms, each member has all three parts (proof.go). It omits c, and reports it to gossip as suspect.
 //  5. The handoffs and shard groups see a view without c, and confirm it as after a timeout.
 //
-// If c answers again, each member restores it. If a member lacks a part, the others wait for its confirmation until gossip has
+// If c answers again, or gossip still lists it after the detection time, each member restores it.
+// If a member lacks a part, the others wait for its confirmation until gossip has
 // removed c, as they would without any proof. No key of another member moves before that.
 package exit

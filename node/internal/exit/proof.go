@@ -21,7 +21,7 @@ const (
 // proof holds the evidence about one process. It is pure: a value, whose events return its successor. All times count from one origin.
 //
 // Invariant: only all three parts, for the same close and before its expiry, lead to proved.
-// No event leads back: the prover starts over with the zero value once the process has answered.
+// No event leads back: the prover starts over with the zero value once the omission has ended.
 type proof struct {
 	expiry      time.Duration // of the latest close; it also identifies the attempt that this close has started
 	isChecked   bool          // part 2

@@ -22,9 +22,9 @@ type checkRequest struct {
 }
 
 const (
-	// recheckPause separates the checks of a process that is neither silent nor answers, as while its kernel closes the sockets.
+	// recheckPause is the wait after a check that was undecided, such as while the kernel closes the sockets.
 	recheckPause = 10 * time.Millisecond
-	// askInterval is how soon the members are asked whose calls have failed, or that have become watchers.
+	// askInterval is how often gather retries failed calls, and asks new watchers.
 	askInterval = 100 * time.Millisecond
 	// restoreInterval is how often an omitted process is probed.
 	restoreInterval = 500 * time.Millisecond
@@ -53,7 +53,7 @@ func (pr *Prover) Register(r rpc.Registrar) { checkExit.Handle(r, pr.serveCheck)
 
 // Wait waits for the prover's goroutines. Cancel its context first.
 func (pr *Prover) Wait() {
-	pr.mu.Lock() // No attempt starts after this.
+	pr.mu.Lock() // begin checks ctx under mu, so no attempt starts after this.
 	clear(pr.proofs)
 	pr.mu.Unlock()
 	pr.tasks.Wait()
@@ -190,7 +190,7 @@ func (a *attempt) apply(event func(_ proof, now, attempt time.Duration) proof) {
 	}
 }
 
-// omit omits the process until gossip has removed it, or it has shown to be alive.
+// omit omits the process until gossip removes it, it answers, or the detection time expires.
 func (a *attempt) omit() {
 	a.router.Omit(a.process)
 	// If gossip keeps the process for longer than any detection takes, some member still hears from it.

@@ -21,7 +21,7 @@ func neighbors(v *routing.View, name string, step int) (found []member.Info) {
 	members := v.Members.Members
 	at, _ := slices.BinarySearchFunc(members, name, func(m member.Info, name string) int { return strings.Compare(m.Name, name) })
 	for distance := 1; distance < len(members) && len(found) < watchersPerProcess; distance++ {
-		if m := members[(at+step*distance+len(members))%len(members)]; !v.HasExited(m.Name) {
+		if m := members[(at+step*distance+len(members))%len(members)]; !v.HasProvedExit(m.Name) {
 			found = append(found, m)
 		}
 	}
@@ -39,7 +39,7 @@ func witnesses(v *routing.View, process string) (names []string) {
 	asksAll := isWatcher(self)
 	for i := range v.Members.Members {
 		m := &v.Members.Members[i]
-		if m.Name != self && m.Name != process && !v.HasExited(m.Name) && (isWatcher(m.Name) || asksAll && m.HasState) {
+		if m.Name != self && m.Name != process && !v.HasProvedExit(m.Name) && (isWatcher(m.Name) || asksAll && m.HasState) {
 			names = append(names, m.Name)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -101,10 +102,25 @@ type Driver struct {
 	paced     time.Time // earliest time of the next send under Config.Rate
 }
 
-// orphans are the missing partitions whose owner was declared dead.
+// orphans are the missing partitions whose owner has exited, or was declared dead.
 type orphans struct {
 	owners map[uint32]string
-	logged string // the owner that was last logged in this view
+	logged []string // the owners that were logged in this view
+}
+
+// logOnce reports the loss of an owner's partitions.
+func (o *orphans) logOnce(log *zerolog.Logger, owner string) {
+	if slices.Contains(o.logged, owner) {
+		return
+	}
+	o.logged = append(o.logged, owner)
+	count := 0
+	for _, name := range o.owners {
+		if name == owner {
+			count++
+		}
+	}
+	log.Error().Int("partitions", count).Str("member", owner).Msg("partitions open without their state, because their owner was declared dead or has exited")
 }
 
 // New returns a driver whose gate is closed. It works until ctx is done.
@@ -189,7 +205,7 @@ func (d *Driver) refresh() <-chan struct{} {
 		d.partial = nil
 	}
 	clear(d.failures)
-	d.orphans.logged = ""
+	d.orphans.logged = nil
 	d.table = c.Table
 	d.retry = minRetry
 	d.stepLocked(viewChanged{next})
@@ -334,10 +350,7 @@ func (d *Driver) importLocked(a importCopy) {
 			d.received = time.Now()
 		case orphan:
 			d.cfg.Stats.Add(stats.PartitionsOrphaned)
-			if d.orphans.logged != owner {
-				d.orphans.logged = owner
-				d.cfg.Log.Error().Int("partitions", len(d.orphans.owners)).Str("member", owner).Msg("partitions open without their state, because their owner was declared dead")
-			}
+			d.orphans.logOnce(&d.cfg.Log, owner)
 		}
 		if err == nil {
 			delete(d.orphans.owners, a.partition)

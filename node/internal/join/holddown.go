@@ -33,7 +33,7 @@ func (j *Joiner) confirmHoldDown(ctx context.Context, cluster *gossip.Cluster, d
 
 // holdDown asks for this node's demotion until a time. It does not wait for that time.
 func (j *Joiner) holdDown(until time.Time) {
-	j.cfg.Log.Warn().Dur("for_ms", time.Until(until)).Msg("this node is flapping; it leaves its keys to other servers until the hold-down expires")
+	j.cfg.Log.Warn().Dur("for_ms", time.Until(until)).Msg("this node is flapping; it asks to be demoted until the hold-down expires")
 	j.announcer.Damp(until)
 	j.router.Go(func() {
 		if pause.Sleep(j.ctx, time.Until(until)) && !j.announcer.Damp(until) {

@@ -17,14 +17,17 @@ const (
 	minBurstMembers = 10
 )
 
-// joinBurst combines the joins of a starting cluster into one entry of the journal. Counting the moves of a table computes its owners,
-// which takes about a millisecond. Until the burst ends, only a call or a handoff does that. Router.viewMu guards a joinBurst.
+// joinBurst combines the joins of a starting cluster into one entry of the journal. Recording a change computes the table's owners,
+// which takes about a millisecond. During a burst, they are computed only when a call or a handoff needs them.
+// Router.viewMu guards a joinBurst.
 type joinBurst struct {
-	grownAt  time.Time   // when the cluster-wide table last grew
-	began    time.Time   // of the burst
-	recorded *View       // the view before the burst; nil outside of one
-	timer    *time.Timer // ends the burst
+	grownAt time.Time   // when the cluster-wide table last grew
+	began   time.Time   // of the burst
+	before  *View       // the view before the burst; nil outside of one
+	timer   *time.Timer // ends the burst
 }
+
+func (b *joinBurst) isActive() bool { return b.before != nil }
 
 // noteChangesLocked records how the tables of next differ from those of old, now or at the end of a burst.
 func (r *Router) noteChangesLocked(next, old *View) {
@@ -32,13 +35,13 @@ func (r *Router) noteChangesLocked(next, old *View) {
 	hasGrown := next.Table.Len() > old.Table.Len()
 	isJoin := hasGrown && old.Table.Len() >= minBurstMembers && len(next.Members.Members) >= len(old.Members.Members)
 	switch {
-	case isJoin && time.Since(b.grownAt) < burstQuiet && b.recorded == nil:
-		b.recorded = old
+	case isJoin && time.Since(b.grownAt) < burstQuiet && !b.isActive():
+		b.before = old
 		b.began = time.Now()
 		b.timer = time.AfterFunc(burstQuiet, r.endBurst)
-	case isJoin && b.recorded != nil && time.Since(b.began) < maxBurst:
+	case isJoin && b.isActive() && time.Since(b.began) < maxBurst:
 		b.timer.Reset(burstQuiet)
-	case b.recorded == nil:
+	case !b.isActive():
 		r.recordChangesLocked(next, old)
 	case !next.hasTablesOf(old):
 		r.endBurstLocked(old)
@@ -66,10 +69,10 @@ func (r *Router) endBurst() {
 
 // endBurstLocked records the burst, if there is one, whose last view is last.
 func (r *Router) endBurstLocked(last *View) {
-	if b := &r.burst; b.recorded != nil {
+	if b := &r.burst; b.isActive() {
 		b.timer.Stop()
-		r.recordChangesLocked(last, b.recorded)
-		b.recorded = nil
+		r.recordChangesLocked(last, b.before)
+		b.before = nil
 	}
 }
 

@@ -25,7 +25,7 @@ func (r *Router) Omit(process member.Identity) {
 func (r *Router) Restore(process member.Identity) {
 	if r.setExited(process, false) != nil {
 		r.cfg.Stats.Add(stats.RefutedExits)
-		r.Links.repeats.Error().Str("member", process.Name).Msg("a member that seemed to have exited is alive; returning its keys")
+		r.Links.repeats.Error().Str("member", process.Name).Msg("a member that seemed to have exited has answered, or gossip still lists it; returning its keys")
 	}
 }
 
@@ -33,11 +33,11 @@ func (r *Router) Restore(process member.Identity) {
 func (r *Router) setExited(process member.Identity, hasExited bool) (changed *Peer) {
 	r.editPeers(func(peers map[string]*Peer) bool {
 		p := peers[process.Name]
-		if p == nil || p.boot != process.Boot || p.hasExited == hasExited {
+		if p == nil || p.boot != process.Boot || p.isProvedExited == hasExited {
 			return false
 		}
 		changed = new(*p)
-		changed.hasExited = hasExited
+		changed.isProvedExited = hasExited
 		peers[process.Name] = changed
 		r.Journal.RecordExit(process, hasExited)
 		return true
@@ -48,33 +48,33 @@ func (r *Router) setExited(process member.Identity, hasExited bool) (changed *Pe
 // countTimeouts counts the members of old that s lacks, without a leave or a proof of their exit.
 func (r *Router) countTimeouts(old *View, s *member.Snapshot) {
 	member.Diff(old.Members.Members, s.Members, func(was, now *member.Info) {
-		if now == nil && was.State != member.StateDraining && was.Name != r.cfg.Name && !old.HasExited(was.Name) {
+		if now == nil && was.State != member.StateDraining && was.Name != r.cfg.Name && !old.HasProvedExit(was.Name) {
 			r.cfg.Stats.Add(stats.MemberTimeouts)
 		}
 	})
 }
 
-// HasExited implements extension.Routing.
-func (r *Router) HasExited(name string) bool { return r.View().HasExited(name) }
+// HasProvedExit implements extension.Routing.
+func (r *Router) HasProvedExit(name string) bool { return r.View().HasProvedExit(name) }
 
-// HasExited reports whether this node has proved the exit of a member.
-func (v *View) HasExited(name string) bool {
+// HasProvedExit reports whether this node has proved the exit of a member.
+func (v *View) HasProvedExit(name string) bool {
 	p := v.Peers[name]
-	return p != nil && p.hasExited
+	return p != nil && p.isProvedExited
 }
 
 // Omits reports whether a member has exited, and this node has a service that does not wait for gossip to say so.
 func (v *View) Omits(service uint64, name string) bool {
-	return slices.Contains(v.omitting, service) && v.HasExited(name)
+	return slices.Contains(v.omitting, service) && v.HasProvedExit(name)
 }
 
 // omitExited replaces the placements of this node's stateful services, in a view that is not published yet.
 func (pl *placer) omitExited(v *View, owners []serviceMember) {
-	hasExited := func(m member.Info) bool { return v.HasExited(m.Name) }
+	hasExited := func(m member.Info) bool { return v.HasProvedExit(m.Name) }
 	if pl.cfg.Stateful == nil || !slices.ContainsFunc(v.Members.Members, hasExited) || v.Members.Level() < member.DemotionLevel {
 		return
 	}
-	remaining := slices.DeleteFunc(slices.Clone(owners), func(m serviceMember) bool { return v.HasExited(m.Name) })
+	remaining := slices.DeleteFunc(slices.Clone(owners), func(m serviceMember) bool { return v.HasProvedExit(m.Name) })
 	final := pl.place(&v.placements, remaining)
 	for _, name := range pl.cfg.Stateful() {
 		id := wire.ServiceID(name)

@@ -22,14 +22,14 @@ import (
 // Peer is a view's handle for another member.
 type Peer struct {
 	*mux.Peer
-	boot      uint64
-	state     membership.State
-	identity  identityState
-	chain     []*x509.Certificate // the chain that verified it
-	verifyErr string              // why verification failed; empty if pending or verified
-	hasExited bool                // see Router.Omit
-	link      *link
-	Load      *balance.Node // for calls that may go to several nodes
+	boot           uint64
+	state          membership.State
+	identity       identityState
+	chain          []*x509.Certificate // the chain that verified it
+	verifyErr      string              // why verification failed; empty if pending or verified
+	isProvedExited bool                // see Router.Omit
+	link           *link
+	Load           *balance.Node // for calls that may go to several nodes
 }
 
 func (p *Peer) Boot() uint64 { return p.boot }

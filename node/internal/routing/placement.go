@@ -104,9 +104,9 @@ type serviceMember struct {
 
 // offer is what a member announces about its services. Members with equal offers appear in the same tables.
 type offer struct {
-	services member.Services
-	demoted  member.Services
-	demotion router.Demotion // of the demoted services
+	services        member.Services
+	demoted         member.Services
+	serviceDemotion router.Demotion // of the demoted services
 }
 
 // serviceMemberOf ignores the member's demotions unless all members are at a level that supports them.
@@ -119,9 +119,9 @@ func serviceMemberOf(m *member.Info, level member.Level) serviceMember {
 		one.Demotion = router.DemotedForFlapping
 	}
 	one.demoted = m.Demoted
-	one.demotion = router.DemotedForFlapping
+	one.serviceDemotion = router.DemotedForFlapping
 	if m.Reasons.Has(member.PacketLoss) {
-		one.demotion = router.DemotedForLoss
+		one.serviceDemotion = router.DemotedForLoss
 	}
 	return one
 }
@@ -147,27 +147,27 @@ func (pl *placer) place(old *placements, owners []serviceMember) placements {
 		}
 	}
 	next := placements{Placement: pl.placementOf(old.Placement, all), services: make(map[uint64]*Placement)}
-	made := map[string]*Placement{} // keyed by the result of rolesIn
+	made := map[string]*Placement{} // keyed by the result of demotionsIn
 	for _, o := range offers {
 		for id := range o.services.All() {
 			if next.services[id] != nil {
 				continue
 			}
-			roles := rolesIn(id, offers)
-			if made[string(roles)] == nil {
+			demotions := demotionsIn(id, offers)
+			if made[string(demotions)] == nil {
 				var members []router.Member
 				for i, m := range all {
-					if role := roles[offerOf[i]]; role != noRole {
+					if role := demotions[offerOf[i]]; role != notInTable {
 						m.Demotion = router.Demotion(role)
 						members = append(members, m)
 					}
 				}
-				made[string(roles)] = next.Placement
+				made[string(demotions)] = next.Placement
 				if !slices.Equal(members, all) {
-					made[string(roles)] = pl.placementOf(old.Of(id).withoutOmissions(), members)
+					made[string(demotions)] = pl.placementOf(old.Of(id).withoutOmissions(), members)
 				}
 			}
-			next.services[id] = made[string(roles)]
+			next.services[id] = made[string(demotions)]
 		}
 	}
 	return next
@@ -195,27 +195,27 @@ func (pl *placer) placeAbsent(v *View) {
 	}
 }
 
-// noRole is no router.Demotion.
-const noRole = math.MaxUint8
+// notInTable marks an offer whose members are absent from a service's table. It differs from every router.Demotion.
+const notInTable = math.MaxUint8
 
-// rolesIn returns, for each offer, the router.Demotion of its members in a service's table, or noRole if they are not in it.
+// demotionsIn returns, for each offer, the router.Demotion of its members in a service's table, or notInTable if they are not in it.
 // The table has the members that can serve the service or, if none can, all that have handlers for it.
-func rolesIn(service uint64, offers []offer) []byte {
+func demotionsIn(service uint64, offers []offer) []byte {
 	anyCanServe := slices.ContainsFunc(offers, func(o offer) bool {
 		_, can := o.services.Has(service)
 		return can
 	})
-	roles := make([]byte, len(offers))
+	demotions := make([]byte, len(offers))
 	for i, o := range offers {
 		hasHandlers, can := o.services.Has(service)
 		switch isDemoted, _ := o.demoted.Has(service); {
 		case !hasHandlers, anyCanServe && !can:
-			roles[i] = noRole
+			demotions[i] = notInTable
 		case isDemoted && can:
-			roles[i] = byte(o.demotion)
+			demotions[i] = byte(o.serviceDemotion)
 		}
 	}
-	return roles
+	return demotions
 }
 
 // placementOf derives the placement of members, which are sorted by name, from old. It returns old

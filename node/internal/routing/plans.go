@@ -25,7 +25,7 @@ func (v *View) Digest() router.Fingerprint {
 	digest := v.Members.Digest ^ v.Records.Digest()
 	for _, m := range v.servingMembers() {
 		if m.Demotion != router.NotDemoted || m.demoted != "" {
-			digest ^= xxhash.Sum64(fmt.Appendln(nil, m.Name, m.Demotion, m.demotion, m.demoted))
+			digest ^= xxhash.Sum64(fmt.Appendln(nil, m.Name, m.Demotion, m.serviceDemotion, m.demoted))
 		}
 	}
 	return router.Fingerprint(digest)

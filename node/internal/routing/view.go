@@ -69,7 +69,8 @@ func (r *Router) replaceLocked(old *View, s *member.Snapshot, peers map[string]*
 		r.placer.placeAbsent(next)
 		next.applyRecords(old)
 		r.placer.omitExited(next, owners)
-		if r.noteChangesLocked(next, old); r.burst.recorded == nil {
+		r.noteChangesLocked(next, old)
+		if !r.burst.isActive() {
 			r.placer.computeOwners(&next.placements)
 		}
 	}

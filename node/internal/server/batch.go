@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/reach"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -18,17 +19,19 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// batchRequest is one request of a batch method, from the start of its handler. A keyed request has been admitted like any keyed
-// call, and has only items of its key. The items of any other request are admitted here, one by one.
+// batchRequest is one request of a batch method, from the start of its handler. If it is keyed, its first key has been admitted
+// like that of any keyed call. All other items are admitted here, one by one.
 //
-// Invariant: an item is admitted only if a call for its key would be without waiting. After an item was returned, so are all
+// Invariant: an item is admitted only if a call for its key would be without waiting. After an item was redirected, so are all
 // later ones of its partition.
 type batchRequest struct {
 	*callContext // the handler's context
 	server       *Server
 	h            *handler
+	first        *batch.Item // the key of a keyed request, with its partition and epoch; otherwise nil
 	view         *routing.View
-	mayServe     bool // the node is ready, and has not just resumed from a pause
+	mayServe     bool     // the node is ready, and has not just resumed from a pause
+	bypassed     []string // in a takeover, the owners of the first key before this node; nil unless all are still down
 
 	answers   batch.List
 	admitted  []batch.Item
@@ -53,10 +56,18 @@ func (s *Server) serveBatch(ctx *callContext, h *handler, entries batch.List) (a
 		callContext: ctx, server: s, h: h,
 		answers: make(batch.List, len(entries)), admitted: make([]batch.Item, 0, len(entries)), positions: make([]int, 0, len(entries)),
 	}
+	if info := &ctx.Info; info.Keyed { // An interceptor must not take this key for that of all items.
+		r.first = &batch.Item{Key: info.Key(), Partition: info.Partition, Epoch: info.Epoch}
+		info.Keyed, info.Partition, info.Epoch = false, 0, ""
+		rpcstate.OfInfo(info).SetKey("")
+	}
 	defer r.release()
 	items := r.decode(entries) // first, because decoders may take long
 	r.view = s.router.View()
 	r.mayServe = r.view.Ready && !s.router.Paused(time.Now())
+	if r.Info.Failover {
+		r.bypassed = r.ownersBefore(r.first.Partition)
+	}
 	for i, item := range items {
 		if r.answers[i] == nil {
 			r.admit(i, item)
@@ -80,8 +91,10 @@ func (r *batchRequest) decode(entries batch.List) []batch.Item {
 			if item.Req, err = r.h.batch.Request.Decode(entry); err != nil {
 				return rpc.Errorf(rpc.InvalidArgument, "request of %s: %v", name, err)
 			}
-			item.Key = r.h.batch.Key(item.Req)
-			return r.checkKey(item.Key)
+			if item.Key = r.h.batch.Key(item.Req); len(item.Key) > wire.MaxKey {
+				return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; want at most %d", len(item.Key), wire.MaxKey)
+			}
+			return nil
 		})
 		if refused != nil {
 			s.stats.Add(stats.BadBodies)
@@ -95,26 +108,16 @@ func (r *batchRequest) decode(entries batch.List) []batch.Item {
 	return items
 }
 
-func (r *batchRequest) checkKey(key string) error {
-	switch sent := rpcstate.OfInfo(&r.Info).Key(); {
-	case len(key) > wire.MaxKey:
-		return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; want at most %d", len(key), wire.MaxKey)
-	case r.Info.Keyed && key != sent:
-		return rpc.Errorf(rpc.InvalidArgument, "an item of %s has the key %.128q on node %s, but %.128q on its caller; "+
-			"the key function must use only fields that are sent, and be the same everywhere", r.h.Spec.Name(), key, r.server.cfg.Name, sent)
-	}
-	return nil
-}
-
-// admit adds the item at a position to those that run, or returns it.
+// admit adds the item at a position to those that run, or redirects it.
 func (r *batchRequest) admit(position int, item batch.Item) {
-	if r.Info.Keyed {
-		item.Partition = r.Info.Partition
-		item.Epoch = r.Info.Epoch
-	} else if item.Partition = r.view.Table.Partition(item.Key); r.enter(item.Partition) {
+	item.Partition = r.view.Table.Partition(item.Key)
+	switch {
+	case r.first != nil && item.Key == r.first.Key:
+		item.Epoch = r.first.Epoch
+	case r.mayRun(item.Partition):
 		item.Epoch = r.h.epochs.Current(item.Partition)
-	} else {
-		r.answers[position] = []byte{batch.Returned}
+	default:
+		r.answers[position] = []byte{batch.Redirected}
 		return
 	}
 	r.server.audit(&r.Info, r.h, item.Key)
@@ -122,10 +125,34 @@ func (r *batchRequest) admit(position int, item batch.Item) {
 	r.positions = append(r.positions, position)
 }
 
+// mayRun reports whether this node may serve a partition, in the role in which it serves the request.
+func (r *batchRequest) mayRun(partition uint32) bool {
+	switch {
+	case !r.mayServe:
+		return false
+	case r.Info.Failover: // Those owners have just failed the probe for the first key.
+		return len(r.bypassed) > 0 && slices.Equal(r.ownersBefore(partition), r.bypassed)
+	}
+	return r.enter(partition)
+}
+
+// ownersBefore returns the owners of a partition that precede this node. It returns nil unless all are known to be down.
+func (r *batchRequest) ownersBefore(partition uint32) []string {
+	owners := r.view.Of(r.h.Spec.ServiceID()).Owners(partition, routing.MaxOwners)
+	before := owners[:max(slices.Index(owners, r.server.cfg.Name), 0)]
+	for _, name := range before {
+		p := r.view.Peers[name]
+		if p == nil || !slices.Contains([]reach.State{reach.Down, reach.Exited}, r.server.router.Links.State(p)) {
+			return nil
+		}
+	}
+	return before
+}
+
 // enter reports whether this node owns a partition, and has got its permit if the service hands off state.
 func (r *batchRequest) enter(partition uint32) bool {
 	service := r.h.Spec.ServiceID()
-	if !r.mayServe || r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name || r.closed[partition] {
+	if r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name || r.closed[partition] {
 		return false
 	}
 	key := Key{Keyed: true, Partition: partition}
@@ -142,19 +169,17 @@ func (r *batchRequest) enter(partition uint32) bool {
 	return true
 }
 
-// release does for a request with many keys what the call of a keyed one does by itself.
+// release reports the partitions as served, and releases their permits.
 func (r *batchRequest) release() {
-	if !r.Info.Keyed {
-		for _, item := range r.admitted {
-			r.h.epochs.Served(item.Partition)
-		}
+	for _, item := range r.admitted {
+		r.h.epochs.Served(item.Partition)
 	}
 	for _, permit := range r.permits {
 		permit.Release()
 	}
 }
 
-// run fails if no item has a result.
+// run calls the handler, and encodes its results. An error fails the whole request.
 func (r *batchRequest) run() error {
 	s := r.server
 	began := s.router.Now()
@@ -177,9 +202,6 @@ func (r *batchRequest) run() error {
 func (r *batchRequest) count(took time.Duration) {
 	s, items := r.server, uint64(len(r.admitted))
 	s.stats.AddN(stats.BatchItemsServed, items)
-	if r.Info.Keyed {
-		return
-	}
 	share := took / time.Duration(items)
 	first := r.h.items.Add(items) - items
 	for i, item := range r.admitted {
@@ -209,11 +231,13 @@ func (r *batchRequest) encode(results []batch.Result) {
 		if failed != nil {
 			*answer = rpcwire.EncodeItemError(dispatch.MarkNotExecuted(failed, false))
 		}
-		for size += len(*answer); size > s.codec.Limit; {
+		size += len(*answer)
+		for size > s.codec.Limit {
 			freed := r.dropLargest()
-			if size -= freed; freed == 0 {
+			if freed == 0 {
 				break // The reply fails as a whole.
 			}
+			size -= freed
 		}
 	}
 }
@@ -235,7 +259,7 @@ func (r *batchRequest) dropLargest() (freed int) {
 	return freed
 }
 
-// holdsMoving reports whether ctx belongs to a handler of many keys, one of whose partitions is moving.
+// holdsMoving reports whether ctx belongs to a batch handler, one of whose partitions is moving.
 func holdsMoving(ctx context.Context, isMoving func(partition uint32) bool) bool {
 	r, ok := ctx.Value(batchKey{}).(*batchRequest)
 	return ok && slices.ContainsFunc(r.admitted, func(item batch.Item) bool { return isMoving(item.Partition) })

@@ -22,7 +22,7 @@ const (
 	Spills                          // calls that bypassed an overloaded owner
 	SpillsServed                    // calls that this node served for an overloaded owner
 	BatchItemsServed                // items that this node passed to a batch handler
-	RegroupedItems                  // items that went on as a keyed call
+	RegroupedItems                  // items that were grouped and sent again
 	Hedges                          // hedged attempts
 	HedgesWon                       // hedged attempts that responded first
 	BudgetExhausted                 // retries and hedges denied by the retry budget
@@ -71,7 +71,7 @@ var counters = [counterCount]struct{ name, help string }{
 	Spills:               {"spills", "Outgoing calls that bypassed an overloaded owner. An increase means hot keys or a slow owner."},
 	SpillsServed:         {"spills_served", "Calls that this node served for an overloaded owner. An increase means hot keys or a slow owner."},
 	BatchItemsServed:     {"batch_items_served", "Items that this node has passed to the handlers of batch methods. The metrics of calls count their requests."},
-	RegroupedItems:       {"batch_items_regrouped", "Items of this node's batches that were sent again with their key alone, because their owner was unreachable, or their key was moving."},
+	RegroupedItems:       {"batch_items_regrouped", "Items of this node's batches that were grouped and sent again, because their owner was unreachable, or their key was moving."},
 	Hedges:               {"hedges", "Hedged attempts, sent while a slow first attempt was still in flight. An increase means slow responses."},
 	HedgesWon:            {"hedges_won", "Hedged attempts that responded before the first attempt. An increase means that hedging reduces latency."},
 	BudgetExhausted:      {"budget_exhausted", "Retries and hedges denied by the retry budget. An increase means that too many calls fail for retries to help."},
@@ -92,7 +92,7 @@ var counters = [counterCount]struct{ name, help string }{
 	PartitionsReceived:   {"partitions_received", "Partitions that their previous owner handed off to this node. An increase follows when members leave or this node starts."},
 	HandoffFailures:      {"handoff_failures", "Failed exports and imports of partitions. They are retried while calls wait. Alert on any increase; the log has the error."},
 	HandoffInterrupts:    {"handoff_interrupts", "Partitions whose handoff waited for in-flight calls longer than InterruptAfter. An increase means slow handlers."},
-	PartitionsOrphaned:   {"partitions_orphaned", "Partitions that this node opened without their state, because their owner was declared dead. Any increase means lost in-memory state, unless that owner returns."},
+	PartitionsOrphaned:   {"partitions_orphaned", "Partitions that this node opened without their state, because their owner was declared dead or has exited. Any increase means lost in-memory state, unless that owner returns."},
 	PartitionsMerged:     {"partitions_merged", "Second copies of partitions that this node merged into its own. An increase follows a false death or a network partition."},
 	MergeConflicts:       {"merge_conflicts", "Keys that had changed in both copies of a merged partition. Any increase may mean overwritten writes; for entities, the log names the keys."},
 	Panics:               {"panics", "Handlers, interceptors and hooks that panicked or called runtime.Goexit; their callers received Internal. Any increase is a bug; the log has the stack."},

@@ -50,6 +50,8 @@ type Set struct {
 	call         []rpc.CallOption
 	destinations []func(key, peer string) rpc.CallOption // none: by key
 	gathers      bool
+	hasQuorum    bool
+	exceptsSelf  bool
 	usesBatches  bool
 	shardQuorum  string // empty, a number or majority
 	nodeEdits    []func(*node.Config)
@@ -114,6 +116,9 @@ func Parse(choices []string) (_ *Set, err error) {
 	s.Pool = rpc.NewMethod[Write, int](PoolService+".Work", s.method...)
 	if _, err := s.Call(context.Background(), noCluster{}, &Write{}, "peer"); rpc.CodeOf(err) == rpc.InvalidArgument {
 		return nil, err
+	}
+	if s.hasQuorum && s.exceptsSelf {
+		return nil, errors.New("the pool's only server would have no quorum")
 	}
 	if s.usesBatches {
 		if !s.IsKeyed() {

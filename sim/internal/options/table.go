@@ -70,9 +70,15 @@ func callOptions() []option {
 			s.gathers = true
 			s.addDestination(func(key, _ string) rpc.CallOption { return rpc.Owners(key, n) })
 		}, 2, 3),
-		flag("rpc.ExceptSelf", sometimes, func(s *Set) { s.addToCall(rpc.ExceptSelf()) }),
+		flag("rpc.ExceptSelf", sometimes, func(s *Set) {
+			s.exceptsSelf = true
+			s.addToCall(rpc.ExceptSelf())
+		}),
 		flag("rpc.Peer", seldom, func(s *Set) { s.addDestination(func(_, peer string) rpc.CallOption { return rpc.Peer(peer) }) }),
-		oneOf("rpc.Quorum", often, func(s *Set, n int) { s.addToCall(rpc.Quorum(n)) }, 1), // The replica service already covers Quorum(2).
+		oneOf("rpc.Quorum", often, func(s *Set, n int) {
+			s.hasQuorum = true
+			s.addToCall(rpc.Quorum(n))
+		}, 1), // The replica service already covers Quorum(2).
 		flag("rpc.NewBatchMethod", often, func(s *Set) { s.usesBatches = true }),
 		flag("rpc.OwnerOnly", sometimes, func(s *Set) { s.addToCall(rpc.OwnerOnly()) }),
 		oneOf("rpc.Timeout", sometimes, func(s *Set, d time.Duration) { s.addToCall(rpc.Timeout(d)) }, 3*time.Second, 6*time.Second),

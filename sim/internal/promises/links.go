@@ -42,14 +42,16 @@ func (c *conditions) sampleLink(i, j int) (isBroken bool) {
 	hasNoPath := i != j && cluster.Node(i) != nil && c.isRunning(j) && !c.hasPath(i, j)
 	now := time.Now()
 	safe := scenario.MaxSafeOutage(c.cfg.Scenario.Profile)
-	if there.NoPackets || back.NoPackets { // A suspicion is resent by UDP.
+	lacksUDP := there.NoPackets || back.NoPackets
+	if lacksUDP { // A suspicion is resent by UDP.
 		safe = -1
 	}
+	cannotPing := lacksUDP && !c.canDial(i, j)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := c.linkLocked(i, j)
-	if lasts(&l.brokenSince, isBroken) > safe && isBroken {
+	if lasts(&l.brokenSince, isBroken) > safe && isBroken || cannotPing {
 		l.brokenAt = now
 	}
 	if hasNoPath {
@@ -95,11 +97,12 @@ func (c *conditions) isBehindDeadSidecar(i, j int) bool {
 
 // isLinked reports whether at least one of two running nodes can open a connection to the other.
 func (c *conditions) isLinked(i, j int) bool {
-	canDial := func(from, to int) bool {
-		l := c.cfg.Control.Link(from, to)
-		return !l.NoDials && !l.RefuseDials && !l.CloseDials
-	}
-	return c.cfg.Control.Reaches(i, j) && c.cfg.Control.Reaches(j, i) && (canDial(i, j) || canDial(j, i))
+	return c.cfg.Control.Reaches(i, j) && c.cfg.Control.Reaches(j, i) && (c.canDial(i, j) || c.canDial(j, i))
+}
+
+func (c *conditions) canDial(from, to int) bool {
+	l := c.cfg.Control.Link(from, to)
+	return !l.NoDials && !l.RefuseDials && !l.CloseDials
 }
 
 // hasPath reports whether two nodes reach each other, directly or through one running member.

@@ -71,12 +71,12 @@ func (p *process) intercept(ctx context.Context, info *rpc.Info, req any, next r
 	switch req := req.(type) {
 	case *write:
 		if _, hasTwin := p.twins[info.Method]; hasTwin && info.Keyed {
-			p.checkOwner(info, req.Key)
+			p.checkOwner(info, req.Key, true)
 		}
 		p.checkOrder(info, req)
 	case []rpc.Item[write]:
 		for _, item := range req {
-			p.checkOwner(info, item.Req.Key)
+			p.checkOwner(info, item.Req.Key, item.Key == req[0].Key)
 			p.checkOrder(info, item.Req)
 		}
 	}

@@ -62,7 +62,7 @@ func amongFillers(rnd *rand.Rand, req write, fillers int) (items []write, index 
 	return items, index
 }
 
-// viewClock tells whether a node's view has changed at this instant of virtual time.
+// viewClock tells when a node's view has last changed.
 type viewClock struct {
 	mu        sync.Mutex
 	next      <-chan struct{} // closed by the first change after changedAt
@@ -76,20 +76,24 @@ func (c *viewClock) set(next <-chan struct{}) {
 	c.changedAt = time.Now()
 }
 
-func (c *viewClock) isChanging() bool {
+func (c *viewClock) hasChangedWithin(d time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	select {
 	case <-c.next:
 		return true
 	default:
-		return c.next == nil || c.changedAt.Equal(time.Now())
+		return c.next == nil || time.Since(c.changedAt) <= d
 	}
 }
 
-// checkOwner checks that this node may serve a key, just before the handler runs.
-func (p *process) checkOwner(info *rpc.Info, key string) {
+// checkOwner checks that this node may serve a key, just before the handler runs. isFirst is false for the further keys of a batch.
+func (p *process) checkOwner(info *rpc.Info, key string, isFirst bool) {
 	_, owner := p.node.TableOf(wire.ServiceOf(info.Method)).Lookup(key)
-	mayServe := owner == p.node.Name() || info.Failover || info.Spilled || p.views.isChanging()
+	var sinceAdmission time.Duration
+	if isFirst { // A keyed call may have waited for its lease since then, at most until its deadline.
+		sinceAdmission = 8 * time.Second
+	}
+	mayServe := owner == p.node.Name() || info.Failover || info.Spilled || p.views.hasChangedWithin(sinceAdmission)
 	p.cfg.Check(invOwner, mayServe, "%s runs %s for %s, which its table gives to %s", p.node.Name(), info.Method, key, owner)
 }

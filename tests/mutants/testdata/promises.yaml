@@ -391,8 +391,8 @@
   reports: ran on
   edits: &first-key-decides
     - file: node/internal/server/batch.go
-      old: r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name ||
-      new: len(r.admitted) == 0 && r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name ||
+      old: if r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name ||
+      new: if len(r.admitted) == 0 && r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name ||
 
 - name: first-key-decides-by-search
   why: As above.
