@@ -193,7 +193,9 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		ProbeTimeout: pingTimeout, Lifetime: cfg.EpochLifetime,
 	})
 	n.exits = exit.New(n.ctx, n.router, dispatch.IsolatedCaller{Caller: n})
-	n.announcer = announce.New(n.router, announce.Config{Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer, Level: levelOf(hooks)})
+	n.announcer = announce.New(n.router, announce.Config{
+		Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer, Level: levelOf(hooks), Log: n.log,
+	})
 	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{
 		OnFailure: n.fail, OnReconnect: n.epochs.Reset, BeforeServing: func(ctx context.Context) error { return n.syncer.Fetch(ctx) },
 	})

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -64,10 +65,19 @@ func (r *resender) dropSettled() {
 	r.pending = suspects
 }
 
-// answerAskAlive sends only to the address of a live member, so a forged message cannot direct the answer elsewhere.
+// answerAskAlive sends only to the addresses of live members, so a forged message cannot direct the answer elsewhere. A few
+// others get it too, and gossip it if they had missed it, because the link to the asker may be cut.
 func (c *Cluster) answerAskAlive(asker string) {
 	own := c.own.alive.Load()
-	if peer, isLive := c.roster.Get(asker); isLive && own != nil {
-		c.list.SendAlive(*own, peer.Addr)
+	peer, isLive := c.roster.Get(asker)
+	if !isLive || own == nil {
+		return
+	}
+	c.list.SendAlive(*own, peer.Addr)
+	random := rand.New(rand.NewPCG(c.cfg.RandSeed, uint64(time.Now().UnixNano())))
+	for _, other := range c.roster.Sample(random, aliveFanout, c.cfg.Name) {
+		c.list.SendAlive(*own, other.Addr)
 	}
 }
+
+const aliveFanout = 2

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -84,6 +85,27 @@ func TestSuspectIsRefuted(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Only the member that has started a suspicion resends it, and that member cannot hear the answer.
+func TestRefutationGetsAroundACutLink(t *testing.T) {
+	t.Parallel()
+	virtual(t, func(t *testing.T, h *harness) {
+		nodes, names := startMany(h, LAN, 5)
+		accuser, suspect := nodes[0], nodes[4]
+		outageEnds := time.Now().Add(900 * time.Millisecond) // The first refutation's gossip is over by then.
+		h.oneWay(func(from, to netip.AddrPort) bool {
+			return from == suspect.cfg.Advertise && (to == accuser.cfg.Advertise || time.Now().Before(outageEnds))
+		})
+		accuser.Suspect(names[4], suspect.cfg.Meta.Boot)
+		time.Sleep(2 * time.Second)
+		for _, n := range nodes[:4] {
+			states, err := n.list.LocalState(t.Context())
+			if err != nil || slices.ContainsFunc(states, func(s swim.Node) bool { return s.Name == names[4] && s.Health != member.HealthAlive }) {
+				t.Errorf("%s still suspects it: %v", n.cfg.Name, err)
+			}
+		}
+	})
 }
 
 // Suspect ignores another boot id, an unknown name and the node itself.

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/meshnode/meshnode/transport/sockets"
@@ -24,6 +25,9 @@ const srvPrefix = "dnssrv+"
 
 // maxRecords limits the SRV records of a seed that are resolved. The resolver shuffles those of equal priority.
 const maxRecords = 64
+
+// targetTimeout limits the wait for the hosts in SRV records, so that a silent one leaves time to connect to the others.
+const targetTimeout = 2 * time.Second
 
 // Seed is an address through which a node joins its cluster.
 type Seed struct {
@@ -130,6 +134,8 @@ func (s Seed) Resolve(ctx context.Context, network sockets.Network) (addrs []net
 
 func (s Seed) resolveSRV(ctx context.Context, network sockets.Network) (addrs []netip.AddrPort, err error) {
 	records, err := sockets.ResolveSRV(ctx, network, s.Host)
+	ctx, cancel := context.WithTimeout(ctx, targetTimeout)
+	defer cancel()
 	records = records[:min(len(records), maxRecords)]
 	found := make([][]netip.AddrPort, len(records))
 	errs := make([]error, len(records))

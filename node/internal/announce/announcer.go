@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/gossip"
@@ -28,6 +30,7 @@ type Config struct {
 	Weight     float64
 	Observer   bool
 	Level      member.Level // the highest that the node announces
+	Log        zerolog.Logger
 }
 
 // Node is the part of routing.Router that an Announcer uses.
@@ -104,6 +107,9 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 	next.level = an.cfg.Level
 	if _, err := largest.Encode(); err != nil { // The services and labels that 0.5 accepts must still fit.
 		next.level = member.BaseLevel
+	}
+	if next.level < an.cfg.Level && next.level != an.announced.level {
+		an.cfg.Log.Warn().Msg("this node's labels and services fill its gossip metadata, so no member is demoted and no exit is proved; shorten its labels")
 	}
 	next.setLayer(an.reviewLayerLocked(next.served))
 	changed = next != an.announced
