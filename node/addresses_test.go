@@ -17,9 +17,14 @@ func TestClusterNeedsANameBeyondLoopback(t *testing.T) {
 		bind, advertise string
 		needsName       bool
 	}{
-		{}, {bind: "localhost:0"}, {bind: "[::1]:0", advertise: "127.0.0.2:7101"},
-		{bind: ":0", needsName: true}, {bind: "10.0.0.1:7101", needsName: true}, {bind: "host:7101", needsName: true},
-		{advertise: "10.0.0.1:7101", needsName: true}, {bind: "0.0.0.0:0", advertise: "127.0.0.1:0", needsName: true},
+		{},
+		{bind: "localhost:0"},
+		{bind: "[::1]:0", advertise: "127.0.0.2:7101"},
+		{bind: ":0", needsName: true},
+		{bind: "10.0.0.1:7101", needsName: true},
+		{bind: "host:7101", needsName: true},
+		{advertise: "10.0.0.1:7101", needsName: true},
+		{bind: "0.0.0.0:0", advertise: "127.0.0.1:0", needsName: true},
 	} {
 		n, err := node.New(node.Config{Name: "a", Bind: test.bind, Advertise: test.advertise})
 		if err == nil {

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/entity/internal/roundrobin"
 	"github.com/meshnode/meshnode/entity/internal/workflows/machine"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 )
 
