@@ -225,6 +225,7 @@ check_shared_certificate() {
     container "$i" "shared-$i" node background
     node_pid[$i]=$!
   done
+  for i in 1 2 3; do await_probe "$i" readinessProbe shared; done
   create_pod shared-init shared Job/shop-init
   container 9 shared-init store | grep '^store'
   for i in 1 2 3; do stop_process "${node_pid[$i]}" || true; done # The last voters may fail to hand off.
