@@ -91,7 +91,7 @@
   why: Plain calls fail over, so calls to entities do too.
   package: entity
   test: TestTakeovers
-  reports: after the crash took
+  reports: after the failure took
   edits:
     - file: entity/internal/kernel/backend/memory/memory.go
       old: 'Takeovers: opts.Takeovers'

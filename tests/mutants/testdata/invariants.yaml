@@ -119,8 +119,8 @@
   reports: only-servers-called at
   edits:
     - file: node/internal/routing/placement.go
-      old: there, can := kind.Has(service)
-      new: _, there, can := kind, true, true
+      old: hasHandlers, can := o.services.Has(service)
+      new: hasHandlers, can := true, true
 
 - name: heal-rarely
   why: Contacting dead members looks like wasted traffic.

@@ -44,7 +44,7 @@
   reports: keys miss
   edits:
     - file: node/internal/epoch/tracker.go
-      old: 't.endServableLocked(was, old, next)'
+      old: 't.endServableLocked(was.Name, was.Services, old, next)'
       new: 't.resetSharedLocked(was)'
 
 - name: lost-member-had-this-table

@@ -401,3 +401,40 @@
   tags: long
   reports: broke keys-run-on-their-owner
   edits: *first-key-decides
+
+- name: replies-confirm-nothing
+  why: The other member's own call seems to be its report.
+  package: sim
+  test: TestShardKeysRunAgainAtOnceAfterACrashUnlessTheyHaveAQuorum
+  reports: want at most
+  edits:
+    - file: node/internal/exit/prover.go
+      old: 'a.apply(proof.confirmed)'
+      new: '_ = a'
+
+- name: exit-waits-for-gossip
+  why: The suspicion seems to be enough.
+  package: sim
+  test: TestHandoffServiceRecoversAtOnceAfterACrash
+  reports: want at most
+  edits: &exit-waits-for-gossip
+    - file: node/internal/routing/omission.go
+      old: 'if pl.cfg.Stateful == nil ||'
+      new: 'if pl.cfg.Stateful != nil ||'
+
+- name: entities-wait-for-gossip
+  why: As above.
+  package: entity
+  test: TestInMemoryEntitiesRecoverAtOnceAfterACrash
+  reports: want at most
+  edits: *exit-waits-for-gossip
+
+- name: regrouped-items-start-over
+  why: A new call seems to have no history.
+  package: sim
+  test: TestCrashFailsOnlyItemsThatMayHaveRunAndAreNotIdempotent
+  reports: know that they are retries
+  edits:
+    - file: node/internal/caller/batchrequest.go
+      old: 'cc.route.repeats = past.repeats'
+      new: 'cc.route.repeats = 0'
