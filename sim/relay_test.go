@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testsim"
 	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -253,5 +254,25 @@ func TestOnlyServerRestartsBehindOneBridge(t *testing.T) {
 		}
 		c.MustConverge(t, time.Minute)
 		values.SetAll(t, c.Node(1), 1)
+	})
+}
+
+func TestOnlyRelayIsFoundAgainAfterAnIdleClose(t *testing.T) {
+	idle := func(_ int, cfg *node.Config) { cfg.Limits.Transport.IdleTimeout = 5 * time.Second }
+	testsim.Test(t, sim.Config{Nodes: 12, Table: testTable, Profile: membership.Local, Node: idle}, func(t *testing.T, c *sim.Cluster) {
+		for i := range 10 {
+			c.Link(i, 11).Cut()
+		}
+		ping := func() error {
+			_, err := adminrpc.Ping.Call(t.Context(), c.Node(0), nil, rpc.Peer("n011"))
+			return err
+		}
+		c.Eventually(t, time.Minute, ping)
+		for i := range 100 { // Some calls meet the backoff of the direct dial.
+			time.Sleep(time.Duration(i*37%90) * 100 * time.Millisecond)
+			if err := ping(); err != nil {
+				t.Fatal(err)
+			}
+		}
 	})
 }

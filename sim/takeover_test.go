@@ -147,7 +147,7 @@ func TestRetrySkipsItsLeaseOnlyAfterAnExit(t *testing.T) {
 func TestRetryWaitsForItsLeaseAfterALocalDialError(t *testing.T) {
 	testFailingDials(t, syscall.EMFILE, func(t *testing.T, c *sim.Cluster) {
 		began := time.Now()
-		time.AfterFunc(time.Microsecond, func() { c.Link(0, 1).Reset() })
+		time.AfterFunc(time.Microsecond, func() { c.Link(0, 1).Close() })
 		if _, err := values.Set.Call(t.Context(), c.Node(0), new(2), rpc.Peer("n001")); err != nil || time.Since(began) < 50*time.Millisecond {
 			t.Errorf("got %v after %v; want a success after the lease", err, time.Since(began))
 		}

@@ -13,6 +13,9 @@ import (
 // resendsPerProbe is how often a suspicion is resent in one probe interval: every 250 ms with the profile LAN.
 const resendsPerProbe = 4
 
+// refutationFanout is how many members get each repetition of a refutation.
+const refutationFanout = 2
+
 // askAlive is the first byte of a user message that asks a member for its latest alive message. The sender's name follows. The
 // lower values are those of loss.Type.
 const askAlive = 16
@@ -20,23 +23,34 @@ const askAlive = 16
 // resender lets a member that is reachable again refute its suspicion in time. memberlist gossips each message only for a few
 // hundred milliseconds, so an outage swallows the suspicion, or its refutation. The resender repeats this node's suspicions to
 // their suspects. It also asks them for their alive messages, because a suspect does not answer a suspicion that it has already refuted.
+// A suspect also repeats its refutation to random members, because its link to the member that resends may be cut.
 //
-// Invariant: due is nil exactly while nothing is pending. Only suspectLoop uses a resender.
+// Invariant: due is nil exactly while no suspicion and no refutation is to be repeated. Only suspectLoop uses a resender.
 type resender struct {
-	c       *Cluster
-	pending map[string]swim.Node // the suspects, by name
-	due     <-chan time.Time
-	rounds  int
+	c           *Cluster
+	pending     map[string]swim.Node // the suspects, by name
+	random      *rand.Rand
+	refuteUntil time.Time
+	due         <-chan time.Time
+	rounds      int
 }
 
 func (r *resender) add(suspect swim.Node) {
 	r.pending[suspect.Name] = suspect
-	if r.due == nil {
-		r.schedule()
-	}
+	r.schedule()
 }
 
-func (r *resender) schedule() { r.due = time.After(r.c.tune.ProbeInterval / resendsPerProbe) }
+// addRefutation repeats this node's alive message until the shortest suspicion would have expired.
+func (r *resender) addRefutation() {
+	r.refuteUntil = time.Now().Add(r.c.tune.MaxPause())
+	r.schedule()
+}
+
+func (r *resender) schedule() {
+	if r.due == nil {
+		r.due = time.After(r.c.tune.ProbeInterval / resendsPerProbe)
+	}
+}
 
 func (r *resender) send() {
 	if r.rounds++; r.rounds%resendsPerProbe == 0 { // Reading the members' health takes time in a large cluster.
@@ -47,8 +61,14 @@ func (r *resender) send() {
 		r.c.list.SendSuspect(suspect, suspect.Addr)
 		r.c.list.SendMessage(append([]byte{askAlive}, r.c.cfg.Name...), suspect.Addr)
 	}
+	isRefuting := time.Now().Before(r.refuteUntil) && !r.c.hasLeft()
+	if own := r.c.own.alive.Load(); isRefuting && own != nil {
+		for _, other := range r.c.roster.Sample(r.random, refutationFanout, r.c.cfg.Name) {
+			r.c.list.SendAlive(*own, other.Addr)
+		}
+	}
 	r.due = nil
-	if len(r.pending) > 0 {
+	if len(r.pending) > 0 || isRefuting {
 		r.schedule()
 	}
 }
@@ -65,19 +85,10 @@ func (r *resender) dropSettled() {
 	r.pending = suspects
 }
 
-// answerAskAlive sends only to the addresses of live members, so a forged message cannot direct the answer elsewhere. A few
-// others get it too, and gossip it if they had missed it, because the link to the asker may be cut.
+// answerAskAlive sends only to the address of a live member, so a forged message cannot direct the answer elsewhere.
 func (c *Cluster) answerAskAlive(asker string) {
 	own := c.own.alive.Load()
-	peer, isLive := c.roster.Get(asker)
-	if !isLive || own == nil {
-		return
-	}
-	c.list.SendAlive(*own, peer.Addr)
-	random := rand.New(rand.NewPCG(c.cfg.RandSeed, uint64(time.Now().UnixNano())))
-	for _, other := range c.roster.Sample(random, aliveFanout, c.cfg.Name) {
-		c.list.SendAlive(*own, other.Addr)
+	if peer, isLive := c.roster.Get(asker); isLive && own != nil {
+		c.list.SendAlive(*own, peer.Addr)
 	}
 }
-
-const aliveFanout = 2

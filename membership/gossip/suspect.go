@@ -45,11 +45,11 @@ func (c *Cluster) queueSuspicion(s suspicion) {
 	}
 }
 
-// suspectLoop spreads the reported suspicions, and resends all suspicions of this node.
+// suspectLoop spreads the reported suspicions, and resends all suspicions and refutations of this node.
 func (c *Cluster) suspectLoop() {
 	reported := make(map[member.Identity]time.Time)
 	random := c.random(forSuspicions)
-	resends := resender{c: c, pending: map[string]swim.Node{}}
+	resends := resender{c: c, pending: map[string]swim.Node{}, random: random}
 	for {
 		select {
 		case s := <-c.suspicions:
@@ -67,6 +67,8 @@ func (c *Cluster) suspectLoop() {
 				c.gossipSuspicion(suspect, states, random)
 			}
 			resends.add(suspect)
+		case <-c.hasRefuted:
+			resends.addRefutation()
 		case <-resends.due:
 			resends.send()
 		case <-c.ctx.Done():

@@ -87,7 +87,7 @@ func TestSuspectIsRefuted(t *testing.T) {
 	}
 }
 
-// Only the member that has started a suspicion resends it, and that member cannot hear the answer.
+// Only the member that has started a suspicion resends it, and its link to the suspect is cut.
 func TestRefutationGetsAroundACutLink(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
@@ -95,7 +95,8 @@ func TestRefutationGetsAroundACutLink(t *testing.T) {
 		accuser, suspect := nodes[0], nodes[4]
 		outageEnds := time.Now().Add(900 * time.Millisecond) // The first refutation's gossip is over by then.
 		h.oneWay(func(from, to netip.AddrPort) bool {
-			return from == suspect.cfg.Advertise && (to == accuser.cfg.Advertise || time.Now().Before(outageEnds))
+			isCut := from == accuser.cfg.Advertise && to == suspect.cfg.Advertise || from == suspect.cfg.Advertise && to == accuser.cfg.Advertise
+			return isCut || from == suspect.cfg.Advertise && time.Now().Before(outageEnds)
 		})
 		accuser.Suspect(names[4], suspect.cfg.Meta.Boot)
 		time.Sleep(2 * time.Second)

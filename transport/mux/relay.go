@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -79,7 +80,7 @@ func (p *Peer) connectThroughRelay(ctx context.Context) (net.Conn, error) {
 		limit = manyRelays
 	}
 	p.mu.Unlock()
-	s, err := p.direct.openTunnel(ctx, p.ep.cfg.Relays.Candidates(p.name, limit), 2)
+	s, err := p.direct.openTunnel(ctx, p.withLastRelay(p.ep.cfg.Relays.Candidates(p.name, limit)), 2)
 	if err != nil {
 		return nil, err
 	}
@@ -94,6 +95,18 @@ func (p *Peer) connectThroughRelay(ctx context.Context) (net.Conn, error) {
 		s.Close()
 	})
 	return tunnelConn{near, s.conn}, nil
+}
+
+// withLastRelay adds the relay of p's previous connection, which may have been closed only for being idle.
+func (p *Peer) withLastRelay(candidates []*Peer) []*Peer {
+	last := p.conn.Load()
+	if last == nil || last.Relay() == p.name {
+		return candidates
+	}
+	if relay := p.ep.cfg.Relays.Member(last.Relay()); relay != nil && !slices.Contains(candidates, relay) {
+		return append(candidates, relay)
+	}
+	return candidates
 }
 
 // openTunnel returns the first tunnel that p accepts. It tries all at once: the connection to each member in via, and
