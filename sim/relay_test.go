@@ -263,14 +263,16 @@ func TestOnlyRelayIsFoundAgainAfterAnIdleClose(t *testing.T) {
 		for i := range 10 {
 			c.Link(i, 11).Cut()
 		}
-		ping := func() error {
-			_, err := adminrpc.Ping.Call(t.Context(), c.Node(0), nil, rpc.Peer("n011"))
+		pingFrom := func(i int) error {
+			_, err := adminrpc.Ping.Call(t.Context(), c.Node(i), nil, rpc.Peer("n011"))
 			return err
 		}
-		c.Eventually(t, time.Minute, ping)
-		for i := range 100 { // Some calls meet the backoff of the direct dial.
-			time.Sleep(time.Duration(i*37%90) * 100 * time.Millisecond)
-			if err := ping(); err != nil {
+		for i := range 10 {
+			c.Eventually(t, time.Minute, func() error { return pingFrom(i) })
+		}
+		for call := range 200 { // Some calls meet the backoff of the direct dial.
+			time.Sleep(time.Duration(call*37%120) * 10 * time.Millisecond)
+			if err := pingFrom(call % 10); err != nil {
 				t.Fatal(err)
 			}
 		}
