@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node/admin"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 
@@ -103,10 +104,13 @@ func (d *damage) corrupt(t Target, change func(content []byte, at int) []byte) {
 	fixture.Must(t.T, os.WriteFile(path, change(content, at), 0o600))
 }
 
-// fillDisk fills the file system of the victim, and waits until its replica has failed.
+// fillDisk fills the file system of the victim, and waits until its replica has failed. A replica that notices the lack of space first
+// only falls behind, until a spare member replaces it.
 func fillDisk(t Target) (repair func()) {
 	failures := func() int { return strings.Count(t.Victim.Log.String(), "the store's replica has failed") }
 	before := failures()
+	hasWarned := func() bool { return strings.Contains(t.Victim.Log.String(), "the store's disk is nearly full") }
+	victim := t.Victim.Client()
 	filler, err := os.Create(storeDir(t.Victim) + ".filler")
 	fixture.Must(t.T, err)
 	defer filler.Close()
@@ -118,7 +122,13 @@ func fillDisk(t Target) (repair func()) {
 	}
 	testkit.EventuallyWithReason(t.T, testkit.Timeout, func() bool {
 		_, _ = filler.Write(make([]byte, 64<<10)) // takes any space that the member has freed
-		return failures() > before
+		return failures() > before || hasWarned() && isSpare(t, victim)
 	}, func() string { return t.Victim.Name + " does not notice that its disk is full" })
 	return func() { fixture.Must(t.T, os.Remove(filler.Name())) }
+}
+
+// isSpare reports whether the victim holds no replica of the store.
+func isSpare(t Target, through rpc.Caller) bool {
+	status, err := admin.StoreStatus.Call(t.T.Context(), through, nil)
+	return err == nil && slices.ContainsFunc(status.Nodes, func(n admin.StoreNode) bool { return n.Node == t.Victim.Name && n.Role == "spare" })
 }

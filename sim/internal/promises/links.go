@@ -46,7 +46,10 @@ func (c *conditions) sampleLink(i, j int) (isBroken bool) {
 	if lacksUDP { // A suspicion is resent by UDP.
 		safe = -1
 	}
-	cannotPing := lacksUDP && !c.canDial(i, j)
+	cannotPing := false // Then some member suspects j, which cannot refute that.
+	for k := range cluster.Len() {
+		cannotPing = cannotPing || lacksUDP && !c.canDial(k, j)
+	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -153,6 +153,7 @@ func start(cfg devcmd.HarnessConfig, clock *clock) (t *testNode, appConn net.Con
 	network := simnet.New(simnet.Config{}).Host("test", netip.MustParseAddr("10.0.0.1")).Boot()
 	t.node, err = node.New(node.Config{
 		Name:         "test",
+		Cluster:      "test",
 		Bind:         "10.0.0.1:7101",
 		Join:         node.Join{Bootstrap: true},
 		Network:      simhook.Network{Network: network, Hooks: &simhook.Hooks{Skew: t.timeline.jumped, Faults: cfg.Faults}},
