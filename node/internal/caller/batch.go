@@ -134,7 +134,7 @@ func (b *batchCall) groupByOwner(items []batchItem) map[string][]*batchItem {
 
 // start packs the items of one owner into requests, and starts those.
 func (b *batchCall) start(ctx context.Context, owner string, items []*batchItem) {
-	send := func(request []*batchItem) { b.requests.Go(func() { b.sendToOwner(ctx, owner, request) }) }
+	send := func(request []*batchItem) { b.spawn(func() { b.sendToOwner(ctx, owner, request) }) }
 	if owner != "" && b.countFitting(items) == len(items) {
 		send(items)
 		return
@@ -156,6 +156,15 @@ func (b *batchCall) start(ctx context.Context, owner string, items []*batchItem)
 	if len(request) > 0 {
 		send(request)
 	}
+}
+
+// spawn runs f on a reused goroutine, because growing a new stack costs as much as a dozen items.
+func (b *batchCall) spawn(f func()) {
+	b.requests.Add(1)
+	b.caller.workers.Go(func() {
+		defer b.requests.Done()
+		f()
+	})
 }
 
 // countFitting returns how many of the first items fit into one request. That is at least one.
@@ -225,7 +234,7 @@ func (b *batchCall) regroup(ctx context.Context, items []*batchItem, past Histor
 // startKeyed takes the second step for a group. The items of several keys must fit into one request.
 func (b *batchCall) startKeyed(ctx context.Context, items []*batchItem, past History) {
 	b.keyedSlots <- struct{}{}
-	b.requests.Go(func() {
+	b.spawn(func() {
 		var redirected []*batchItem
 		latest := past
 		for rest := items; len(rest) > 0; {

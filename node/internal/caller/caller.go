@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/dedup"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
@@ -63,6 +64,7 @@ type Caller struct {
 	ids        dedup.Methods
 	failing    failingServices
 	stragglers stragglers
+	workers    workerpool.Pool // for the requests of batches
 	started    atomic.Bool
 	calls      *inflight.Counter
 	budget     *budget.Budget // limits retries and hedges
@@ -97,7 +99,10 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Caller {
 func (c *Caller) Start() { c.started.Store(true) }
 
 // Close rejects new calls. The channel is closed when all in-flight calls have returned.
-func (c *Caller) Close() <-chan struct{} { return c.calls.Close() }
+func (c *Caller) Close() <-chan struct{} {
+	c.workers.Close()
+	return c.calls.Close()
+}
 
 // BudgetLeft returns how many retries and hedges the budget allows now.
 func (c *Caller) BudgetLeft() float64 { return c.budget.Left(c.router.Now()) }
