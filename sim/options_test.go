@@ -161,7 +161,7 @@ func TestMajorityIsNeverHeldDown(t *testing.T) {
 			majority := []int{0, 1, 3, 4, 6, 7}
 			for _, i := range majority {
 				c.Node(i).OnOwnership("mesh", func(change node.OwnershipChange) {
-					if name := c.Member(i).Name; !change.New.Has(name) {
+					if name := c.Member(i).Name; !change.New.Has(name) || change.New.IsDemoted(name) {
 						t.Errorf("%s has lost its keys at %v", name, c.Now())
 					}
 				})

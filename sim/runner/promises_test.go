@@ -14,9 +14,13 @@ import (
 
 // The mutants in promises.yaml and options.yaml rely on this search, from its first seed on.
 func TestMeshKeepsItsPromises(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // as in the workers of sim fuzz, because it is faster
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))  // as in the workers of sim fuzz, because it is faster
+	seeds := testkit.Size([]uint64{}, []uint64{147}) // It is the first seed that finds the mutant refusal-proves-an-exit.
 	for seed := range testkit.Size[uint64](1, 70) {
-		result, err := Run(scenario.RandomMesh(seed+1), Options{StopOnViolation: true})
+		seeds = append(seeds, seed+1)
+	}
+	for _, seed := range seeds {
+		result, err := Run(scenario.RandomMesh(seed), Options{StopOnViolation: true})
 		if err != nil {
 			t.Fatal(err)
 		}

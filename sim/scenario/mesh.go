@@ -59,6 +59,9 @@ func RandomMesh(seed uint64) *Scenario {
 	if g.rnd.IntN(3) == 0 {
 		g.addLossOrLookalike()
 	}
+	if g.Profile == membership.LAN {
+		g.addLongFirewall()
+	}
 	return g.Scenario
 }
 
@@ -210,6 +213,14 @@ func (g meshGenerator) addLossOrLookalike() {
 		f.At = g.between(0.5, 1)
 		f.For = verdictTime + g.Duration - f.At
 	}
+	g.Timeline = append(g.Timeline, f)
+	g.Duration = f.At + f.For + Duration(18*g.unit)
+}
+
+// addLongFirewall ends the script with a rule that stays while the members remove each other. With the local profile, that is
+// over before a lease has expired.
+func (g meshGenerator) addLongFirewall() {
+	f := Fault{At: g.Duration, For: Duration(25 * time.Second), Do: "link", Nodes: g.someNodes(1), Link: firewallRule(g.rnd)}
 	g.Timeline = append(g.Timeline, f)
 	g.Duration = f.At + f.For + Duration(18*g.unit)
 }
