@@ -175,8 +175,8 @@ func TestConcurrentCallers(t *testing.T) {
 		}
 		wg.Wait()
 		same(l, "calls received", h.stats.get(callsReceived), uint64(callers*calls))
-		same(l, "waiting", c.outCalls.count(), 0)
-		testkit.Eventually(l, waitTimeout, "no calls in flight", h.far(l).inCalls.empty)
+		same(l, "waiting", c.caller.calls.count(), 0)
+		testkit.Eventually(l, waitTimeout, "no calls in flight", h.far(l).server.calls.empty)
 	})
 }
 
@@ -222,7 +222,7 @@ func TestNotify(t *testing.T) {
 		}
 		same(l, "different ones", len(seen), 100)
 		counts(l, h.Endpoint, callsReceived, 100)
-		same(l, "calls that wait", c.outCalls.count(), 0)
+		same(l, "calls that wait", c.caller.calls.count(), 0)
 	})
 }
 

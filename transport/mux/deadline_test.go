@@ -54,9 +54,9 @@ func TestDeadlinePropagation(t *testing.T) {
 		same(l, "handler's context", receive(l, "end", e.ended), context.DeadlineExceeded)
 		close(e.release)
 		same(l, "calls canceled", c.ep.stats.get(callsCanceled), 1)
-		same(l, "waiting", c.outCalls.count(), 0)
+		same(l, "waiting", c.caller.calls.count(), 0)
 		testkit.Eventually(l, waitTimeout, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })
-		testkit.Eventually(l, waitTimeout, "no calls in flight at the server", h.far(l).inCalls.empty)
+		testkit.Eventually(l, waitTimeout, "no calls in flight at the server", h.far(l).server.calls.empty)
 	})
 }
 

@@ -5,10 +5,20 @@
 //
 // # Where things are
 //
-// docs/reference/protocol.md specifies the bytes, and package wire encodes and parses them. A frame
-// is queued in call.go or reply.go, written to the socket in writer.go, and read in read.go.
-// flow.go has the flow control, and handshake.go opens a connection. lease.go keeps abandoned attempts
-// from starting late, and relay.go connects two processes through a third.
-// Package portmux shares one
-// port between this protocol, gossip and MessagePack-RPC.
+// docs/reference/protocol.md specifies the bytes, and package wire encodes and parses them. An Endpoint opens a Conn
+// (handshake.go), possibly through a third process (relay.go). Package portmux shares one port between this protocol,
+// gossip and MessagePack-RPC.
+//
+// A Conn only connects its parts (conn.go), and closes them together (close.go):
+//
+//	caller    sends calls, and completes them              caller.go, call.go, outcalls.go
+//	server    admits and serves the peer's calls           serve.go, respond.go, incalls.go
+//	writer    batches frames into writes                   writer.go, control.go, backpressure.go
+//	reader    passes each frame to its part                read.go, frames.go
+//	outflow   sends data frames within the peer's windows  flow.go
+//	Lease     keeps abandoned attempts from starting late  lease.go, renewal.go
+//	liveness  exchanges pings, and detects silence         liveness.go, probe.go
+//	upkeep    closes dead and idle connections             maintain.go
+//
+// Only reader and upkeep, which drive the other parts, refer to the Conn.
 package mux

@@ -282,7 +282,7 @@ func (ep *Endpoint) add(c *Conn) error {
 	if ep.state != stateServing {
 		return connerr.ErrShutdown
 	}
-	if !c.activity.dialled {
+	if !c.dialled {
 		if err := ep.admitLocked(c); err != nil {
 			return err
 		}
@@ -294,9 +294,6 @@ func (ep *Endpoint) add(c *Conn) error {
 		ep.active.Add(1)
 		go ep.maintain(ep.maintaining)
 	}
-	c.activity.lastReadTick.Store(ep.tick.Load())
-	c.activity.active.Store(ep.tick.Load())
-	c.activity.syncedAt = ep.tick.Load()
 	c.begin()
 	return nil
 }

@@ -58,3 +58,21 @@ func IsUnsent(err error) bool {
 }
 
 func unsent(err error) error { return &CallError{Unsent: true, Err: err} }
+
+// maxReasonText limits how much of a goaway's text is kept, in bytes.
+const maxReasonText = 200
+
+// printable sanitizes a peer's text for logs: it keeps up to maxReasonText printable ASCII
+// characters.
+func printable(b []byte) string {
+	clean := make([]byte, 0, min(len(b), maxReasonText))
+	for _, ch := range b {
+		if len(clean) == maxReasonText {
+			break
+		}
+		if ch >= ' ' && ch <= '~' {
+			clean = append(clean, ch)
+		}
+	}
+	return string(clean)
+}

@@ -44,101 +44,119 @@ type sender struct {
 
 // newSender returns the sender of a body in parts. It sends full-size parts only, except for the
 // last.
-func (c *Conn) newSender(id uint64) *sender {
-	return &sender{id: id, credit: c.window, minPart: c.maxPart, wake: make(chan struct{}, 1)}
+func (f *outflow) newSender(id uint64) *sender {
+	return &sender{id: id, credit: f.limits.window, minPart: f.limits.maxPart, wake: make(chan struct{}, 1)}
 }
 
 // newStreamSender returns the sender of a stream. The stream's window may be much smaller than the
 // one in the hello, and so may its parts.
-func (c *Conn) newStreamSender(id uint64) *sender {
-	floor := min(c.window, streamFloor)
-	least := min(c.maxPart, int(floor/2)-frameCost)
+func (f *outflow) newStreamSender(id uint64) *sender {
+	floor := min(f.limits.window, streamFloor)
+	least := min(f.limits.maxPart, int(floor/2)-frameCost)
 	return &sender{id: id, credit: floor, minPart: least, wake: make(chan struct{}, 1)}
 }
 
-// outflow is the connection-level state of send flow control. The writer's mu guards it.
+// outflow is the send flow control of a connection. It shares the writer's lock, because taking credit and queueing the
+// data frame are one step.
+//
+// Invariant: credit is never negative, and waiting has exactly the senders that are blocked.
 type outflow struct {
+	out          *writer
+	limits       *peerLimits
+	stallTimeout time.Duration
+
+	// Guarded by out.mu.
 	credit  int64
 	waiting []*sender          // senders blocked on connection credit
 	senders map[uint64]*sender // open senders, by call ID
 }
 
+// sendBody sends a body, or a message of a stream, in as many parts as necessary. On an error, rest
+// is what was not sent.
+func (f *outflow) sendBody(ctx context.Context, s *sender, body []byte) (rest []byte, err error) {
+	for {
+		if body, err = f.sendPart(ctx, s, body); err != nil || len(body) == 0 {
+			return body, err
+		}
+	}
+}
+
 // sendPart sends as much of body as one data frame and the windows allow, and returns the rest. It
 // waits for credit (see awaitCredit), and fails if s is stopped. It also waits for room in the
 // write queue, because the peer's credit does not limit local memory.
-func (c *Conn) sendPart(ctx context.Context, s *sender, body []byte) (rest []byte, err error) {
-	c.out.mu.Lock()
+func (f *outflow) sendPart(ctx context.Context, s *sender, body []byte) (rest []byte, err error) {
+	f.out.mu.Lock()
 	for {
-		n := min(int64(len(body)), int64(c.maxPart), s.credit-frameCost, c.flow.credit-frameCost)
+		n := min(int64(len(body)), int64(f.limits.maxPart), s.credit-frameCost, f.credit-frameCost)
 		least := int64(min(len(body), s.minPart))
 		switch {
-		case c.out.err != nil:
-			c.out.mu.Unlock()
+		case f.out.err != nil:
+			f.out.mu.Unlock()
 			return body, ErrClosed
 		case s.err != nil:
-			c.out.mu.Unlock()
+			f.out.mu.Unlock()
 			return body, s.err
-		case len(c.out.buf) >= c.out.limit:
-			if err := c.out.waitRoomLocked(ctx); err != nil && c.out.err == nil {
-				c.out.mu.Unlock()
+		case len(f.out.buf) >= f.out.limit:
+			if err := f.out.waitRoomLocked(ctx); err != nil && f.out.err == nil {
+				f.out.mu.Unlock()
 				return body, err
 			}
 			continue
 		case n >= least:
 			s.credit -= n + frameCost
-			c.flow.credit -= n + frameCost
-			return body[n:], c.sendDataLocked(s, body[:n], n < int64(len(body)))
+			f.credit -= n + frameCost
+			return body[n:], f.sendDataLocked(s, body[:n], n < int64(len(body)))
 		case s.credit-frameCost >= least && !s.blocked:
 			s.blocked = true
-			c.flow.waiting = append(c.flow.waiting, s)
+			f.waiting = append(f.waiting, s)
 		}
-		c.out.mu.Unlock()
-		if err := c.awaitCredit(ctx, s); err != nil {
+		f.out.mu.Unlock()
+		if err := f.awaitCredit(ctx, s); err != nil {
 			return body, err
 		}
-		c.out.mu.Lock()
+		f.out.mu.Lock()
 	}
 }
 
 // awaitCredit waits until the credit or the state of s changes. It returns ErrStalled if the peer
 // grants nothing for StallTimeout, because the sender could otherwise wait forever.
-func (c *Conn) awaitCredit(ctx context.Context, s *sender) error {
+func (f *outflow) awaitCredit(ctx context.Context, s *sender) error {
 	select { // avoid the timer if possible
 	case <-s.wake:
 		return nil
 	default:
 	}
-	stalled := time.NewTimer(c.ep.cfg.StallTimeout)
+	stalled := time.NewTimer(f.stallTimeout)
 	defer stalled.Stop()
 	select {
 	case <-s.wake:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-c.closed:
+	case <-f.out.closed:
 		return ErrClosed
 	case <-stalled.C:
-		c.ep.stats.add(streamsStalled, 1)
+		f.out.stats.add(streamsStalled, 1)
 		return ErrStalled
 	}
 }
 
 // sendDataLocked queues or writes a data frame and releases the writer's lock.
-func (c *Conn) sendDataLocked(s *sender, part []byte, more bool) error {
-	if c.out.directLocked(part) {
+func (f *outflow) sendDataLocked(s *sender, part []byte, more bool) error {
+	if f.out.directLocked(part) {
 		var head [32]byte
 		buf, at := wire.Begin(head[:0])
 		buf = wire.EndSplit(wire.AppendData(buf, s.id, more), at, len(part))
-		s.recordEndLocked(c.out.queued+uint64(len(buf)+len(part)), more)
-		return c.checkWrite(c.out.writeDirectLocked(buf, part))
+		s.recordEndLocked(f.out.queued+uint64(len(buf)+len(part)), more)
+		return f.out.writeDirectLocked(buf, part)
 	}
-	c.out.makeRoomLocked(len(part) + frameCost)
-	from := len(c.out.buf)
-	buf, at := wire.Begin(c.out.buf)
+	f.out.makeRoomLocked(len(part) + frameCost)
+	from := len(f.out.buf)
+	buf, at := wire.Begin(f.out.buf)
 	buf = wire.AppendData(buf, s.id, more)
-	c.out.buf = wire.End(append(buf, part...), at)
-	s.recordEndLocked(c.out.queued+uint64(len(c.out.buf)-from), more)
-	return c.checkWrite(c.out.commitLocked(from, byFlusher))
+	f.out.buf = wire.End(append(buf, part...), at)
+	s.recordEndLocked(f.out.queued+uint64(len(f.out.buf)-from), more)
+	return f.out.commitLocked(from, byFlusher)
 }
 
 func (s *sender) recordEndLocked(at uint64, more bool) {
@@ -148,41 +166,53 @@ func (s *sender) recordEndLocked(at uint64, more bool) {
 }
 
 // addSender registers s, so that grants and cancels reach it.
-func (c *Conn) addSender(s *sender) {
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
-	c.addSenderLocked(s)
+func (f *outflow) addSender(s *sender) {
+	f.out.mu.Lock()
+	defer f.out.mu.Unlock()
+	f.addSenderLocked(s)
 }
 
-func (c *Conn) addSenderLocked(s *sender) {
-	if c.flow.senders == nil {
-		c.flow.senders = make(map[uint64]*sender)
+func (f *outflow) addSenderLocked(s *sender) {
+	if f.senders == nil {
+		f.senders = make(map[uint64]*sender)
 	}
-	c.flow.senders[s.id] = s
+	f.senders[s.id] = s
 }
 
 // stopSender unregisters s and makes its sends fail with why, unless s already has an error.
-func (c *Conn) stopSender(s *sender, why error) {
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
+func (f *outflow) stopSender(s *sender, why error) {
+	f.out.mu.Lock()
+	defer f.out.mu.Unlock()
 	if s.err == nil {
 		s.err = why
 	}
-	delete(c.flow.senders, s.id)
+	delete(f.senders, s.id)
 	if s.blocked {
 		s.blocked = false
-		c.flow.waiting = slices.DeleteFunc(c.flow.waiting, func(other *sender) bool { return other == s })
+		f.waiting = slices.DeleteFunc(f.waiting, func(other *sender) bool { return other == s })
 	}
 	pause.Wake(s.wake)
 }
 
+// closeSender ends the messages of a stream with a half-close frame, unless s has stopped.
+func (f *outflow) closeSender(s *sender) {
+	f.out.mu.Lock()
+	if f.out.err != nil || s.err != nil {
+		f.out.mu.Unlock()
+		return
+	}
+	s.err = ErrSendClosed
+	delete(f.senders, s.id)
+	f.out.controlLocked(byFlusher, func(buf []byte) []byte { return wire.AppendHalfClose(buf, s.id) })
+}
+
 // addCredit adds send credit to stream id or, for id 0, to the connection. It ignores closed
 // streams.
-func (c *Conn) addCredit(id, credit uint64) error {
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
-	to := &c.flow.credit
-	s := c.flow.senders[id]
+func (f *outflow) addCredit(id, credit uint64) error {
+	f.out.mu.Lock()
+	defer f.out.mu.Unlock()
+	to := &f.credit
+	s := f.senders[id]
 	if id != 0 {
 		if s == nil {
 			return nil
@@ -197,11 +227,11 @@ func (c *Conn) addCredit(id, credit uint64) error {
 		pause.Wake(s.wake)
 		return nil
 	}
-	for _, s := range c.flow.waiting {
+	for _, s := range f.waiting {
 		s.blocked = false
 		pause.Wake(s.wake)
 	}
-	c.flow.waiting = c.flow.waiting[:0]
+	f.waiting = f.waiting[:0]
 	return nil
 }
 
@@ -228,14 +258,4 @@ func (f *inflow) arrived(cost int64) (grant int64, err error) {
 	f.credit += grant
 	f.consumed = 0
 	return grant, nil
-}
-
-// grant gives the peer credit on a stream or, with id 0, on the connection.
-func (c *Conn) grant(id uint64, credit int64, mode flushMode) {
-	if credit == 0 {
-		return
-	}
-	// The queue's limit does not apply: window frames are bounded by the data received.
-	c.out.mu.Lock()
-	c.controlLocked(mode, func(buf []byte) []byte { return wire.AppendWindow(buf, id, uint64(credit)) })
 }

@@ -182,7 +182,7 @@ func TestDrainTimeout(t *testing.T) {
 				r.sendCall(2*id+1, "big")
 			}
 			testkit.Eventually(l, waitTimeout, "replies", func() bool {
-				return h.stats.get(callsReceived) == 5 && h.far(l).inCalls.empty()
+				return h.stats.get(callsReceived) == 5 && h.far(l).server.calls.empty()
 			})
 		},
 	} {

@@ -77,7 +77,7 @@ func TestHandlerCallsGoexit(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		testkit.Eventually(l, waitTimeout, "no calls in flight", h.far(l).inCalls.empty)
+		testkit.Eventually(l, waitTimeout, "no calls in flight", h.far(l).server.calls.empty)
 		testkit.Eventually(l, waitTimeout, "calls given back", func() bool { return h.served.Load() == 0 && h.incomplete.Load() == 0 })
 		want("inline fine", 1, CodeOK)
 	})

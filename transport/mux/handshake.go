@@ -92,7 +92,7 @@ func (ep *Endpoint) clientHandshake(nc net.Conn, want string) (*Conn, error) {
 		return nil, err
 	}
 	c := ep.connOf(nc, &h, true)
-	c.activity.helloTook = took
+	c.liveness.helloTook = took
 	c.id = mine.Conn
 	c.lease.clock.local = int64(sent.Sub(ep.start))
 	return c, nil

@@ -103,19 +103,3 @@ func ChainExpiry(chain []*x509.Certificate) time.Time {
 }
 
 func (in *Incoming) PeerExpiry() time.Time { return in.conn.expires }
-
-// checkExpiry retires an inbound connection whose peer's certificate has expired, unless
-// Config.AllowExpired permits it. No further call is admitted, but in-flight calls and streams
-// continue. The peer can redial with a renewed certificate. now is the endpoint's tick.
-func (c *Conn) checkExpiry(now int64) {
-	if c.expires.IsZero() || c.activity.retiredAt > 0 || time.Now().Before(c.expires) {
-		return
-	}
-	if allow := c.ep.cfg.AllowExpired; allow != nil && allow(c.peer) {
-		return
-	}
-	c.ep.stats.add(connsExpired, 1)
-	c.ep.log.Info().Str("peer", c.peer.Subject).Stringer("remote", c.RemoteAddr()).Time("not_after", c.expires).
-		Msg("closing connection: peer certificate expired")
-	c.retire(now, connerr.ErrCertificateExpired)
-}

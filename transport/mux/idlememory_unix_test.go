@@ -53,12 +53,12 @@ func idleMemory(l *harness, n int) (atRest, used footprint) {
 	for _, ep := range []*Endpoint{a, h.Endpoint} {
 		now := ep.tick.Add(3)
 		for _, c := range ep.openConns() {
-			c.maintain(now)
+			c.upkeep.run(now)
 		}
 	}
 	for _, ep := range []*Endpoint{a, h.Endpoint} {
 		for _, c := range ep.openConns() {
-			testkit.Eventually(l, waitTimeout, "small buffers", func() bool { return c.activity.readBuffer.Load() <= minReadBuffer })
+			testkit.Eventually(l, waitTimeout, "small buffers", func() bool { return c.upkeep.readBuffer.Load() <= minReadBuffer })
 		}
 	}
 	atRest = inUse().each(n, before)

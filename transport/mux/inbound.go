@@ -49,15 +49,6 @@ func (c *Conn) evict() {
 	c.abort(why)
 }
 
-// touchLimiter reports new activity to the limiter, which evicts the least recently used
-// connections.
-func (c *Conn) touchLimiter() {
-	if at := c.activity.active.Load(); c.limiterEntry != nil && at > c.activity.touchedAt {
-		c.activity.touchedAt = at
-		c.limiterEntry.Touch()
-	}
-}
-
 // refused counts and logs a connection that the port rejected.
 func (ep *Endpoint) refused(r portmux.Refusal) {
 	ep.stats.add(streamsRefused, 1)

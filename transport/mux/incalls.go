@@ -31,6 +31,9 @@ type inCalls struct {
 	idleCh   chan struct{} // closed when stopped and empty
 }
 
+// owns reports whether id belongs to a call of the peer.
+func (s *inCalls) owns(id uint64) bool { return id&1 == s.odd }
+
 // admit registers a call, unless limit calls are registered already. Inline calls only set
 // s.inline, because no frame can refer to one while the reader is running it. Errors are
 // ErrTooManyCalls, ErrShutdown, errDuplicateID and errWrongSide.
@@ -214,6 +217,12 @@ func (s *inCalls) bind(in *Incoming, ctx *callctx.Context) {
 	}
 }
 
+func (s *inCalls) unbind(in *Incoming) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	in.ctx = nil
+}
+
 func (s *inCalls) releaseBuffers() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -290,6 +299,29 @@ func (s *inCalls) eachLocked(f func(*Incoming)) {
 	for in := range s.oneWay {
 		f(in)
 	}
+}
+
+// receiver returns the stream or the request body of an inbound call.
+func (s *inCalls) receiver(id uint64) (*Stream, *bodyAssembler, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	known := id != 0 && id <= s.seen
+	in := s.findLocked(id)
+	if in == nil {
+		return nil, nil, known
+	}
+	return in.stream, in.parts, true
+}
+
+func (s *inCalls) streams(to []*Stream) []*Stream {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.eachLocked(func(in *Incoming) {
+		if in.stream != nil {
+			to = append(to, in.stream)
+		}
+	})
+	return to
 }
 
 // closeAll cancels the contexts of all running calls and fails their streams with why. It removes

@@ -101,7 +101,7 @@ func (in *Incoming) Bind(ctx *callctx.Context) {
 		ctx.End(context.Canceled)
 		return
 	}
-	in.conn.inCalls.bind(in, ctx)
+	in.conn.server.calls.bind(in, ctx)
 }
 
 // Detach lets the call outlive ServeCall, so that an idle stream needs no goroutine. The Handler
@@ -109,7 +109,7 @@ func (in *Incoming) Bind(ctx *callctx.Context) {
 func (in *Incoming) Detach() { in.refs.Store(2) }
 
 // Finish releases a detached call.
-func (in *Incoming) Finish() { in.conn.finishCall(in) }
+func (in *Incoming) Finish() { in.conn.server.finishCall(in) }
 
 // Inline reports whether the call runs on the connection's reader.
 func (in *Incoming) Inline() bool { return in.inline }
@@ -155,7 +155,7 @@ func (in *Incoming) Reply(code uint64, meta *wire.Meta, body []byte) error {
 	if in.stream != nil {
 		in.stream.fail(ErrStreamEnded) // no frame of the stream may follow the reply
 	}
-	err := in.conn.reply(in, code, meta, body)
+	err := in.conn.server.reply(in, code, meta, body)
 	if in.ctx != nil && !in.inline {
 		in.ctx.End(context.Canceled) // the call is unregistered, so closing the connection would not cancel it
 	}
@@ -186,6 +186,38 @@ func (ep *Endpoint) putIncoming(in *Incoming) {
 	in.conn = nil
 	in.Scratch = nil
 	ep.calls.Put(in)
+}
+
+// describe sets the fields that follow from the parsed header.
+func (in *Incoming) describe(body []byte, arrived time.Time) {
+	in.id = in.head.ID
+	in.oneWay = in.head.Kind == wire.KindNotify
+	in.Method = in.head.Method
+	in.Meta = &in.head.Meta
+	in.Body = body
+	in.Arrived = arrived
+	if in.Meta.Timeout > 0 {
+		in.Deadline = arrived.Add(in.Meta.Timeout)
+	}
+}
+
+// copyFrame copies the call's frame, because the reader reuses its buffer.
+func (in *Incoming) copyFrame(frame []byte) {
+	if len(frame) > maxPooledFrame {
+		in.frame = in.conn.ep.buffers.get(len(frame))
+	}
+	in.frame = append(in.frame[:0], frame...)
+	in.Body, _ = wire.Parse(in.frame, &in.head)
+	in.Method = in.head.Method
+	in.Meta = &in.head.Meta
+}
+
+// declared returns the declared length of a body in parts, or 0 for any other body.
+func (in *Incoming) declared() int {
+	if in.parts == nil {
+		return 0
+	}
+	return in.parts.total
 }
 
 // reset clears a completed call for reuse on the same connection.

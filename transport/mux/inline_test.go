@@ -55,7 +55,7 @@ func TestInlineHandlers(t *testing.T) {
 		}
 		same(l, "no reply", r.Code, codeInternal)
 		r.Release()
-		testkit.Eventually(l, waitTimeout, "no calls in flight", h.far(l).inCalls.empty)
+		testkit.Eventually(l, waitTimeout, "no calls in flight", h.far(l).server.calls.empty)
 		same(l, "served", h.served.Load(), 0)
 	})
 }

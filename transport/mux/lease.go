@@ -6,8 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/backoff"
@@ -19,7 +17,7 @@ import (
 // A caller that abandons an attempt cannot take its bytes back. They may arrive after the retry has succeeded, and undo
 // a later write. So a retriable attempt may start only under a lease, which its caller grants for the whole connection:
 //
-//   - Each such attempt extends the lease to Conn.leaseLength after it was sent.
+//   - Each such attempt extends the lease to liveness.leaseLength after it was sent.
 //   - A receiver whose lease has expired asks for a renewal, and holds the attempt meanwhile. It refuses the attempt
 //     only if no renewal arrives.
 //   - While attempts wait in a queue, the receiver renews the lease before it expires (renewal.go).
@@ -64,26 +62,22 @@ func (a *Abandoned) AppendTo(replaces []byte) []byte {
 
 func lastAttempts(ids []byte) []byte { return ids[max(len(ids)-maxReplaced*attemptIDBytes, 0):] }
 
-// withAbandoned adds CallError.Abandoned to the error of the call r, if it applies.
-func (c *Conn) withAbandoned(err error, req *Request, r *Reply) error {
+// withAbandoned adds CallError.Abandoned to the call's error, if it applies.
+func (r *Reply) withAbandoned(err error, req *Request) error {
 	failed, ok := err.(*CallError)
 	if !ok || failed.Unsent || !req.Retriable {
 		return err
 	}
-	id := binary.BigEndian.AppendUint64(nil, c.id)
+	id := binary.BigEndian.AppendUint64(nil, r.conn.id)
 	id = binary.BigEndian.AppendUint64(id, r.id)
-	c.outCalls.mu.Lock()
-	defer c.outCalls.mu.Unlock()
-	startBy := c.ep.start.Add(time.Duration(c.outCalls.granted))
-	return &CallError{Err: failed.Err, Abandoned: &Abandoned{StartBy: startBy, ID: id}}
+	return &CallError{Err: failed.Err, Abandoned: &Abandoned{StartBy: r.conn.caller.calls.leaseEnd(), ID: id}}
 }
 
-// leaseLength returns for how long an attempt may be delayed before it needs a renewal.
-func (c *Conn) leaseLength() time.Duration {
-	if own, _ := c.ep.remotes.estimate(c.remote); own.Measured() {
-		return max(minLease, own.Timeout(1))
-	}
-	return minLease
+// leaseEnd returns when the lease that the peer holds expires.
+func (t *outCalls) leaseEnd() time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.start.Add(time.Duration(t.granted))
 }
 
 // grantLocked extends the peer's lease for an attempt that is sent at now, and returns its Meta.StartBy.
@@ -97,23 +91,21 @@ func (t *outCalls) grantLocked(now int64) uint64 {
 	return uint64(max((end-t.origin)/int64(time.Microsecond), 1))
 }
 
-// handleRenew extends the peer's lease by the microseconds that it asks for.
-func (c *Conn) handleRenew(micros uint64) error {
-	if err := c.countPing(); err != nil {
-		return err
-	}
-	length := time.Duration(min(micros, uint64(maxRenewal.Microseconds()))) * time.Microsecond
-	length += length >> driftShift
-	now := time.Since(c.ep.start)
-	t := &c.outCalls
+// renew extends the peer's lease by length. It returns this side's clock for the grant, in microseconds.
+func (t *outCalls) renew(length time.Duration) (clock uint64) {
+	now := time.Since(t.start)
 	t.mu.Lock()
+	defer t.mu.Unlock()
 	t.granted = max(t.granted, int64(now+length))
-	t.mu.Unlock()
+	return uint64((now - time.Duration(t.origin)).Microseconds() + 1)
+}
 
-	clock := uint64((now - time.Duration(t.origin)).Microseconds() + 1)
-	c.out.mu.Lock() // The queue's limit does not apply, because the peer never repeats a renewal.
-	c.controlLocked(byFlusher, func(buf []byte) []byte { return wire.AppendGrant(buf, clock) })
-	return nil
+// handleRenew grants the renewal that the peer asks for.
+func (c *caller) handleRenew(micros uint64) {
+	length := time.Duration(min(micros, uint64(maxRenewal.Microseconds()))) * time.Microsecond
+	clock := c.calls.renew(length + length>>driftShift)
+	// The peer never repeats a renewal, so the grant must not be dropped.
+	c.out.forceControl(byFlusher, func(buf []byte) []byte { return wire.AppendGrant(buf, clock) })
 }
 
 // peerClock translates the peer's times into local ones, both in nanoseconds.
@@ -137,89 +129,6 @@ func (p *peerClock) observe(micros uint64, asked, answered int64) {
 	}
 }
 
-// heldLease is the receiver's side of a connection's lease. Times are in nanoseconds since the endpoint's start.
-//
-// Invariant: until is no later than the end of the lease at the caller. At most one renewal is in flight.
-type heldLease struct {
-	clock peerClock    // used only by the reader
-	used  atomic.Bool  // a retriable attempt has arrived
-	until atomic.Int64 // written only by the reader
-
-	mu         sync.Mutex
-	granted    chan struct{} // closed when the renewal in flight is answered; nil if there is none
-	askedAt    int64         // of the latest renewal
-	length     time.Duration // of the latest renewal
-	missed     time.Duration // a length that would have expired during the latest renewal's round trip, or 0
-	queued     int           // the attempts that use Lease.KeepAlive
-	isRenewing bool          // keepRenewed is running
-}
-
-// extendLease sets the startBy of a retriable attempt, and extends the lease to it. It runs on the reader.
-func (c *Conn) extendLease(in *Incoming) {
-	const step = int64(time.Millisecond) // so that most calls write no shared memory
-	l := &c.lease
-	in.startBy = l.clock.earliest(in.Meta.StartBy)
-	if in.startBy > l.until.Load()+step {
-		l.until.Store(in.startBy)
-	}
-	if !l.used.Load() {
-		l.used.Store(true)
-		c.ep.leased.LoadOrStore(c.id, c)
-	}
-}
-
-// renewLease asks for a lease, unless a renewal is in flight. The channel is closed when that has been answered.
-func (c *Conn) renewLease(length time.Duration) <-chan struct{} {
-	l := &c.lease
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.granted != nil {
-		return l.granted
-	}
-	if length > 0 {
-		length = backoff.Next(l.missed, length, maxRenewal)
-	}
-	l.granted = make(chan struct{})
-	l.askedAt = int64(time.Since(c.ep.start))
-	l.length = length.Truncate(time.Microsecond)
-	c.out.mu.Lock()
-	c.controlLocked(byFlusher, func(buf []byte) []byte { return wire.AppendRenew(buf, uint64(length.Microseconds())) })
-	return l.granted
-}
-
-// handleGrant completes a renewal. clock is the peer's time in microseconds.
-func (c *Conn) handleGrant(clock uint64) error {
-	l := &c.lease
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.granted == nil {
-		return errUnexpectedFrame
-	}
-	now := c.reader.lastRead
-	end := l.askedAt + int64(l.length)
-	l.clock.observe(clock, l.askedAt, now)
-	l.until.Store(max(l.until.Load(), end))
-	switch needed := time.Duration(now-l.askedAt) * 4 / 3; { // The waiting attempts need some time to start.
-	case needed > l.length:
-		l.missed = l.length
-	case needed <= l.missed, l.queued == 0: // Queued attempts keep the longer lease until the shorter one would suffice.
-		l.missed = 0
-	}
-	close(l.granted)
-	l.granted = nil
-	return nil
-}
-
-// syncClock reads the peer's clock with an empty renewal, before the allowance for drift makes timely attempts look late.
-// It returns false if the connection does not need that.
-func (c *Conn) syncClock() bool {
-	needed := c.lease.used.Load() && !c.goaway.Load()
-	if needed {
-		c.renewLease(0)
-	}
-	return needed
-}
-
 // AwaitReplaced cancels those attempts in a Meta.Replaces that this endpoint serves, and waits until their handlers have
 // returned. It fails if ctx is done first.
 func (ep *Endpoint) AwaitReplaced(ctx context.Context, replaces []byte) error {
@@ -231,7 +140,7 @@ func (ep *Endpoint) AwaitReplaced(ctx context.Context, replaces []byte) error {
 		c := found.(*Conn)
 		call := binary.BigEndian.Uint64(ids[attemptIDBytes/2:])
 		// Polling costs the other calls nothing.
-		for polls := 0; c.inCalls.abandon(call); polls++ {
+		for polls := 0; c.server.calls.abandon(call); polls++ {
 			if !pause.Sleep(ctx, backoff.Delay(polls, time.Millisecond, minLease)) {
 				return ctx.Err()
 			}
@@ -257,7 +166,7 @@ func (s *inCalls) abandon(id uint64) (running bool) {
 // forgetLeases removes the closed connections without running handlers from Endpoint.leased.
 func (ep *Endpoint) forgetLeases() {
 	for id, value := range ep.leased.Range {
-		if c := value.(*Conn); c.isClosed() && c.inCalls.count() == 0 {
+		if c := value.(*Conn); c.isClosed() && c.server.calls.count() == 0 {
 			ep.leased.Delete(id)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/transport/internal/parts"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -96,4 +97,55 @@ func setDefaultLimits(l *Limits) error {
 	}
 	l.MaxIncomplete = max(l.MaxIncomplete, l.MaxBody)
 	return nil
+}
+
+// peerLimits are the limits negotiated in the handshake.
+type peerLimits struct {
+	maxBody   int   // the smaller of the two sides' MaxBody
+	maxCalls  int   // the smaller of the two sides' MaxCalls
+	window    int64 // the peer's Window: initial credit for a multi-part body to the peer
+	ownWindow int64 // this side's Window: initial credit for a multi-part body from the peer
+	maxPart   int   // largest body of a data frame that the windows allow
+}
+
+func negotiateLimits(h *wire.Hello, cfg *Config) peerLimits {
+	l := peerLimits{
+		maxBody: cfg.MaxBody, maxCalls: cfg.MaxCalls,
+		window: windowSize(h.Window), ownWindow: int64(cfg.Window),
+	}
+	if h.MaxBody > 0 && h.MaxBody < uint64(l.maxBody) {
+		l.maxBody = int(h.MaxBody)
+	}
+	if h.MaxCalls > 0 && h.MaxCalls < uint64(l.maxCalls) {
+		l.maxCalls = int(h.MaxCalls)
+	}
+	l.maxPart = parts.Largest(l.window, windowSize(h.ConnWindow))
+	return l
+}
+
+// windowSize converts a window in a hello to bytes. 0 means the protocol's default.
+func windowSize(n uint64) int64 {
+	return int64(min(cmp.Or(n, wire.DefaultWindow), maxCredit))
+}
+
+// fits reports whether a call or reply with these parts is within the limits of both sides. method
+// and body are lengths in bytes. m may be nil.
+func (l *peerLimits) fits(method int, m *wire.Meta, body int) bool {
+	return headerBound(method, m) <= wire.MaxHeader && body <= l.maxBody && (m == nil || len(m.User) <= wire.MaxPairs)
+}
+
+// headerBound returns an upper bound, in bytes, for a header with these parts. m may be nil.
+func headerBound(method int, m *wire.Meta) int {
+	const (
+		fixed     = 142
+		perString = 5
+	)
+	if m == nil {
+		return fixed + method
+	}
+	n := fixed + method + len(m.Owner) + len(m.Message) + len(m.Key) + len(m.CallerName) + len(m.Session) + len(m.Replaces)
+	for _, p := range m.User {
+		n += len(p.Key) + len(p.Value) + 2*perString
+	}
+	return n
 }

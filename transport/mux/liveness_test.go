@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/sim/simtime"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 const after = 50 * time.Millisecond // Silence.After of these tests
@@ -83,16 +84,17 @@ func TestSlowPeerIsResponsive(t *testing.T) {
 // TestUnresponsivePeerRecovers checks that a silent peer accepts calls again once something arrives
 // from it.
 func TestUnresponsivePeerRecovers(t *testing.T) {
-	c := &Conn{ep: &Endpoint{}, remote: &remote{}, closeState: closeState{closed: make(chan struct{})}}
-	c.activity.lastRead.Store(10)
-	c.applyProbe(probeTimedOut)
-	same(t, "silent", c.unresponsive(), true)
-	c.applyProbe(probeTimedOut)
-	c.activity.lastRead.Store(11)
-	same(t, "silent", c.unresponsive(), false)
+	c := newConn(&Endpoint{}, nil, &wire.Hello{}, true)
+	c.liveness.remote = &remote{}
+	c.liveness.lastRead.Store(10)
+	c.failOver()
+	same(t, "silent", c.liveness.unresponsive(), true)
+	c.failOver()
+	c.liveness.lastRead.Store(11)
+	same(t, "silent", c.liveness.unresponsive(), false)
 	same(t, "takes calls", c.usable(), true)
-	c.applyProbe(probeTimedOut)
-	same(t, "silent once more", c.unresponsive(), true)
+	c.failOver()
+	same(t, "silent once more", c.liveness.unresponsive(), true)
 	counts(t, c.ep, peersUnresponsive, 2)
 }
 

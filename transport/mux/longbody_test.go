@@ -147,7 +147,7 @@ func TestCallFailsDuringRequestBody(t *testing.T) {
 				c.out.mu.Lock()
 				same(l, "senders and those that wait", len(c.flow.senders)+len(c.flow.waiting), 0)
 				c.out.mu.Unlock()
-				same(l, "calls that wait", c.outCalls.count(), 0)
+				same(l, "calls that wait", c.caller.calls.count(), 0)
 			})
 		})
 	}
@@ -215,7 +215,7 @@ func TestCallFailsDuringReplyBody(t *testing.T) {
 						r.sendCall(3, "echo")
 						same(l, "next", r.skipTo(wire.KindReply).ID, 3)
 					}
-					testkit.Eventually(l, waitTimeout, "end of the handler", func() bool { return far.inCalls.empty() && h.served.Load() == 0 })
+					testkit.Eventually(l, waitTimeout, "end of the handler", func() bool { return far.server.calls.empty() && h.served.Load() == 0 })
 					same(l, "protocol errors", h.stats.get(protocolErrors), 0)
 				})
 			})

@@ -10,27 +10,6 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// connActivity tracks a connection's activity for keepalive and idle detection. Times are in
-// endpoint ticks, unless noted otherwise.
-type connActivity struct {
-	dialled        bool
-	lastReadTick   atomic.Int64          // when a frame last arrived
-	active         atomic.Int64          // last call traffic that maintain cannot infer from the call tables
-	readBuffer     atomic.Int64          // size of the reader's buffer, in bytes
-	retireErr      atomic.Pointer[error] // the reason passed to retire; nil if the connection is not retiring
-	lastRead       atomic.Int64          // like lastReadTick, but in ns since the endpoint's start; strictly increasing
-	unresponsiveAt atomic.Int64          // lastRead + 1 when the peer was marked unresponsive; 0: never
-	timedPingAt    atomic.Int64          // when the latest timed ping was sent, in ns since the endpoint's start
-	helloTook      time.Duration         // the round trip of an outbound connection's hello
-
-	// The following fields are used only by maintain.
-	pingedAt  int64  // when the outstanding keepalive ping was sent; 0: none
-	issued    uint64 // sequence number of the last outbound call
-	touchedAt int64  // value of active at the last touchLimiter
-	retiredAt int64  // when retire was called; 0: never
-	syncedAt  int64  // when the peer's clock was last read
-}
-
 // ticksPerKeepalive is how often maintain checks each connection in one keepalive interval.
 const ticksPerKeepalive = 4
 
@@ -49,7 +28,7 @@ func (ep *Endpoint) maintain(stopped <-chan struct{}) {
 		now := ep.tick.Add(1)
 		ep.forgetLeases()
 		for _, c := range ep.openConns() {
-			c.maintain(now)
+			c.upkeep.run(now)
 		}
 	}
 }
@@ -60,54 +39,91 @@ func (ep *Endpoint) openConns() []*Conn {
 	return slices.Collect(maps.Keys(ep.conns))
 }
 
-// maintain runs one round of keepalive, certificate and idle checks. It also frees unused buffers
+// upkeep is the periodic work on one connection. Its times are in endpoint ticks.
+//
+// Invariant: its methods that take the current tick run only on the goroutine of Endpoint.maintain. Other goroutines
+// report activity through the atomic fields.
+type upkeep struct {
+	conn *Conn
+
+	lastReadTick atomic.Int64          // when a frame last arrived
+	active       atomic.Int64          // last call traffic that run cannot infer from the call tables
+	readBuffer   atomic.Int64          // size of the reader's buffer, in bytes
+	retireErr    atomic.Pointer[error] // the reason passed to retire; nil if the connection is not retiring
+
+	pingedAt  int64  // when the outstanding keepalive ping was sent; 0: none
+	issued    uint64 // sequence number of the last outbound call
+	touchedAt int64  // value of active at the last touchLimiter
+	retiredAt int64  // when retire was called; 0: never
+	syncedAt  int64  // when the peer's clock was last read
+}
+
+// begin counts the handshake as activity. It runs before Endpoint.maintain can see the connection.
+func (u *upkeep) begin(now int64) {
+	u.lastReadTick.Store(now)
+	u.active.Store(now)
+	u.syncedAt = now
+}
+
+// noteRead records that a frame has arrived, in a read buffer of bufferBytes.
+func (u *upkeep) noteRead(bufferBytes int) {
+	u.lastReadTick.Store(u.conn.ep.tick.Load())
+	u.readBuffer.Store(int64(bufferBytes))
+}
+
+// noteCalls records that the connection is not idle.
+func (u *upkeep) noteCalls() { u.active.Store(u.conn.ep.tick.Load()) }
+
+// run performs one round of keepalive, certificate and idle checks. It also frees unused buffers
 // and drops calls whose bodies have stalled.
-func (c *Conn) maintain(now int64) {
+func (u *upkeep) run(now int64) {
+	c := u.conn
 	cfg := &c.ep.cfg
-	if now-c.activity.syncedAt >= ticksPerKeepalive && c.syncClock() {
-		c.activity.syncedAt = now
+	if now-u.syncedAt >= ticksPerKeepalive && c.lease.syncClock() {
+		u.syncedAt = now
 	}
-	if !c.keepalive(now) {
+	if !u.keepalive(now) {
 		return
 	}
 
-	if now-c.activity.lastReadTick.Load() >= 2 {
+	if now-u.lastReadTick.Load() >= 2 {
 		c.out.releaseBuffers()
-		c.outCalls.releaseBuffers()
-		c.inCalls.releaseBuffers()
-		if c.activity.readBuffer.Load() > minReadBuffer {
+		c.caller.calls.releaseBuffers()
+		c.server.calls.releaseBuffers()
+		if u.readBuffer.Load() > minReadBuffer {
 			_ = c.nc.SetReadDeadline(time.Now()) // makes the reader release its buffer
 		}
 	}
-	for _, s := range c.inCalls.streams(c.outCalls.streams(nil)) {
+	for _, s := range c.server.calls.streams(c.caller.calls.streams(nil)) {
 		s.in.releaseBuffers()
 	}
 	tick := c.ep.tickLength()
-	for _, id := range c.inCalls.stalled(now - int64((cfg.StallTimeout+tick-1)/tick)) {
-		c.dropStalled(id)
+	for _, id := range c.server.calls.stalled(now - int64((cfg.StallTimeout+tick-1)/tick)) {
+		c.server.dropStalled(id)
 	}
-	c.checkExpiry(now)
-	c.checkIdle(now)
-	c.touchLimiter()
+	u.checkExpiry(now)
+	u.checkIdle(now)
+	u.touchLimiter()
 }
 
 func (ep *Endpoint) tickLength() time.Duration { return ep.cfg.Keepalive / ticksPerKeepalive }
 
 // keepalive pings a silent peer, and closes the connection if the ping times out. It reports
 // whether the connection is still open.
-func (c *Conn) keepalive(now int64) bool {
-	lastRead := c.activity.lastReadTick.Load()
+func (u *upkeep) keepalive(now int64) bool {
+	c := u.conn
+	lastRead := u.lastReadTick.Load()
 	switch {
-	case c.activity.pingedAt > 0 && lastRead >= c.activity.pingedAt:
-		c.activity.pingedAt = 0
-	case c.activity.pingedAt > 0 && time.Duration(now-c.activity.pingedAt)*c.ep.tickLength() >= c.ep.cfg.KeepaliveTimeout:
+	case u.pingedAt > 0 && lastRead >= u.pingedAt:
+		u.pingedAt = 0
+	case u.pingedAt > 0 && time.Duration(now-u.pingedAt)*c.ep.tickLength() >= c.ep.cfg.KeepaliveTimeout:
 		c.ep.stats.add(keepaliveTimeouts, 1)
 		c.fail(ErrKeepalive)
 		return false
-	case c.activity.pingedAt == 0 && now-lastRead >= ticksPerKeepalive:
-		c.activity.pingedAt = now
-		if c.activity.syncedAt != now { // Otherwise the grant of its renewal serves as the pong.
-			c.control(func(buf []byte) []byte { return wire.AppendPing(buf, 0) })
+	case u.pingedAt == 0 && now-lastRead >= ticksPerKeepalive:
+		u.pingedAt = now
+		if u.syncedAt != now { // Otherwise the grant of its renewal serves as the pong.
+			c.out.control(func(buf []byte) []byte { return wire.AppendPing(buf, 0) })
 		}
 	}
 	return true
@@ -116,82 +132,60 @@ func (c *Conn) keepalive(now int64) bool {
 // checkIdle sends a goaway once the connection has been idle for IdleTimeout. A call that crosses
 // the goaway fails as unsent, and one that arrived before it is served. checkIdle also closes a
 // connection that was retired at least KeepaliveTimeout ago, once no call is in flight.
-func (c *Conn) checkIdle(now int64) {
+func (u *upkeep) checkIdle(now int64) {
+	c := u.conn
 	cfg := &c.ep.cfg
-	last := c.outCalls.issued()
+	last := c.caller.calls.issued()
 	unused := c.isIdle()
-	if last != c.activity.issued || !unused {
-		c.activity.issued = last
-		c.activity.active.Store(now)
+	if last != u.issued || !unused {
+		u.issued = last
+		u.active.Store(now)
 	}
 	since := func(tick int64) time.Duration { return time.Duration(now-tick) * c.ep.tickLength() }
 	switch {
 	case !unused:
-	case c.activity.retiredAt > 0:
-		if since(c.activity.retiredAt) >= cfg.KeepaliveTimeout {
-			c.fail(*c.activity.retireErr.Load())
+	case u.retiredAt > 0:
+		if since(u.retiredAt) >= cfg.KeepaliveTimeout {
+			c.fail(*u.retireErr.Load())
 		}
-	case cfg.IdleTimeout > 0 && since(c.activity.active.Load()) >= cfg.IdleTimeout && !c.goaway.Load():
+	case cfg.IdleTimeout > 0 && since(u.active.Load()) >= cfg.IdleTimeout && !c.goaway.Load():
 		c.ep.stats.add(connsIdled, 1)
-		c.retire(now, connerr.ErrIdle)
+		u.retire(now, connerr.ErrIdle)
 	}
 }
 
 // retire starts a graceful close by sending a goaway. The connection closes once no call is in
 // flight; see checkIdle.
-func (c *Conn) retire(now int64, why error) {
-	c.activity.retiredAt = now
-	c.activity.retireErr.Store(&why)
+func (u *upkeep) retire(now int64, why error) {
+	c := u.conn
+	u.retiredAt = now
+	u.retireErr.Store(&why)
 	c.sendGoAway(why)
 }
 
-// isIdle reports whether no call is in flight in either direction.
-func (c *Conn) isIdle() bool { return c.outCalls.count() == 0 && c.inCalls.empty() }
-
-func (c *Conn) dropStalled(id uint64) {
-	in := c.inCalls.drop(id)
-	if in == nil {
+// checkExpiry retires an inbound connection whose peer's certificate has expired, unless
+// Config.AllowExpired permits it. No further call is admitted, but in-flight calls and streams
+// continue. The peer can redial with a renewed certificate. now is the endpoint's tick.
+func (u *upkeep) checkExpiry(now int64) {
+	c := u.conn
+	if c.expires.IsZero() || u.retiredAt > 0 || time.Now().Before(c.expires) {
 		return
 	}
-	c.abandon(in)
-	c.ep.stats.add(streamsStalled, 1)
-	c.control(func(buf []byte) []byte {
-		return wire.AppendReply(buf, id, codeDeadlineExceeded, refusalMeta("the rest of the request did not come"))
-	})
+	if allow := c.ep.cfg.AllowExpired; allow != nil && allow(c.peer) {
+		return
+	}
+	c.ep.stats.add(connsExpired, 1)
+	c.ep.log.Info().Str("peer", c.peer.Subject).Stringer("remote", c.RemoteAddr()).Time("not_after", c.expires).
+		Msg("closing connection: peer certificate expired")
+	u.retire(now, connerr.ErrCertificateExpired)
 }
 
-// pings is a token bucket that rate-limits the pings of the peer. Only the reader uses it.
-type pings struct {
-	tokens  int
-	counted time.Time
-}
-
-const (
-	// A peer may send pingBurst pings at once, and then one per pingEvery.
-	pingBurst = 200
-	pingEvery = 20 * time.Millisecond
-)
-
-// handlePing answers a ping. It returns ErrPingFlood if the peer has sent too many.
-func (c *Conn) handlePing(n uint64) error {
-	err := c.countPing()
-	if err == nil {
-		c.control(func(buf []byte) []byte { return wire.AppendPong(buf, n) })
+// touchLimiter reports new activity to the limiter, which evicts the least recently used
+// connections.
+func (u *upkeep) touchLimiter() {
+	c := u.conn
+	if at := u.active.Load(); c.limiterEntry != nil && at > u.touchedAt {
+		u.touchedAt = at
+		c.limiterEntry.Touch()
 	}
-	return err
-}
-
-// countPing takes a token for a frame that demands an answer.
-func (c *Conn) countPing() error {
-	p := &c.pings
-	if refill := int(c.reader.now.Sub(p.counted) / pingEvery); refill > 0 {
-		p.tokens = min(p.tokens+refill, pingBurst)
-		p.counted = c.reader.now
-	}
-	if p.tokens == 0 {
-		c.ep.stats.add(pingFloods, 1)
-		return connerr.ErrPingFlood
-	}
-	p.tokens--
-	return nil
 }

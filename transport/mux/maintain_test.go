@@ -213,7 +213,7 @@ func TestCallRacesWithIdleTimeout(t *testing.T) {
 			goCall(context.Background(), far, &Request{Method: "echo"}),
 		}
 		now := far.ep.tick.Load() + int64(defaultIdleTimeout/defaultKeepalive+1)*ticksPerKeepalive
-		far.maintain(now)
+		far.upkeep.run(now)
 		for _, ch := range calls {
 			if err := receive(t, "answer", ch).err; err != nil && !IsUnsent(err) {
 				t.Fatalf("call across the end: %v", err)
@@ -239,7 +239,7 @@ func TestIdleConnectionsReleaseBuffers(t *testing.T) {
 				testkit.Eventually(l, waitTimeout, "small buffers", func() bool {
 					side.out.mu.Lock()
 					defer side.out.mu.Unlock()
-					return side.activity.readBuffer.Load() <= minReadBuffer && cap(side.out.buf)+cap(side.out.spare) <= minReadBuffer
+					return side.upkeep.readBuffer.Load() <= minReadBuffer && cap(side.out.buf)+cap(side.out.spare) <= minReadBuffer
 				})
 			}
 		}

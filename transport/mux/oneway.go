@@ -23,19 +23,19 @@ type Orderer interface {
 func (in *Incoming) Place() *sequencer.Place { return in.place }
 
 // sequence assigns an admitted call its Place, if its method is ordered.
-func (c *Conn) sequence(in *Incoming) {
-	if o, ok := c.ep.cfg.Handler.(Orderer); ok && o.Ordered(in) {
-		in.place = c.inCalls.order.Join(wire.ServiceOf(string(in.Method)), string(in.Meta.Key), in.oneWay)
+func (s *server) sequence(in *Incoming) {
+	if o, ok := s.ep.cfg.Handler.(Orderer); ok && o.Ordered(in) {
+		in.place = s.calls.order.Join(wire.ServiceOf(string(in.Method)), string(in.Meta.Key), in.oneWay)
 	}
 }
 
 // awaitPredecessors blocks until the attempts that in replaces have ended, and the earlier one-way calls to its key are
 // released. If the call is canceled or times out first, it rejects the call and returns false.
-func (c *Conn) awaitPredecessors(in *Incoming) bool {
+func (s *server) awaitPredecessors(in *Incoming) bool {
 	ctx := new(callctx.Context)
 	in.Bind(ctx)
 	awaited := "its earlier attempt"
-	err := c.ep.AwaitReplaced(ctx, in.Meta.Replaces)
+	err := s.ep.AwaitReplaced(ctx, in.Meta.Replaces)
 	if err == nil && in.place != nil && !in.place.Ready() {
 		awaited = "earlier one-way calls to its key"
 		err = in.place.Wait(ctx)
@@ -44,9 +44,7 @@ func (c *Conn) awaitPredecessors(in *Incoming) bool {
 		_ = in.Reply(codeOf(err), refusalMeta("the call waited for "+awaited+": "+err.Error()), nil)
 		return false
 	}
-	c.inCalls.mu.Lock()
-	in.ctx = nil // the Handler binds its own
-	c.inCalls.mu.Unlock()
+	s.calls.unbind(in) // The Handler binds its own context.
 	ctx.End(context.Canceled)
 	return true
 }
@@ -78,19 +76,31 @@ func (w *writer) unwrittenLocked() []queuedNotify {
 	return w.notifies
 }
 
-// dropUnwritten reports the one-way calls that a closed connection has not sent. No write may be in
-// progress.
-func (c *Conn) dropUnwritten() {
-	c.out.mu.Lock()
-	lost := c.out.unwrittenLocked()
-	c.out.notifies = nil
-	c.out.mu.Unlock()
-	for _, n := range lost {
+// takeUnwritten returns the one-way calls that a closed connection has not sent. No write may be in progress.
+func (w *writer) takeUnwritten() []queuedNotify {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	lost := w.unwrittenLocked()
+	w.notifies = nil
+	return lost
+}
+
+// dropUnwritten counts and logs the one-way calls that a closed connection has not sent.
+func (c *caller) dropUnwritten() {
+	for _, n := range c.out.takeUnwritten() {
 		c.ep.DropOneWay(n.method, "the connection closed before the call was written")
 	}
 }
 
 func (c *Conn) Notify(req *Request) error {
+	err := c.caller.notify(req)
+	if err == nil {
+		c.upkeep.noteCalls()
+	}
+	return err
+}
+
+func (c *caller) notify(req *Request) error {
 	if err := c.checkSize(req); err != nil {
 		return err
 	}
@@ -98,25 +108,24 @@ func (c *Conn) Notify(req *Request) error {
 		c.ep.stats.add(bodiesTooLarge, 1)
 		return unsent(ErrBodyTooLarge)
 	}
-	left, err := c.timeLeft(req)
+	left, err := timeLeft(req)
 	if err != nil {
 		return err
 	}
 	c.out.mu.Lock()
-	err = c.writableLocked()
-	if err == nil && c.goaway.Load() {
+	err = c.out.writableLocked()
+	if err == nil && c.state.goaway.Load() {
 		err = connerr.ErrShutdown
 	}
 	if err != nil {
 		c.out.mu.Unlock()
 		return unsent(err)
 	}
-	c.activity.active.Store(c.ep.tick.Load())
 	from := len(c.out.buf)
 	buf, at := wire.Begin(c.out.buf)
 	buf = wire.AppendRequest(buf, wire.KindNotify, 0, req.Method, &req.Meta, left, 0)
 	c.out.buf = wire.End(append(buf, req.Body...), at)
 	c.out.notifies = append(c.out.notifies, queuedNotify{req.Method, c.out.queued + uint64(len(c.out.buf)-from)})
-	_ = c.checkWrite(c.out.commitLocked(from, byFlusher))
+	_ = c.out.commitLocked(from, byFlusher)
 	return nil
 }

@@ -1,89 +1,9 @@
 package mux
 
 import (
-	"errors"
 	"sync"
 	"time"
-
-	"github.com/meshnode/meshnode/transport/internal/connerr"
-	"github.com/meshnode/meshnode/transport/wire"
 )
-
-// Reply is the response to a call. Meta and Body are valid until Release.
-type Reply struct {
-	Code uint64 // 0 is success
-	Meta *wire.Meta
-	Body []byte
-
-	conn     *Conn
-	id       uint64
-	end      uint64 // offset of the end of the request in the outgoing byte stream
-	deadline int64  // deadline in ns since the endpoint's start; 0: none
-	failover FailoverPolicy
-	frame    []byte  // the whole frame, or only its header if body is set
-	body     []byte  // a large body, copied to the buffer of Request.Into
-	into     *[]byte // Request.Into
-	parts    *bodyAssembler
-	stream   *Stream // the stream that the call opened, if any
-	sending  *sender // sends the stream's messages or a multi-part request
-	head     wire.Header
-	err      error
-	done     chan struct{} // capacity 1: signalled once the reply is filled and out of the table
-}
-
-// maxPooledFrame is the largest frame buffer that a pooled object retains, in bytes. A larger
-// frame uses the endpoint's buffer pool.
-const maxPooledFrame = 4 << 10
-
-func (r *Reply) Release() { r.conn.ep.putReply(r) }
-
-// TakeBody returns the body. If taken is true, the caller owns it, and it stays valid after
-// Release.
-func (r *Reply) TakeBody() (body []byte, taken bool) {
-	return r.Body, r.parts != nil || r.into != nil
-}
-
-func (ep *Endpoint) getReply(c *Conn) *Reply {
-	if r, ok := ep.replies.Get().(*Reply); ok {
-		r.conn = c
-		return r
-	}
-	return &Reply{conn: c, done: make(chan struct{}, 1)}
-}
-
-func (ep *Endpoint) putReply(r *Reply) {
-	if cap(r.frame) > maxPooledFrame {
-		ep.buffers.put(r.frame)
-		r.frame = nil
-	}
-	r.body, r.into = nil, nil
-	clearHeader(&r.head)
-	r.conn = nil
-	r.Body = nil
-	r.parts = nil
-	r.stream = nil
-	r.sending = nil
-	r.err = nil
-	ep.replies.Put(r)
-}
-
-// clearHeader drops h's references to frame buffers, so that a pooled header does not retain them.
-func clearHeader(h *wire.Header) {
-	h.Method = nil
-	h.Meta.Owner = nil
-	h.Meta.Message = nil
-	h.Meta.Key = nil
-	h.Meta.CallerName = nil
-	h.Meta.Session = nil
-	h.Meta.Replaces = nil
-	if cap(h.Meta.User) > maxPooledPairs {
-		h.Meta.User = nil
-	}
-	clear(h.Meta.User)
-}
-
-// maxPooledPairs is the largest metadata capacity that a pooled object retains.
-const maxPooledPairs = 16
 
 // outCalls is the table of pending outbound calls. It is a ring indexed by sequence number, so
 // lookups need no hashing. Sequence numbers only increase. A number whose slot is still occupied is
@@ -312,45 +232,31 @@ func (t *outCalls) closeAll() []*Reply {
 	return t.takeIfLocked(func(*Reply) bool { return true })
 }
 
-// finish completes a call that was removed from the table, and wakes its caller.
-func (r *Reply) finish(err error) {
-	r.err = err
-	if r.stream != nil {
-		r.stream.finished(err)
-	} else if r.sending != nil { // stop sending the request body
-		r.conn.stopSender(r.sending, ErrStreamEnded)
+// receiver returns the stream or the reply body of an outbound call.
+func (t *outCalls) receiver(id uint64, window int64) (*Stream, *bodyAssembler, bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	slot, known := t.slotLocked(id)
+	if slot == nil {
+		return nil, nil, known
 	}
-	r.done <- struct{}{}
+	r := *slot
+	if r.stream != nil {
+		return r.stream, nil, true
+	}
+	if r.parts == nil {
+		r.parts = &bodyAssembler{flow: inflow{window: window, credit: window}}
+	}
+	return nil, r.parts, true
 }
 
-// parse reads the reply's frame and assembles its body. It runs on the caller's goroutine.
-func (r *Reply) parse() error {
-	body, err := wire.Parse(r.frame, &r.head)
-	inParts := err == nil && r.head.Meta.Length > 0
-	if inParts && (len(body) > 0 || r.parts == nil || r.head.Meta.Length != uint64(r.parts.received)) {
-		err = errBodyLength
-	}
-	if err != nil {
-		err = errors.Join(connerr.ErrProtocol, err)
-		r.conn.protocolError(err)
-		return &CallError{Err: err}
-	}
-	switch {
-	case inParts:
-		body = r.parts.join()
-	case r.body != nil:
-		body = r.body
-	}
-	if r.into != nil {
-		if r.body == nil {
-			*r.into = append((*r.into)[:0], body...)
-		} else {
-			*r.into = r.body
+func (t *outCalls) streams(to []*Stream) []*Stream {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, r := range t.slots {
+		if r != nil && r.stream != nil {
+			to = append(to, r.stream)
 		}
-		body = *r.into
 	}
-	r.Code = r.head.Code
-	r.Meta = &r.head.Meta
-	r.Body = body
-	return nil
+	return to
 }

@@ -51,8 +51,8 @@ func TestCancelRacesWithReply(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		same(l, "waiting", c.outCalls.count(), 0)
-		testkit.Eventually(l, waitTimeout, "no calls in flight", h.far(l).inCalls.empty)
+		same(l, "waiting", c.caller.calls.count(), 0)
+		testkit.Eventually(l, waitTimeout, "no calls in flight", h.far(l).server.calls.empty)
 		same(l, "protocol errors", c.ep.stats.get(protocolErrors)+h.stats.get(protocolErrors), 0)
 	})
 }
@@ -164,9 +164,9 @@ func TestBytesOnTheWire(t *testing.T) {
 			"940001a3612e428102077879",
 		},
 		{func() { _ = c.Notify(&Request{Method: "n", Meta: wire.Meta{Partition: wire.NoPartition}}) }, "9302a16e80"},
-		{func() { c.cancel(300, context.Canceled) }, "9306cd012c01"},
-		{func() { c.cancel(1, context.DeadlineExceeded) }, "93060104"},
-		{func() { c.control(func(b []byte) []byte { return wire.AppendPing(b, 5) }) }, "920805"},
+		{func() { c.caller.cancel(300, context.Canceled) }, "9306cd012c01"},
+		{func() { c.caller.cancel(1, context.DeadlineExceeded) }, "93060104"},
+		{func() { c.out.control(func(b []byte) []byte { return wire.AppendPing(b, 5) }) }, "920805"},
 		{func() { c.sendGoAway(connerr.ErrFrameTooLarge) }, "930a0006" + fmt.Sprintf("%x", connerr.ErrFrameTooLarge.Error())},
 	} {
 		step.do()

@@ -210,7 +210,7 @@ func runScript(l *harness, h *host, steps []byte) {
 	far := h.far(l)
 	p.far = far
 	calls := callAll(far)
-	testkit.Eventually(l, waitTimeout, "calls", func() bool { return far.outCalls.issued() == hostCalls })
+	testkit.Eventually(l, waitTimeout, "calls", func() bool { return far.caller.calls.issued() == hostCalls })
 	listened := make(chan error, 1)
 	go func() { listened <- p.listen() }()
 	p.run()
@@ -221,7 +221,7 @@ func runScript(l *harness, h *host, steps []byte) {
 	_ = p.nc.Close()
 	receive(l, "end of the connection", far.Closed())
 	receive(l, "end of the host's own calls", calls)
-	testkit.Eventually(l, waitTimeout, "end of all handlers", func() bool { return far.inCalls.count() == 0 && h.Conns() == 0 && h.served.Load() == 0 })
+	testkit.Eventually(l, waitTimeout, "end of all handlers", func() bool { return far.server.calls.count() == 0 && h.Conns() == 0 && h.served.Load() == 0 })
 	testkit.Eventually(l, waitTimeout, "no bodies under way", func() bool { return h.incomplete.Load() == 0 })
 	fresh := l.rawClient(h)
 	fresh.sendCall(1, "e")

@@ -108,7 +108,7 @@ type Path struct {
 // Path never waits. While calls cross a relay, it starts a direct dial in the background, as a call would.
 func (p *Peer) Path() Path {
 	last := p.conn.Load()
-	return Path{Conn: p.best(), DialFailed: p.dialError() != nil, Unresponsive: last != nil && last.unresponsive()}
+	return Path{Conn: p.best(), DialFailed: p.dialError() != nil, Unresponsive: last != nil && last.liveness.unresponsive()}
 }
 
 // DialAnew opens an additional connection, through a relay if calls use one. The caller must close it.

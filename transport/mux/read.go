@@ -2,118 +2,58 @@ package mux
 
 import (
 	"errors"
-	"io"
 	"os"
 	"runtime"
+	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-const (
-	// minReadBuffer is the size of an idle connection's read buffer, in bytes.
-	minReadBuffer = 1 << 10
-	// maxReadBuffer is large enough for the largest frame, in bytes.
-	maxReadBuffer = wire.Prefix + wire.MaxFrame
-)
-
-// frameReader splits a byte stream into frames. Its buffer grows only as data arrives, so merely
-// declaring a large frame costs no memory.
-type frameReader struct {
-	r     io.Reader
-	limit int // largest frame without its length prefix, in bytes; at most wire.MaxFrame
-	buf   []byte
-	pos   int // start of the unread bytes
-	end   int // end of the unread bytes
-
-	onPartial func() // called after a read that leaves a frame incomplete; may be nil
-}
-
-// ready reports whether a whole frame is buffered, so that next will not block.
-func (f *frameReader) ready() bool {
-	have := f.end - f.pos
-	return have >= wire.Prefix && have-wire.Prefix >= wire.Length(f.buf[f.pos:])
-}
-
-// next returns the next frame without its length prefix. It is valid until the following call.
+// reader reads a connection's frames, and passes each to the part that handles it. The frames of one read are a batch,
+// whose replies are written together.
 //
-// Errors are ErrFrameTooLarge, io.EOF between frames, io.ErrUnexpectedEOF inside one, and read
-// errors. After a read timeout, next may be called again.
-func (f *frameReader) next() (frame []byte, err error) {
-	if f.end-f.pos < wire.Prefix { // fast path: most frames are already buffered
-		if err := f.fill(wire.Prefix); err != nil {
-			return nil, err
+// Invariant: only one goroutine uses a reader, except for busy. That goroutine never waits for the peer to read.
+type reader struct {
+	conn   *Conn
+	frames frameReader
+	flow   inflow // of the whole connection
+	head   wire.Header
+
+	inBatch bool        // frames of one read are being dispatched
+	busy    atomic.Bool // the batch has more than one frame
+	inline  bool        // the batch included inline calls
+	used    bool        // the batch included frames of calls or streams
+	now     time.Time   // when the batch was read
+
+	worker bool      // the last call went to a worker
+	next   *Incoming // left over from the last inline call, for reuse
+}
+
+// run reads until the connection closes. If an inline handler calls runtime.Goexit, a new goroutine resumes at the
+// next frame.
+func (r *reader) run() {
+	ended := false
+	defer func() {
+		if !ended {
+			go r.run()
+			return
 		}
-	}
-	n := wire.Length(f.buf[f.pos:])
-	if n > f.limit {
-		return nil, connerr.ErrFrameTooLarge
-	}
-	if f.end-f.pos < wire.Prefix+n {
-		if err := f.fill(wire.Prefix + n); err != nil {
-			return nil, noEOF(err)
-		}
-	}
-	start := f.pos + wire.Prefix
-	f.pos = start + n
-	return f.buf[start:f.pos], nil
+		r.conn.loops.Done()
+	}()
+	r.conn.ioFailed(r.loop())
+	ended = true
 }
 
-// fill reads until n bytes are buffered.
-func (f *frameReader) fill(n int) error {
-	for f.end-f.pos < n {
-		f.makeRoom()
-		got, err := f.r.Read(f.buf[f.end:])
-		f.end += got
-		if err != nil && f.end-f.pos < n {
-			if f.end > f.pos {
-				return noEOF(err)
-			}
-			return err
-		}
-		if f.end-f.pos < n && f.onPartial != nil {
-			f.onPartial()
-		}
-	}
-	return nil
-}
-
-// makeRoom frees space after the unread bytes. If the last read filled the buffer, data is arriving
-// fast or the frame is large, so it doubles the buffer, up to maxReadBuffer.
-func (f *frameReader) makeRoom() {
-	if f.end == len(f.buf) && len(f.buf) < maxReadBuffer {
-		bigger := make([]byte, min(max(2*len(f.buf), minReadBuffer), maxReadBuffer))
-		f.end = copy(bigger, f.buf[f.pos:f.end])
-		f.buf, f.pos = bigger, 0
-		return
-	}
-	if f.pos > 0 {
-		f.end = copy(f.buf, f.buf[f.pos:f.end])
-		f.pos = 0
-	}
-}
-
-func (f *frameReader) releaseBuffers() {
-	if f.pos == f.end && len(f.buf) > minReadBuffer {
-		f.buf = make([]byte, minReadBuffer)
-		f.pos = 0
-		f.end = 0
-	}
-}
-
-func noEOF(err error) error {
-	if err == io.EOF {
-		return io.ErrUnexpectedEOF
-	}
-	return err
-}
-
-// readLoop reads and dispatches frames until a read fails or the peer violates the protocol.
-func (c *Conn) readLoop(f *frameReader) error {
+// loop reads and dispatches frames until a read fails or the peer violates the protocol.
+func (r *reader) loop() error {
+	c := r.conn
+	f := &r.frames
 	for {
 		if !f.ready() {
-			if err := c.beforeRead(); err != nil {
+			if err := r.endBatch(); err != nil {
 				return err
 			}
 			// Let the goroutines that the batch woke run now, not after a read that finds no data.
@@ -123,15 +63,17 @@ func (c *Conn) readLoop(f *frameReader) error {
 			}
 		}
 		frame, err := f.next()
-		if err != nil && errors.Is(err, os.ErrDeadlineExceeded) { // maintain woke the reader
+		if err != nil && errors.Is(err, os.ErrDeadlineExceeded) { // upkeep woke the reader
 			f.releaseBuffers()
 			_ = c.nc.SetReadDeadline(time.Time{})
-			c.activity.readBuffer.Store(int64(len(f.buf)))
+			c.upkeep.readBuffer.Store(int64(len(f.buf)))
 			continue
 		}
 		if err == nil {
-			c.afterRead(f)
-			err = c.dispatch(frame)
+			if !r.inBatch {
+				r.beginBatch()
+			}
+			err = r.dispatch(frame)
 		} else if err != connerr.ErrFrameTooLarge {
 			return err
 		}
@@ -142,71 +84,79 @@ func (c *Conn) readLoop(f *frameReader) error {
 	}
 }
 
-// beforeRead completes a batch of frames and flushes its replies, before the reader may block.
-func (c *Conn) beforeRead() error {
-	c.reader.inBatch = false
-	c.busy.Store(false)
-	if c.reader.used {
-		c.reader.used = false
-		c.activity.active.Store(c.ep.tick.Load())
+func (r *reader) beginBatch() {
+	c := r.conn
+	r.inBatch = true
+	r.busy.Store(r.frames.ready())
+	r.now = time.Now()
+	c.liveness.noteRead(r.now.Sub(c.ep.start))
+	c.out.unanswered.Store(0)
+	c.upkeep.noteRead(len(r.frames.buf))
+}
+
+// endBatch flushes the batch's replies, before the reader may block.
+func (r *reader) endBatch() error {
+	c := r.conn
+	r.inBatch = false
+	r.busy.Store(false)
+	if r.used {
+		r.used = false
+		c.upkeep.noteCalls()
 	}
-	if c.reader.inline {
-		c.reader.inline = false
-		if c.inCalls.inlineDone() {
+	if r.inline {
+		r.inline = false
+		if c.server.calls.inlineDone() {
 			c.closeIfDrained()
 		}
 	}
 	return c.out.flushByReader()
 }
 
-func (c *Conn) afterRead(f *frameReader) {
-	if c.reader.inBatch {
-		return
-	}
-	c.reader.inBatch = true
-	c.busy.Store(f.ready())
-	c.reader.now = time.Now()
-	c.activity.lastReadTick.Store(c.ep.tick.Load())
-	// lastRead must increase with every read, even if a coarse clock returns the same time twice.
-	c.reader.lastRead = max(int64(c.reader.now.Sub(c.ep.start)), c.reader.lastRead+1)
-	c.activity.lastRead.Store(c.reader.lastRead)
-	c.out.unanswered.Store(0)
-	c.activity.readBuffer.Store(int64(len(f.buf)))
-}
-
-func (c *Conn) dispatch(frame []byte) error {
+// dispatch handles one frame. An error is a protocol violation.
+func (r *reader) dispatch(frame []byte) error {
 	kind, err := wire.PeekKind(frame)
 	if err != nil {
 		return err
 	}
 	switch kind {
 	case wire.KindReply:
-		return c.handleReply(frame)
+		awaited, err := r.conn.caller.handleReply(frame, &r.head)
+		r.used = r.used || awaited
+		return err
 	case wire.KindCall, wire.KindNotify, wire.KindOpen:
-		return c.handleCall(frame)
+		return r.handleCall(frame)
 	}
-	h := &c.reader.head
-	body, err := wire.Parse(frame, h)
+	body, err := wire.Parse(frame, &r.head)
 	if err != nil {
 		return err
 	}
-	switch kind {
+	return r.dispatchParsed(&r.head, body)
+}
+
+func (r *reader) dispatchParsed(h *wire.Header, body []byte) error {
+	c := r.conn
+	if demandsAnswer := h.Kind == wire.KindPing || h.Kind == wire.KindRenew; demandsAnswer {
+		if err := c.liveness.countPing(r.now); err != nil {
+			return err
+		}
+	}
+	switch h.Kind {
 	case wire.KindData:
-		return c.handleData(h, body)
+		return r.handleData(h, body)
 	case wire.KindHalfClose:
-		return c.handleHalfClose(h.ID)
+		return c.server.handleHalfClose(h.ID)
 	case wire.KindWindow:
-		return c.handleWindow(h.ID, h.Code)
+		return r.handleWindow(h.ID, h.Code)
 	case wire.KindCancel:
-		c.handleCancel(h.ID, h.Code)
+		c.server.handleCancel(h.ID, h.Code)
 	case wire.KindPing:
-		return c.handlePing(h.Code)
+		c.liveness.handlePing(h.Code)
 	case wire.KindPong:
-		c.handlePong(h.Code)
+		c.liveness.handlePong(h.Code)
 	case wire.KindRenew:
-		return c.handleRenew(h.Code)
+		c.caller.handleRenew(h.Code)
 	case wire.KindGrant:
-		return c.handleGrant(h.Code)
+		return c.lease.handleGrant(h.Code, c.LastActivity())
 	case wire.KindGoAway:
 		refused := connerr.FromCode(h.Code, printable(body))
 		refused.By = c.peer.Name
@@ -217,65 +167,107 @@ func (c *Conn) dispatch(frame []byte) error {
 	return nil
 }
 
-// handleReply passes a reply frame to the waiting caller, which parses it.
-func (c *Conn) handleReply(frame []byte) error {
-	id, err := wire.PeekID(frame)
+// handleCall handles the first frame of a call, a one-way call or a stream. It serves an inline call itself.
+func (r *reader) handleCall(frame []byte) error {
+	c := r.conn
+	r.used = true
+	in := r.next
+	if in == nil {
+		in = c.ep.getIncoming(c)
+	}
+	r.next = nil
+	// A worker needs its own copy of the frame. If the previous call went to a worker, this one
+	// probably will too, and copying before parsing saves a second parse.
+	copied := r.worker && len(frame) <= maxPooledFrame
+	if copied {
+		in.frame = append(in.frame[:0], frame...)
+		frame = in.frame
+	}
+	body, err := wire.Parse(frame, &in.head)
 	if err != nil {
+		c.ep.putIncoming(in)
 		return err
 	}
-	r, known := c.outCalls.take(id)
-	if r == nil {
-		if !known {
-			return errUnexpectedFrame
-		}
-		c.ep.stats.add(repliesUnexpected, 1)
+	in.describe(body, r.now)
+	if in.Meta.StartBy != 0 {
+		c.lease.extend(in)
+	}
+	in.inline = c.server.runsInline(in, c.LastActivity())
+	if r.worker = !in.inline; !in.inline && !copied {
+		in.copyFrame(frame)
+	}
+	if err := c.server.admit(in); err != nil {
+		return c.server.reject(in, err)
+	}
+	c.ep.stats.add(callsReceived, 1)
+	if !in.inline {
+		c.server.schedule(in)
 		return nil
 	}
-	c.reader.used = true
-	if err := r.copyFrame(frame, &c.reader.head); err != nil {
-		r.finish(&CallError{Err: errors.Join(connerr.ErrProtocol, err)})
-		return err
-	}
-	r.finish(nil)
-	if c.goaway.Load() {
-		c.closeIfDrained()
-	}
+	r.inline = true
+	c.server.serve(in)
+	r.next = in
 	return nil
 }
 
-// copyFrame copies a reply's frame. A large body goes straight to Request.Into, if that is set.
-func (r *Reply) copyFrame(frame []byte, h *wire.Header) error {
-	large := len(frame) > maxPooledFrame
-	if !large || r.into == nil {
-		if large {
-			r.frame = r.conn.ep.buffers.get(len(frame))
-		}
-		r.frame = append(r.frame[:0], frame...)
-		return nil
+// handleData handles a data frame of a stream or a multi-part body. It drops data for completed
+// calls.
+func (r *reader) handleData(h *wire.Header, part []byte) error {
+	c := r.conn
+	r.used = true
+	stream, body, known := r.receiver(h.ID)
+	if !known {
+		return errUnexpectedFrame
 	}
-	body, err := wire.Parse(frame, h)
+	grant, err := r.flow.arrived(int64(len(part) + frameCost))
 	if err != nil {
 		return err
 	}
-	r.frame = append(r.frame[:0], frame[:len(frame)-len(body)]...)
-	r.body = append((*r.into)[:0], body...)
-	return nil
+	c.out.grant(0, grant, byReader)
+	switch {
+	case stream != nil:
+		return stream.in.put(part, h.More)
+	case body == nil:
+		return nil
+	case c.server.calls.owns(h.ID):
+		return c.server.addPart(h.ID, body, part)
+	}
+	return c.caller.addPart(h.ID, body, part)
 }
 
-// maxReasonText limits how much of a goaway's text is kept, in bytes.
-const maxReasonText = 200
+// receiver returns the stream or the body that receives the data frames of id. Both are nil if the
+// call has completed. known reports whether id was ever used.
+func (r *reader) receiver(id uint64) (s *Stream, b *bodyAssembler, known bool) {
+	c := r.conn
+	if c.server.calls.owns(id) {
+		return c.server.calls.receiver(id)
+	}
+	return c.caller.calls.receiver(id, c.ownWindow)
+}
 
-// printable sanitizes a peer's text for logs: it keeps up to maxReasonText printable ASCII
-// characters.
-func printable(b []byte) string {
-	clean := make([]byte, 0, min(len(b), maxReasonText))
-	for _, ch := range b {
-		if len(clean) == maxReasonText {
-			break
-		}
-		if ch >= ' ' && ch <= '~' {
-			clean = append(clean, ch)
+// handleWindow handles a window frame, which grants credit. For an outbound stream, the frame also
+// signals acceptance, even if the credit is 0.
+func (r *reader) handleWindow(id, credit uint64) error {
+	c := r.conn
+	var s *Stream
+	known := true
+	switch {
+	case id == 0:
+	case c.server.calls.owns(id):
+		_, _, known = c.server.calls.receiver(id)
+	default:
+		s, known = c.caller.calls.stream(id)
+	}
+	if !known {
+		return errUnexpectedFrame
+	}
+	if credit > 0 {
+		if err := c.flow.addCredit(id, credit); err != nil {
+			return err
 		}
 	}
-	return string(clean)
+	if s != nil {
+		pause.Wake(s.accepted)
+	}
+	return nil
 }

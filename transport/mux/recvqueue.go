@@ -209,7 +209,7 @@ func (q *recvQueue) replenish() {
 	q.window += change
 	q.credit += credit
 	q.mu.Unlock()
-	q.conn.grant(q.out.id, credit, byFlusher)
+	q.conn.out.grant(q.out.id, credit, byFlusher)
 }
 
 // swap swaps the buffers. The receiver calls it after it has drained its own.

@@ -154,8 +154,8 @@ func (p *Peer) openTunnel(ctx context.Context, via []*Peer, hops int) (*Stream, 
 }
 
 // serveTunnel serves a tunnel, as its target or as its relay.
-func (c *Conn) serveTunnel(in *Incoming) {
-	ep := c.ep
+func (ep *Endpoint) serveTunnel(in *Incoming) {
+	c := in.conn
 	if !ep.acquire() {
 		_ = in.Reply(codeUnavailable, refusalMeta(connerr.ErrShutdown.Error()), nil)
 		return
@@ -177,9 +177,9 @@ func (c *Conn) serveTunnel(in *Incoming) {
 	case c.carrier != nil:
 		err = errors.New("a connection crosses at most one relay")
 	case target == ep.cfg.Name:
-		c.acceptTunnel(in)
+		ep.acceptTunnel(in)
 	default:
-		err = c.relayTunnel(in, ep.cfg.Relays.Member(target))
+		err = ep.relayTunnel(in, ep.cfg.Relays.Member(target))
 	}
 	if err != nil {
 		ep.stats.add(relaysRefused, 1)
@@ -187,8 +187,7 @@ func (c *Conn) serveTunnel(in *Incoming) {
 	}
 }
 
-func (c *Conn) acceptTunnel(in *Incoming) {
-	ep := c.ep
+func (ep *Endpoint) acceptTunnel(in *Incoming) {
 	finish := func() { _ = in.Reply(CodeOK, nil, nil) }
 	stream := in.stream
 	unused := time.AfterFunc(ep.cfg.HandshakeTimeout, func() { stream.fail(connerr.ErrHandshakeTimeout) })
@@ -200,7 +199,7 @@ func (c *Conn) acceptTunnel(in *Incoming) {
 	near, far := net.Pipe()
 	ep.active.Go(func() {
 		defer near.Close()
-		nc := tunnelConn{near, c}
+		nc := tunnelConn{near, in.conn}
 		if ep.cfg.TLS == nil {
 			ep.ServeConn(nc)
 		} else if secured, err := mtls.Server(ep.cfg.TLS, nc, ep.cfg.HandshakeTimeout); err == nil {
@@ -213,8 +212,7 @@ func (c *Conn) acceptTunnel(in *Incoming) {
 }
 
 // relayTunnel returns an error unless it has replied. target may be nil.
-func (c *Conn) relayTunnel(in *Incoming, target *Peer) error {
-	ep := c.ep
+func (ep *Endpoint) relayTunnel(in *Incoming, target *Peer) error {
 	if target == nil {
 		return errors.New("the target is not a live member")
 	}

@@ -2,7 +2,12 @@ package mux
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/base/backoff"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // minRenewalGap keeps continuous renewals within the peer's limit on pings, and leaves room for real pings. The peer
@@ -10,15 +15,96 @@ import (
 const minRenewalGap = 2 * pingEvery
 
 // Lease is the permission that a caller grants to start the retriable attempts of one connection; see lease.go. It is safe for
-// concurrent use.
-type Lease Conn
+// concurrent use. Its times are in nanoseconds since the endpoint's start.
+//
+// Invariant: until is no later than the end of the lease at the caller. At most one renewal is in flight. mu is taken
+// before the writer's lock.
+type Lease struct {
+	ep       *Endpoint
+	state    *closeState
+	out      *writer
+	liveness *liveness
+
+	clock peerClock    // used only by the reader
+	used  atomic.Bool  // a retriable attempt has arrived
+	until atomic.Int64 // written only by the reader
+
+	mu         sync.Mutex
+	granted    chan struct{} // closed when the renewal in flight is answered; nil if there is none
+	askedAt    int64         // of the latest renewal
+	length     time.Duration // of the latest renewal
+	missed     time.Duration // a length that would have expired during the latest renewal's round trip, or 0
+	queued     int           // the attempts that use KeepAlive
+	isRenewing bool          // keepRenewed is running
+}
+
+// extend sets the startBy of a retriable attempt, and extends the lease to it. It runs on the reader.
+func (l *Lease) extend(in *Incoming) {
+	const step = int64(time.Millisecond) // so that most calls write no shared memory
+	in.startBy = l.clock.earliest(in.Meta.StartBy)
+	if in.startBy > l.until.Load()+step {
+		l.until.Store(in.startBy)
+	}
+	if !l.used.Load() {
+		l.used.Store(true)
+		l.ep.leased.LoadOrStore(in.conn.id, in.conn)
+	}
+}
+
+// renew asks for a lease, unless a renewal is in flight. The channel is closed when that has been answered.
+func (l *Lease) renew(length time.Duration) <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.granted != nil {
+		return l.granted
+	}
+	if length > 0 {
+		length = backoff.Next(l.missed, length, maxRenewal)
+	}
+	l.granted = make(chan struct{})
+	l.askedAt = l.now()
+	l.length = length.Truncate(time.Microsecond)
+	l.out.forceControl(byFlusher, func(buf []byte) []byte { return wire.AppendRenew(buf, uint64(length.Microseconds())) })
+	return l.granted
+}
+
+// handleGrant completes a renewal. clock is the peer's time in microseconds, and now is when the grant was read.
+func (l *Lease) handleGrant(clock uint64, now int64) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.granted == nil {
+		return errUnexpectedFrame
+	}
+	end := l.askedAt + int64(l.length)
+	l.clock.observe(clock, l.askedAt, now)
+	l.until.Store(max(l.until.Load(), end))
+	switch needed := time.Duration(now-l.askedAt) * 4 / 3; { // The waiting attempts need some time to start.
+	case needed > l.length:
+		l.missed = l.length
+	case needed <= l.missed, l.queued == 0: // Queued attempts keep the longer lease until the shorter one would suffice.
+		l.missed = 0
+	}
+	close(l.granted)
+	l.granted = nil
+	return nil
+}
+
+// syncClock reads the peer's clock with an empty renewal, before the allowance for drift makes timely attempts look late.
+// It returns false if the connection does not need that.
+func (l *Lease) syncClock() bool {
+	needed := l.used.Load() && !l.state.goaway.Load()
+	if needed {
+		l.renew(0)
+	}
+	return needed
+}
 
 // Lease returns the lease that the call's handler needs to start, or nil if it needs none.
 func (in *Incoming) Lease() *Lease {
 	if in.inline || in.Meta.StartBy == 0 { // runsInline has checked an inline call's lease.
 		return nil
 	}
-	return (*Lease)(in.conn)
+	return &in.conn.lease
 }
 
 // MayStart reports whether the call's handler may start now. ctx is the call's context.
@@ -51,15 +137,14 @@ func (in *Incoming) AwaitStart(ctx context.Context) error {
 func (l *Lease) now() int64 { return int64(time.Since(l.ep.start)) }
 
 // Valid reports whether the lease has not expired.
-func (l *Lease) Valid() bool { return l.now() < l.lease.until.Load() }
+func (l *Lease) Valid() bool { return l.now() < l.until.Load() }
 
 // Await asks for renewals until the lease is valid. It fails if ctx is done, or with ErrLeaseExpired.
 func (l *Lease) Await(ctx context.Context) error {
-	c := (*Conn)(l)
-	timeout := time.After(renewalTimeoutLeases * c.leaseLength())
+	timeout := time.After(renewalTimeoutLeases * l.liveness.leaseLength())
 	for !l.Valid() {
 		select {
-		case <-c.renewLease(c.leaseLength()):
+		case <-l.renew(l.liveness.leaseLength()):
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-timeout:
@@ -71,18 +156,17 @@ func (l *Lease) Await(ctx context.Context) error {
 
 // KeepAlive renews the lease ahead of its expiry until stop is called, so that a queued attempt can start when its turn comes.
 func (l *Lease) KeepAlive() (stop func()) {
-	held := &l.lease
-	held.mu.Lock()
-	defer held.mu.Unlock()
-	held.queued++
-	if !held.isRenewing {
-		held.isRenewing = true
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.queued++
+	if !l.isRenewing {
+		l.isRenewing = true
 		go l.keepRenewed()
 	}
 	return func() {
-		held.mu.Lock()
-		defer held.mu.Unlock()
-		held.queued--
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.queued--
 	}
 }
 
@@ -94,15 +178,13 @@ func (l *Lease) CountExpired() {
 
 // keepRenewed renews the lease whenever half of it is left. New attempts extend it too, so a busy connection needs no renewal.
 func (l *Lease) keepRenewed() {
-	c := (*Conn)(l)
-	held := &l.lease
 	for {
-		length := c.leaseLength()
-		held.mu.Lock()
-		isNeeded := held.queued > 0
-		held.isRenewing = isNeeded
-		due := max(held.askedAt+int64(minRenewalGap), held.until.Load()-int64(max(length, held.length)/2))
-		held.mu.Unlock()
+		length := l.liveness.leaseLength()
+		l.mu.Lock()
+		isNeeded := l.queued > 0
+		l.isRenewing = isNeeded
+		due := max(l.askedAt+int64(minRenewalGap), l.until.Load()-int64(max(length, l.length)/2))
+		l.mu.Unlock()
 		if !isNeeded {
 			return
 		}
@@ -111,12 +193,12 @@ func (l *Lease) keepRenewed() {
 		if wait := time.Duration(due - l.now()); wait > 0 {
 			timer = time.After(wait)
 		} else {
-			granted = c.renewLease(length)
+			granted = l.renew(length)
 		}
 		select {
 		case <-timer:
 		case <-granted:
-		case <-c.closed:
+		case <-l.state.closed:
 			return
 		}
 	}

@@ -1,144 +1,146 @@
 package mux
 
 import (
-	"context"
-	"fmt"
-	"time"
+	"errors"
 
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// reply queues a reply and unregisters its call. Unless the call is inline, it blocks while the
-// write queue is full. The call stays registered until the reply is queued. Otherwise drain could
-// close the connection too early, and blocked calls would not count against the limits.
-func (c *Conn) reply(in *Incoming, code uint64, meta *wire.Meta, body []byte) error {
-	// A stream's data frames are its messages, so its status cannot be sent in parts.
-	if !c.fits(0, meta, len(body)) || in.stream != nil && len(body) > wire.MaxInline {
-		c.ep.stats.add(bodiesTooLarge, 1)
-		limit := c.maxBody
-		if in.stream != nil {
-			limit = min(limit, MaxStreamDetail)
+// Reply is the response to a call. Meta and Body are valid until Release.
+type Reply struct {
+	Code uint64 // 0 is success
+	Meta *wire.Meta
+	Body []byte
+
+	conn     *Conn
+	id       uint64
+	end      uint64 // offset of the end of the request in the outgoing byte stream
+	deadline int64  // deadline in ns since the endpoint's start; 0: none
+	failover FailoverPolicy
+	frame    []byte  // the whole frame, or only its header if body is set
+	body     []byte  // a large body, copied to the buffer of Request.Into
+	into     *[]byte // Request.Into
+	parts    *bodyAssembler
+	stream   *Stream // the stream that the call opened, if any
+	sending  *sender // sends the stream's messages or a multi-part request
+	head     wire.Header
+	err      error
+	done     chan struct{} // capacity 1: signalled once the reply is filled and out of the table
+}
+
+// maxPooledFrame is the largest frame buffer that a pooled object retains, in bytes. A larger
+// frame uses the endpoint's buffer pool.
+const maxPooledFrame = 4 << 10
+
+func (r *Reply) Release() { r.conn.ep.putReply(r) }
+
+// TakeBody returns the body. If taken is true, the caller owns it, and it stays valid after
+// Release.
+func (r *Reply) TakeBody() (body []byte, taken bool) {
+	return r.Body, r.parts != nil || r.into != nil
+}
+
+func (ep *Endpoint) getReply(c *Conn) *Reply {
+	if r, ok := ep.replies.Get().(*Reply); ok {
+		r.conn = c
+		return r
+	}
+	return &Reply{conn: c, done: make(chan struct{}, 1)}
+}
+
+func (ep *Endpoint) putReply(r *Reply) {
+	if cap(r.frame) > maxPooledFrame {
+		ep.buffers.put(r.frame)
+		r.frame = nil
+	}
+	r.body, r.into = nil, nil
+	clearHeader(&r.head)
+	r.conn = nil
+	r.Body = nil
+	r.parts = nil
+	r.stream = nil
+	r.sending = nil
+	r.err = nil
+	ep.replies.Put(r)
+}
+
+// clearHeader drops h's references to frame buffers, so that a pooled header does not retain them.
+func clearHeader(h *wire.Header) {
+	h.Method = nil
+	h.Meta.Owner = nil
+	h.Meta.Message = nil
+	h.Meta.Key = nil
+	h.Meta.CallerName = nil
+	h.Meta.Session = nil
+	h.Meta.Replaces = nil
+	if cap(h.Meta.User) > maxPooledPairs {
+		h.Meta.User = nil
+	}
+	clear(h.Meta.User)
+}
+
+// maxPooledPairs is the largest metadata capacity that a pooled object retains.
+const maxPooledPairs = 16
+
+// finish completes a call that was removed from the table, and wakes its caller.
+func (r *Reply) finish(err error) {
+	r.err = err
+	if r.stream != nil {
+		r.stream.finished(err)
+	} else if r.sending != nil { // stop sending the request body
+		r.conn.flow.stopSender(r.sending, ErrStreamEnded)
+	}
+	r.done <- struct{}{}
+}
+
+// copyFrame copies a reply's frame. A large body goes straight to Request.Into, if that is set.
+func (r *Reply) copyFrame(frame []byte, h *wire.Header) error {
+	large := len(frame) > maxPooledFrame
+	if !large || r.into == nil {
+		if large {
+			r.frame = r.conn.ep.buffers.get(len(frame))
 		}
-		code = codeResourceExhausted
-		meta = errorMeta(ReplyTooLong(len(body), limit))
-		body = nil
-		meta.Pushback = wire.NoRetry
+		r.frame = append(r.frame[:0], frame...)
+		return nil
 	}
-	if len(body) > wire.MaxInline {
-		if in.inline {
-			return c.replyLongInline(in, code, meta, body)
-		}
-		code, meta, body = c.replyInParts(in, code, meta, body)
-	}
-	if in.inline {
-		return c.replyInline(in, code, meta, body)
-	}
-	c.out.mu.Lock()
-	_ = c.awaitTurnLocked(context.Background(), time.Time{}, body)
-	err := c.out.waitRoomLocked(context.Background())
-	left := c.inCalls.done(in)
-	c.ep.served.Add(-1)
+	body, err := wire.Parse(frame, h)
 	if err != nil {
-		c.out.mu.Unlock()
-		return ErrClosed
+		return err
 	}
-	if c.out.directLocked(body) {
-		err = c.directReplyLocked(in, code, meta, body)
-	} else {
-		from := c.appendReplyLocked(in, code, meta, body)
-		err = c.checkWrite(c.out.commitLocked(from, c.out.modeLocked(left)))
-	}
-	if left == 0 {
-		c.inCalls.notifyIfIdle()
-		c.closeIfDrained()
-	}
-	return err
-}
-
-// replyInline queues a reply that the reader will write together with the others of its batch.
-func (c *Conn) replyInline(in *Incoming, code uint64, meta *wire.Meta, body []byte) error {
-	c.out.mu.Lock()
-	if c.out.err != nil {
-		c.out.mu.Unlock()
-		return ErrClosed
-	}
-	if c.out.directLocked(body) && !c.out.flushing {
-		return c.directReplyLocked(in, code, meta, body)
-	}
-	from := c.appendReplyLocked(in, code, meta, body)
-	return c.checkWrite(c.out.commitLocked(from, byReader))
-}
-
-// directReplyLocked writes a reply whose body is too large to be worth copying.
-func (c *Conn) directReplyLocked(in *Incoming, code uint64, meta *wire.Meta, body []byte) error {
-	buf, at := wire.Begin(make([]byte, 0, headerBound(0, meta)))
-	buf = wire.EndSplit(wire.AppendReply(buf, in.id, code, meta), at, len(body))
-	return c.checkWrite(c.out.writeDirectLocked(buf, body))
-}
-
-func (c *Conn) appendReplyLocked(in *Incoming, code uint64, meta *wire.Meta, body []byte) (from int) {
-	c.out.makeRoomLocked(len(body) + headerBound(0, meta))
-	from = len(c.out.buf)
-	buf, at := wire.Begin(c.out.buf)
-	buf = wire.AppendReply(buf, in.id, code, meta)
-	c.out.buf = wire.End(append(buf, body...), at)
-	return from
-}
-
-// replyInParts sends a large body in data frames. It returns the content of the reply frame that
-// must follow: the body's length, or the error that interrupted it.
-func (c *Conn) replyInParts(in *Incoming, code uint64, meta *wire.Meta, body []byte) (uint64, *wire.Meta, []byte) {
-	s := c.newSender(in.id)
-	c.addSender(s)
-	_, err := c.sendBody(in.Context(), s, body)
-	c.stopSender(s, ErrStreamEnded)
-	if err != nil {
-		return codeOf(err), errorMeta("the reply could not be sent: " + err.Error()), nil
-	}
-	m := wire.Meta{Partition: wire.NoPartition}
-	if meta != nil {
-		m = *meta
-	}
-	m.Length = uint64(len(body))
-	return code, &m, nil
-}
-
-// replyLongInline answers an inline call whose reply exceeds one frame. The reader cannot wait for
-// flow-control credit, because it is the goroutine that receives credit. Another goroutine sends a
-// copy of the reply.
-func (c *Conn) replyLongInline(in *Incoming, code uint64, meta *wire.Meta, body []byte) error {
-	long := &Incoming{conn: c, id: in.id, callState: callState{started: true}, Deadline: in.Deadline}
-	c.inCalls.adopt(long)
-	c.ep.served.Add(1)
-	if meta != nil {
-		meta = new(*meta)
-	}
-	body = append([]byte(nil), body...)
-	c.loops.Go(func() { _ = long.Reply(code, meta, body) })
+	r.frame = append(r.frame[:0], frame[:len(frame)-len(body)]...)
+	r.body = append((*r.into)[:0], body...)
 	return nil
 }
 
-func codeOf(err error) uint64 {
-	switch err {
-	case context.DeadlineExceeded:
-		return codeDeadlineExceeded
-	case context.Canceled:
-		return codeCanceled
+// parse reads the reply's frame and assembles its body. It runs on the caller's goroutine.
+func (r *Reply) parse() error {
+	body, err := wire.Parse(r.frame, &r.head)
+	inParts := err == nil && r.head.Meta.Length > 0
+	if inParts && (len(body) > 0 || r.parts == nil || r.head.Meta.Length != uint64(r.parts.received)) {
+		err = errBodyLength
 	}
-	return codeUnavailable
-}
-
-// ReplyTooLong returns the error message for a reply or an error detail that exceeds the caller's
-// limit. Both lengths are in bytes.
-func ReplyTooLong(length, limit int) string {
-	return fmt.Sprintf("the reply (%d bytes) exceeds the caller's limit of %d bytes", length, limit)
-}
-
-func errorMeta(text string) *wire.Meta {
-	return &wire.Meta{Partition: wire.NoPartition, Message: []byte(text)}
-}
-
-// refusalMeta is like errorMeta, and also marks the call as not executed.
-func refusalMeta(text string) *wire.Meta {
-	return &wire.Meta{Partition: wire.NoPartition, Message: []byte(text), Refused: true}
+	if err != nil {
+		err = errors.Join(connerr.ErrProtocol, err)
+		r.conn.protocolError(err)
+		return &CallError{Err: err}
+	}
+	switch {
+	case inParts:
+		body = r.parts.join()
+	case r.body != nil:
+		body = r.body
+	}
+	if r.into != nil {
+		if r.body == nil {
+			*r.into = append((*r.into)[:0], body...)
+		} else {
+			*r.into = r.body
+		}
+		body = *r.into
+	}
+	r.Code = r.head.Code
+	r.Meta = &r.head.Meta
+	r.Body = body
+	return nil
 }

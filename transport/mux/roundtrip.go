@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/transport/internal/rtt"
-	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // remotes holds what an endpoint has observed of other processes, by name. All connections to a process share that,
@@ -66,7 +65,7 @@ func (rs *remotes) removePeer(r *remote) {
 	rs.dropIfUnusedLocked(r)
 }
 
-// addConn sets c.remote. The hello of an outbound connection is its first sample.
+// addConn sets c.liveness.remote. The hello of an outbound connection is its first sample.
 func (rs *remotes) addConn(c *Conn) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -74,20 +73,26 @@ func (rs *remotes) addConn(c *Conn) {
 	if c.carrier != nil {
 		name = "" // It says nothing about the direct link, so it shares nothing.
 	}
-	c.remote = rs.findLocked(name)
-	c.remote.conns = append(c.remote.conns, c)
-	if c.activity.dialled {
-		rs.observeLocked(c.remote, c.activity.helloTook)
+	c.liveness.remote = rs.findLocked(name)
+	c.liveness.remote.conns = append(c.liveness.remote.conns, c)
+	if c.dialled {
+		rs.observeLocked(c.liveness.remote, c.liveness.helloTook)
 	}
 }
 
 func (rs *remotes) removeConn(c *Conn) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	if r := c.remote; r != nil {
+	if r := c.liveness.remote; r != nil {
 		r.conns = slices.DeleteFunc(r.conns, func(other *Conn) bool { return other == c })
 		rs.dropIfUnusedLocked(r)
 	}
+}
+
+func (rs *remotes) observe(r *remote, sample time.Duration) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.observeLocked(r, sample)
 }
 
 func (rs *remotes) observeLocked(r *remote, sample time.Duration) {
@@ -99,7 +104,7 @@ func (rs *remotes) observeLocked(r *remote, sample time.Duration) {
 func (rs *remotes) inbound(r *remote) []*Conn {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(r.conns), func(c *Conn) bool { return c.activity.dialled || !c.usable() })
+	return slices.DeleteFunc(slices.Clone(r.conns), func(c *Conn) bool { return c.dialled || !c.usable() })
 }
 
 // CalledAfter reports whether a frame has arrived after t on a direct connection that the peer has dialed.
@@ -171,41 +176,4 @@ func (p *Peer) Silence(boot uint64) time.Duration {
 		}
 	}
 	return silence
-}
-
-// livenessTimeout returns how long the peer may be silent before it is pinged, and before that ping times out.
-func (c *Conn) livenessTimeout() time.Duration {
-	own, _ := c.ep.remotes.estimate(c.remote)
-	return max(c.ep.cfg.Liveness.After, own.Timeout(1))
-}
-
-// minMeasureGap keeps MeasureRoundTrip well within the peer's limit on pings.
-const minMeasureGap = 5 * pingEvery
-
-// MeasureRoundTrip sends a ping to update the peer's Latency, unless one was just sent. It does not wait.
-func (c *Conn) MeasureRoundTrip() {
-	if time.Since(c.ep.start)-time.Duration(c.activity.timedPingAt.Load()) >= minMeasureGap {
-		c.sendTimedPing()
-	}
-}
-
-// sendTimedPing sends a ping whose number is the time, which the pong brings back.
-func (c *Conn) sendTimedPing() {
-	now := time.Since(c.ep.start)
-	c.activity.timedPingAt.Store(int64(now))
-	c.control(func(buf []byte) []byte { return wire.AppendPing(buf, uint64(now)) })
-}
-
-// handlePong takes a sample from the answer to a timed ping. It takes at most one per round trip, so that the pings
-// that have queued during one pause count once.
-func (c *Conn) handlePong(n uint64) {
-	timed := n != 0 && n <= uint64(c.activity.timedPingAt.Load())
-	if !timed || time.Duration(n) < c.reader.sampledAt {
-		return
-	}
-	c.reader.sampledAt = time.Since(c.ep.start)
-	rs := &c.ep.remotes
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
-	rs.observeLocked(c.remote, c.reader.sampledAt-time.Duration(n))
 }

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -39,7 +38,7 @@ type Stream struct {
 }
 
 func newStream(c *Conn, id uint64) *Stream {
-	s := &Stream{conn: c, out: c.newStreamSender(id)}
+	s := &Stream{conn: c, out: c.flow.newStreamSender(id)}
 	s.in.init(c, s.out)
 	return s
 }
@@ -49,7 +48,7 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 	s := newStream(c, 0)
 	s.reply, r.stream, s.accepted = r, s, make(chan struct{}, 1)
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
-	if err := c.startStream(ctx, r, s, req); err != nil {
+	if err := c.caller.startStream(ctx, r, s, req); err != nil {
 		s.fail(err)
 		c.ep.putReply(r)
 		return nil, nil, err
@@ -63,7 +62,7 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 	}
 	select {
 	case <-s.accepted:
-		c.outCalls.streamAccepted(r, req.Meta.Resumable)
+		c.caller.calls.streamAccepted(r, req.Meta.Resumable)
 		return s, nil, nil
 	case <-late:
 		s.abort(context.DeadlineExceeded)
@@ -81,7 +80,7 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 	}
 	s.Close()
 	if r.err != nil {
-		return nil, nil, c.withAbandoned(r.err, req, r)
+		return nil, nil, r.withAbandoned(r.err, req)
 	}
 	if err := r.parse(); err != nil {
 		return nil, nil, err
@@ -93,7 +92,7 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 	return nil, r, nil
 }
 
-func (c *Conn) startStream(ctx context.Context, r *Reply, s *Stream, req *Request) error {
+func (c *caller) startStream(ctx context.Context, r *Reply, s *Stream, req *Request) error {
 	if err := c.checkSize(req); err != nil {
 		return err
 	}
@@ -119,8 +118,7 @@ func (s *Stream) accept() {
 	s.ctx = s.call.Context()
 	s.watcher.start(s.ctx, func() { s.fail(s.ctx.Err()) })
 	credit := s.in.widen()
-	c.out.mu.Lock()
-	c.controlLocked(byFlusher, func(buf []byte) []byte { return wire.AppendWindow(buf, s.out.id, uint64(credit)) })
+	c.out.forceControl(byFlusher, func(buf []byte) []byte { return wire.AppendWindow(buf, s.out.id, uint64(credit)) })
 }
 
 func (s *Stream) Send(msg []byte) error {
@@ -130,9 +128,9 @@ func (s *Stream) Send(msg []byte) error {
 		c.ep.stats.add(bodiesTooLarge, 1)
 		return ErrBodyTooLarge
 	}
-	rest, err := c.sendBody(s.ctx, s.out, msg)
+	rest, err := c.flow.sendBody(s.ctx, s.out, msg)
 	if err != nil && len(rest) < len(msg) {
-		c.stopSender(s.out, err) // the peer would read the next message as the rest of this one
+		c.flow.stopSender(s.out, err) // the peer would read the next message as the rest of this one
 	}
 	if errors.Is(err, context.Canceled) && s.cancel != nil {
 		return context.Cause(s.ctx)
@@ -143,18 +141,9 @@ func (s *Stream) Send(msg []byte) error {
 func (s *Stream) MaxMessage() int { return s.conn.maxBody }
 
 func (s *Stream) CloseSend() error {
-	if s.call != nil {
-		return nil
+	if s.call == nil {
+		s.conn.flow.closeSender(s.out)
 	}
-	c := s.conn
-	c.out.mu.Lock()
-	if c.out.err != nil || s.out.err != nil {
-		c.out.mu.Unlock()
-		return nil
-	}
-	s.out.err = ErrSendClosed
-	delete(c.flow.senders, s.out.id)
-	c.controlLocked(byFlusher, func(buf []byte) []byte { return wire.AppendHalfClose(buf, s.out.id) })
 	return nil
 }
 
@@ -218,7 +207,7 @@ const (
 
 // discard stops sending and drops unread messages.
 func (s *Stream) discard() {
-	s.conn.stopSender(s.out, ErrStreamEnded)
+	s.conn.flow.stopSender(s.out, ErrStreamEnded)
 	if s.receiving.Swap(recvClosed) == recvIdle {
 		s.in.discard()
 	}
@@ -231,11 +220,11 @@ func (s *Stream) abort(why error) {
 		return
 	}
 	c := s.conn
-	r, _ := c.outCalls.take(s.out.id)
+	r, _ := c.caller.calls.take(s.out.id)
 	if r == nil {
 		return
 	}
-	c.cancel(r.id, why)
+	c.caller.cancel(r.id, why)
 	r.finish(why)
 	c.closeIfDrained()
 }
@@ -243,7 +232,7 @@ func (s *Stream) abort(why error) {
 // fail makes Send and Recv fail with why. Recv may first return messages that it had buffered.
 func (s *Stream) fail(why error) {
 	s.watcher.stop()
-	s.conn.stopSender(s.out, why)
+	s.conn.flow.stopSender(s.out, why)
 	if s.cancel != nil {
 		s.cancel(why)
 	}
@@ -257,66 +246,7 @@ func (s *Stream) finished(err error) {
 		return
 	}
 	s.watcher.stop()
-	s.conn.stopSender(s.out, ErrStreamEnded)
+	s.conn.flow.stopSender(s.out, ErrStreamEnded)
 	s.cancel(ErrStreamEnded)
 	s.in.setEOF(true)
-}
-
-func (c *Conn) handleHalfClose(id uint64) error {
-	s, _, known := c.inCalls.receiver(id)
-	if !known || id&1 != c.inCalls.odd {
-		return errUnexpectedFrame
-	}
-	if s != nil {
-		s.in.setEOF(false)
-	}
-	return nil
-}
-
-// handleWindow handles a window frame, which grants credit. For an outbound stream, the frame also
-// signals acceptance, even if the credit is 0.
-func (c *Conn) handleWindow(id, credit uint64) error {
-	var s *Stream
-	known := true
-	switch {
-	case id == 0:
-	case id&1 == c.inCalls.odd:
-		_, _, known = c.inCalls.receiver(id)
-	default:
-		s, known = c.outCalls.stream(id)
-	}
-	if !known {
-		return errUnexpectedFrame
-	}
-	if credit > 0 {
-		if err := c.addCredit(id, credit); err != nil {
-			return err
-		}
-	}
-	if s != nil {
-		pause.Wake(s.accepted)
-	}
-	return nil
-}
-
-func (t *outCalls) streams(to []*Stream) []*Stream {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, r := range t.slots {
-		if r != nil && r.stream != nil {
-			to = append(to, r.stream)
-		}
-	}
-	return to
-}
-
-func (s *inCalls) streams(to []*Stream) []*Stream {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.eachLocked(func(in *Incoming) {
-		if in.stream != nil {
-			to = append(to, in.stream)
-		}
-	})
-	return to
 }

@@ -106,7 +106,7 @@ func TestStreamFailureReachesBothSides(t *testing.T) {
 				close(p.release)
 				s.Close()
 				testkit.Eventually(l, waitTimeout, "end of the handler", func() bool { return h.served.Load() == 0 })
-				same(l, "waiting", c.outCalls.count(), 0)
+				same(l, "waiting", c.caller.calls.count(), 0)
 			})
 		})
 	}

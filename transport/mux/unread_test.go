@@ -65,16 +65,16 @@ func (c *Conn) unread() (n int64) {
 			s.in.mu.Unlock()
 		}
 	}
-	c.outCalls.mu.Lock()
-	for _, r := range c.outCalls.slots {
+	c.caller.calls.mu.Lock()
+	for _, r := range c.caller.calls.slots {
 		if r != nil {
 			count(r.stream)
 		}
 	}
-	c.outCalls.mu.Unlock()
-	c.inCalls.mu.Lock()
-	c.inCalls.eachLocked(func(in *Incoming) { count(in.stream) })
-	c.inCalls.mu.Unlock()
+	c.caller.calls.mu.Unlock()
+	c.server.calls.mu.Lock()
+	c.server.calls.eachLocked(func(in *Incoming) { count(in.stream) })
+	c.server.calls.mu.Unlock()
 	return n
 }
 

@@ -1,8 +1,6 @@
 package mux
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"net"
 	"os"
@@ -58,6 +56,7 @@ const (
 // flusher if buf is not empty.
 type writer struct {
 	writerConfig
+	try func(a, b []byte) (int, error) // non-blocking write; nil if nc does not support it
 
 	mu       sync.Mutex
 	room     *sync.Cond // broadcast when buf shrinks, busy clears, or err is set
@@ -83,23 +82,19 @@ type writer struct {
 type writerConfig struct {
 	nc      net.Conn
 	pool    *bufferPool
+	stats   *stats
 	timeout time.Duration
-	limit   int                            // the limit of writer.buf, in bytes
-	try     func(a, b []byte) (int, error) // non-blocking write; nil if nc does not support it
+	limit   int // the limit of writer.buf, in bytes
 
 	reading  *atomic.Bool    // the reader is dispatching a batch, so more frames may follow soon
+	closed   <-chan struct{} // closed with the connection
 	flushers *sync.WaitGroup // the connection's goroutines; none is added after err is set
-	failed   func(error)     // called by the flusher to close the connection
+	failed   func(error)     // closes the connection
 }
 
-func (w *writer) init(nc net.Conn, pool *bufferPool, timeout time.Duration, limit int, flushers *sync.WaitGroup, failed func(error)) {
-	w.nc = nc
-	w.pool = pool
-	w.timeout = timeout
-	w.limit = limit
-	w.flushers = flushers
-	w.failed = failed
-	w.try = tryWriter(nc)
+func (w *writer) init(cfg writerConfig) {
+	w.writerConfig = cfg
+	w.try = tryWriter(cfg.nc)
 	w.room = sync.NewCond(&w.mu)
 }
 
@@ -115,8 +110,8 @@ func (w *writer) modeLocked(others int) flushMode {
 }
 
 // commitLocked commits the frame that the caller has appended at buf[from:], writes or schedules it
-// according to mode, and releases mu. An error means that a synchronous write failed; written then
-// shows whether the frame was sent.
+// according to mode, and releases mu. An error means that a synchronous write failed, which has closed
+// the connection; written then shows whether the frame was sent.
 func (w *writer) commitLocked(from int, mode flushMode) error {
 	size := len(w.buf) - from
 	w.queued += uint64(size)
@@ -130,19 +125,24 @@ func (w *writer) commitLocked(from int, mode flushMode) error {
 	switch {
 	case w.busy:
 	case mode == byCaller && size <= smallFlush && (w.try != nil || w.unanswered.Load() < syncWriteWindow):
-		err := w.writeNowLocked()
-		w.mu.Unlock()
-		return err
+		return w.unlockAfterWrite(w.writeNowLocked())
 	case mode == byReader && len(w.buf) < readerBatch && w.frames < readerFrames:
 	case mode == byReader && w.try != nil && !w.flushing:
-		err := w.tryLocked(nil)
-		w.mu.Unlock()
-		return err
+		return w.unlockAfterWrite(w.tryLocked(nil))
 	default:
 		w.startFlusherLocked()
 	}
 	w.mu.Unlock()
 	return nil
+}
+
+// unlockAfterWrite releases mu, and closes the connection if a synchronous write has failed with err. It returns err.
+func (w *writer) unlockAfterWrite(err error) error {
+	w.mu.Unlock()
+	if err != nil {
+		w.failed(err)
+	}
+	return err
 }
 
 // startFlusherLocked starts the flusher goroutine unless it is running. The flusher exits when the
@@ -303,9 +303,7 @@ func (w *writer) writeDirectLocked(head, body []byte) error {
 	w.buf = append(w.buf, head...)
 	w.queued += uint64(len(head) + len(body))
 	w.turns.wakeNext()
-	err := w.tryLocked(body)
-	w.mu.Unlock()
-	return err
+	return w.unlockAfterWrite(w.tryLocked(body))
 }
 
 // writeLocked writes all of buf. It releases mu during the write, while busy keeps other goroutines
@@ -341,30 +339,6 @@ func (w *writer) setDeadlineLocked() {
 	}
 }
 
-func (w *writer) waitLocked() {
-	w.waiters++
-	w.room.Wait()
-	w.waiters--
-}
-
-// waitRoomLocked blocks until buf is below the limit, the writer is closed, or ctx is done. It
-// releases mu while it waits.
-func (w *writer) waitRoomLocked(ctx context.Context) error {
-	if len(w.buf) < w.limit || w.err != nil {
-		return w.err
-	}
-	stop := context.AfterFunc(ctx, func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.room.Broadcast()
-	})
-	defer stop()
-	for len(w.buf) >= w.limit && w.err == nil && ctx.Err() == nil {
-		w.waitLocked()
-	}
-	return cmp.Or(w.err, ctx.Err())
-}
-
 // close makes all further writes fail with err. It returns how many bytes may have reached the
 // peer.
 func (w *writer) close(err error) (written uint64) {
@@ -375,15 +349,6 @@ func (w *writer) close(err error) (written uint64) {
 	}
 	w.room.Broadcast()
 	return w.written
-}
-
-// drain waits until everything that was appended is written, or until the writer is closed.
-func (w *writer) drain() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for (len(w.buf) > 0 || w.busy) && w.err == nil {
-		w.waitLocked()
-	}
 }
 
 func (w *writer) releaseBuffers() {

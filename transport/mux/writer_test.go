@@ -23,14 +23,17 @@ import (
 // error that its flusher reported.
 func writerPair(buffer, limit int) (w *writer, far *memnet.Conn, stop func() error) {
 	near, far := memnet.Pair(buffer)
-	w = &writer{writerConfig: writerConfig{reading: new(atomic.Bool)}}
+	w = new(writer)
 	told := make(chan error, 1)
 	var flushers sync.WaitGroup
-	w.init(near, new(bufferPool), time.Hour, limit, &flushers, func(err error) {
-		select {
-		case told <- err:
-		default:
-		}
+	w.init(writerConfig{
+		nc: near, pool: new(bufferPool), timeout: time.Hour, limit: limit, reading: new(atomic.Bool), flushers: &flushers,
+		failed: func(err error) {
+			select {
+			case told <- err:
+			default:
+			}
+		},
 	})
 	return w, far, sync.OnceValue(func() error {
 		w.close(ErrClosed)
@@ -47,8 +50,11 @@ func writerPair(buffer, limit int) (w *writer, far *memnet.Conn, stop func() err
 
 // loneWriter returns a writer whose failures are ignored.
 func loneWriter(nc net.Conn, timeout time.Duration, limit int) *writer {
-	w := &writer{writerConfig: writerConfig{reading: new(atomic.Bool)}}
-	w.init(nc, new(bufferPool), timeout, limit, new(sync.WaitGroup), func(error) {})
+	w := new(writer)
+	w.init(writerConfig{
+		nc: nc, pool: new(bufferPool), timeout: timeout, limit: limit, reading: new(atomic.Bool), flushers: new(sync.WaitGroup),
+		failed: func(error) {},
+	})
 	return w
 }
 

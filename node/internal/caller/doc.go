@@ -9,7 +9,7 @@
 //     encode the request once.
 //  2. keyed.go maps the key to its owner in the current view. For a local key it calls Server.ServeLocal.
 //  3. attempt.go appends the frame to the write buffer of the partition's connection (transport/mux/call.go), and waits.
-//  4. On b, transport/mux/read.go checks the limits, and queues the call for the worker pool.
+//  4. On b, transport/mux/read.go parses the frame. serve.go there checks the limits, and queues the call for the worker pool.
 //  5. server/serve.go checks the caller's role, the access policy, ownership, the partition gate and the concurrency
 //     limit.
 //  6. server/inbound.go decodes the request, runs the interceptors and the handler, and writes the reply, which the

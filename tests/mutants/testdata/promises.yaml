@@ -372,7 +372,7 @@
   test: TestNoSingleFaultProvesAnExit
   reports: omitted a live process
   edits: &any-close-starts-a-proof
-    - file: transport/mux/conn.go
+    - file: transport/mux/close.go
       old: notify != nil && c.isOrderlyClose(err) {
       new: notify != nil {
 

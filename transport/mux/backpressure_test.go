@@ -19,8 +19,8 @@ func TestCanceledWaiterPassesItsTurn(t *testing.T) {
 	c := l.dial(l.endpoint(Config{Name: "a"}), h)
 	far := h.far(t)
 	hold := make(chan struct{})
-	far.inCalls.mu.Lock() // the peer's reader stops at the next call
-	go func() { <-hold; far.inCalls.mu.Unlock() }()
+	far.server.calls.mu.Lock() // the peer's reader stops at the next call
+	go func() { <-hold; far.server.calls.mu.Unlock() }()
 	const callers = 40
 	body := make([]byte, 60<<10)
 	var waiting, hasty []<-chan answer

@@ -1,6 +1,7 @@
 package mux
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -55,23 +56,23 @@ func (t *turnQueue) remove(ch chan struct{}) {
 
 // awaitTurnLocked blocks until body may be queued or the connection closes. It returns an error if
 // the deadline passes or ctx is done first. It releases the writer's lock while it waits.
-func (c *Conn) awaitTurnLocked(ctx context.Context, deadline time.Time, body []byte) error {
-	if len(body) < directBody || c.out.err != nil || len(c.out.buf) < batchLimit && !c.out.turns.any() {
+func (w *writer) awaitTurnLocked(ctx context.Context, deadline time.Time, body []byte) error {
+	if len(body) < directBody || w.err != nil || len(w.buf) < batchLimit && !w.turns.any() {
 		return nil
 	}
-	turn := c.out.turns.add()
-	c.out.mu.Unlock()
-	err := c.awaitTurn(ctx, deadline, turn)
-	c.out.mu.Lock()
+	turn := w.turns.add()
+	w.mu.Unlock()
+	err := w.awaitTurn(ctx, deadline, turn)
+	w.mu.Lock()
 	if err != nil {
-		c.out.turns.remove(turn)
+		w.turns.remove(turn)
 	} else {
-		c.out.turns.woken = false
+		w.turns.woken = false
 	}
 	return err
 }
 
-func (c *Conn) awaitTurn(ctx context.Context, deadline time.Time, turn <-chan struct{}) error {
+func (w *writer) awaitTurn(ctx context.Context, deadline time.Time, turn <-chan struct{}) error {
 	var late <-chan time.Time
 	if !deadline.IsZero() {
 		timer := time.NewTimer(time.Until(deadline))
@@ -80,11 +81,44 @@ func (c *Conn) awaitTurn(ctx context.Context, deadline time.Time, turn <-chan st
 	}
 	select {
 	case <-turn:
-	case <-c.closed: // the caller finds the error when it tries to queue
+	case <-w.closed: // the caller finds the error when it tries to queue
 	case <-late:
 		return context.DeadlineExceeded
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	return nil
+}
+
+func (w *writer) waitLocked() {
+	w.waiters++
+	w.room.Wait()
+	w.waiters--
+}
+
+// waitRoomLocked blocks until buf is below the limit, the writer is closed, or ctx is done. It
+// releases mu while it waits.
+func (w *writer) waitRoomLocked(ctx context.Context) error {
+	if len(w.buf) < w.limit || w.err != nil {
+		return w.err
+	}
+	stop := context.AfterFunc(ctx, func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.room.Broadcast()
+	})
+	defer stop()
+	for len(w.buf) >= w.limit && w.err == nil && ctx.Err() == nil {
+		w.waitLocked()
+	}
+	return cmp.Or(w.err, ctx.Err())
+}
+
+// drain waits until everything that was appended is written, or until the writer is closed.
+func (w *writer) drain() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for (len(w.buf) > 0 || w.busy) && w.err == nil {
+		w.waitLocked()
+	}
 }
