@@ -372,7 +372,7 @@ run_benchmarks() {
   git grep -l '^func Benchmark' -- '*_test.go' ':!bench' ':!entity/bench' | sed -E 's|/[^/]*$||' | sort -u |
     xargs -I FOLDER go -C FOLDER test -run='^$' -bench=. -benchtime=1x
   go -C bench build -o "$work/bench" .
-  for name in calls cluster quorum batch scaling; do "$work/bench" "$name" --quick; done
+  for name in calls cluster quorum batch preemption scaling; do "$work/bench" "$name" --quick; done
   cd entity/bench || return
   mkdir "$work/python" && ln -s /usr/bin/python3 "$work/python" # Another Python on the PATH may lack aiohttp.
   local PATH=$work/python:$PATH

@@ -19,14 +19,15 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/benchkit"
 )
 
-// lowLoadGap is the time between two calls of the whole cluster at low load.
-const lowLoadGap = time.Millisecond
+// lightLoadGap is the time between two calls of the whole cluster at light load.
+const lightLoadGap = time.Millisecond
 
 // clusterBench compares processes that all call each other. Unlike in a pair, few of their calls share a write.
 type clusterBench struct {
 	selected *benchkit.Selection
 	sizes    []int
 	callers  int
+	tls      bool
 	output   string
 }
 
@@ -36,7 +37,8 @@ type clusterResult struct {
 	Processes int     `json:"processes"`
 	Round     int     `json:"round"`
 	Calls     float64 `json:"calls_per_s"`
-	Packets   float64 `json:"packets_per_call"` // at low load, including gossip; 0 except on Linux
+	Packets   float64 `json:"packets_per_call"` // at light load, including gossip; 0 except on Linux
+	CallCPU   float64 `json:"cpu_us_per_call"`  // at light load, of all processes, including gossip
 	StartCPU  float64 `json:"start_cpu_s"`      // of all processes, until each knows all others
 }
 
@@ -50,6 +52,7 @@ func clusterCommand() *cobra.Command {
 	cmd.Flags().IntSliceVar(&b.sizes, "processes", []int{3, 10, 50}, "sizes of the cluster")
 	benchkit.SetQuickDefault(cmd, "processes", 3)
 	cmd.Flags().IntVar(&b.callers, "callers", 16, "concurrent callers in each process")
+	cmd.Flags().BoolVar(&b.tls, "tls", false, "use mutual TLS for calls; meshnode also encrypts its gossip")
 	cmd.Flags().StringVarP(&b.output, "output", "o", "text", "text or json")
 	return cmd
 }
@@ -86,11 +89,13 @@ func clusterTable(results []clusterResult) *benchkit.RangeTable {
 	for _, r := range results {
 		prefix := fmt.Sprintf("%d processes, %s: ", r.Processes, r.Peer)
 		table.Add(prefix+"calls/s", r.Calls)
+		table.Add(prefix+"CPU µs per call at light load", r.CallCPU)
 		table.Add(prefix+"packets per call", r.Packets)
 		table.Add(prefix+"CPU seconds to start", r.StartCPU)
 		for _, other := range results {
 			if r.Peer == meshTypedService.name && other.Peer != r.Peer && other.Round == r.Round && other.Processes == r.Processes {
 				table.Add(prefix+"rate / "+other.Peer, r.Calls/other.Calls)
+				table.Add(prefix+"CPU per call / "+other.Peer, r.CallCPU/other.CallCPU)
 			}
 		}
 	}
@@ -99,11 +104,23 @@ func clusterTable(results []clusterResult) *benchkit.RangeTable {
 
 // measure starts a cluster, and fills in the figures of r.
 func (b *clusterBench) measure(ctx context.Context, o benchkit.Options, r *clusterResult) (err error) {
+	names := make([]string, r.Processes)
+	for i := range names {
+		names[i] = fmt.Sprint("n", i)
+	}
+	var with setup
+	if b.tls {
+		err := with.useTLS(names...)
+		defer os.RemoveAll(with.CertDir)
+		if err != nil {
+			return err
+		}
+	}
 	var cluster memberProcesses
 	defer func() { cluster.stop() }()
 	var seeds []string
-	for i := range r.Processes {
-		addr, err := cluster.add(ctx, memberConfig{Library: r.Peer, Name: fmt.Sprint("n", i), Seeds: seeds, Size: r.Processes}, o.Profile)
+	for i, name := range names {
+		addr, err := cluster.add(ctx, memberConfig{Library: r.Peer, Name: name, Seeds: seeds, Size: r.Processes, CertDir: with.CertDir}, o.Profile)
 		if err != nil {
 			return err
 		}
@@ -114,17 +131,19 @@ func (b *clusterBench) measure(ctx context.Context, o benchkit.Options, r *clust
 	if r.StartCPU, err = cluster.sum(); err != nil {
 		return err
 	}
-	low := memberLoad{Window: 3 * o.Window, Gap: lowLoadGap * time.Duration(r.Processes)}
-	if _, err := cluster.apply(low); err != nil { // opens the connections, and lets gossip settle
+	light := memberLoad{Window: 3 * o.Window, Gap: lightLoadGap * time.Duration(r.Processes)}
+	if _, _, err := cluster.apply(light); err != nil { // opens the connections, and lets gossip settle
 		return err
 	}
 	before := loopbackPackets()
-	rate, err := cluster.apply(low)
+	rate, cpu, err := cluster.apply(light)
 	if err != nil {
 		return err
 	}
-	r.Packets = (loopbackPackets() - before) / (rate * low.Window.Seconds())
-	r.Calls, err = cluster.apply(memberLoad{Start: time.Now().Add(o.Window / 2), Window: o.Window, Callers: b.callers})
+	calls := rate * light.Window.Seconds()
+	r.Packets = (loopbackPackets() - before) / calls
+	r.CallCPU = cpu * 1e6 / calls
+	r.Calls, _, err = cluster.apply(memberLoad{Start: time.Now().Add(o.Window / 2), Window: o.Window, Callers: b.callers})
 	return err
 }
 
@@ -165,14 +184,17 @@ func (c *memberProcesses) add(ctx context.Context, cfg memberConfig, profileDir 
 	return addr, nil
 }
 
-// apply runs a load in all processes at once, and returns their calls per second.
-func (c memberProcesses) apply(load memberLoad) (float64, error) {
+// apply runs a load in all processes at once, and returns their calls per second and their CPU time.
+func (c memberProcesses) apply(load memberLoad) (rate, cpuSeconds float64, err error) {
 	for _, p := range c {
 		if err := json.NewEncoder(p.stdin).Encode(load); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 	}
-	return c.sum()
+	if rate, err = c.sum(); err == nil {
+		cpuSeconds, err = c.sum()
+	}
+	return rate, cpuSeconds, err
 }
 
 // sum adds the next answers of all processes.

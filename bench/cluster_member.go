@@ -27,11 +27,12 @@ const (
 )
 
 // memberConfig is the first message to a process of the cluster. It answers with its address, and with the CPU time of its start
-// once it knows all members. Then it answers each memberLoad with its calls per second.
+// once it knows all members. Then it answers each memberLoad with its calls per second, and with the CPU seconds that it took.
 type memberConfig struct {
 	Library, Name string
 	Seeds         []string
 	Size          int
+	CertDir       string // see setup
 }
 
 type memberLoad struct {
@@ -70,11 +71,14 @@ func runMember(ctx context.Context, in *json.Decoder, out *json.Encoder) error {
 	}
 	defer stop()
 	for load := (memberLoad{}); in.Decode(&load) == nil; {
+		before, _ := benchkit.CPUTime()
 		rate, err := load.run(ctx, peer)
 		if err != nil {
 			return err
 		}
+		after, _ := benchkit.CPUTime()
 		_ = out.Encode(rate) // If the parent is gone, the input ends too.
+		_ = out.Encode((after - before).Seconds())
 	}
 	return nil
 }
@@ -126,7 +130,7 @@ func (l memberLoad) run(ctx context.Context, peer Peer) (callsPerSecond float64,
 func randomKey() string { return strconv.Itoa(benchkit.RandomIndex(clusterKeys)) }
 
 func startWithMesh(ctx context.Context, cfg memberConfig) (*clusterMember, error) {
-	n, err := startNode(ctx, setup{}, cfg.Name, cfg.Seeds...)
+	n, err := startNode(ctx, setup{CertDir: cfg.CertDir}, cfg.Name, cfg.Seeds...)
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +161,7 @@ func startWithMemberlist(ctx context.Context, cfg memberConfig) (*clusterMember,
 	if err != nil {
 		return nil, err
 	}
-	with := setup{Tuned: true} // without tuneGC
+	with := setup{Tuned: true, CertDir: cfg.CertDir} // without tuneRuntime
 	config := memberlist.DefaultLANConfig()
 	config.BindAddr = "127.0.0.1"
 	config.BindPort = 0

@@ -11,6 +11,7 @@ func unixCommands() []*cobra.Command {
 		memberCommand(),
 		quorumCommand(),
 		batchCommand(),
+		preemptionCommand(),
 		scalingCommand(),
 	}
 }

@@ -75,15 +75,11 @@ func (b *echoBench) run(ctx context.Context, o benchkit.Options, stdout, stderr 
 		return err
 	}
 	with := setup{Tuned: b.tuned}
-	defer with.tuneGC()()
+	defer with.tuneRuntime()()
 	if b.tls {
-		dir, err := os.MkdirTemp("", "meshnode-bench-")
+		err := with.useTLS()
+		defer os.RemoveAll(with.CertDir)
 		if err != nil {
-			return err
-		}
-		defer os.RemoveAll(dir)
-		with.CertDir = dir
-		if err := with.issueCertificates(); err != nil {
 			return err
 		}
 	}

@@ -44,6 +44,7 @@ func startNode(ctx context.Context, with setup, name string, seeds ...string) (n
 	if name != "client" {
 		meshTyped.Handle(n, func(_ context.Context, req *Message) (*Message, error) { return req, nil })
 		serveChecks(n)
+		serveWork(n)
 	}
 	return n, n.Start(ctx)
 }

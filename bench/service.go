@@ -106,7 +106,7 @@ func serveChild(ctx context.Context, name string, stdin io.Reader, stdout io.Wri
 	if err := json.Unmarshal([]byte(os.Getenv(setupEnv)), &with); err != nil {
 		return err
 	}
-	with.tuneGC()
+	with.tuneRuntime()
 	addr, stop, err := picked[0].serve(ctx, with)
 	if err != nil {
 		return err

@@ -3,7 +3,9 @@ package main
 import (
 	"crypto/tls"
 	"errors"
+	"os"
 	"path/filepath"
+	"runtime"
 	"runtime/debug"
 	"time"
 
@@ -17,26 +19,35 @@ type setup struct {
 	CertDir string   // has the files for mutual TLS; empty: plaintext
 	Name    string   // of the server's node; empty: "server"
 	Seeds   []string // of the server's node
+	OneCore bool     // GOMAXPROCS=1; excludes Tuned
 }
 
 const tunedGCPercent = 400
 
-// tuneGC applies the setup to this process.
-func (s setup) tuneGC() (restore func()) {
-	if !s.Tuned {
-		return func() {}
+// tuneRuntime applies the setup to this process.
+func (s setup) tuneRuntime() (restore func()) {
+	switch {
+	case s.OneCore:
+		old := runtime.GOMAXPROCS(1)
+		return func() { runtime.GOMAXPROCS(old) }
+	case s.Tuned:
+		old := debug.SetGCPercent(tunedGCPercent)
+		return func() { debug.SetGCPercent(old) }
 	}
-	old := debug.SetGCPercent(tunedGCPercent)
-	return func() { debug.SetGCPercent(old) }
+	return func() {}
 }
 
-func (s setup) issueCertificates() error {
+// useTLS issues certificates for "client", "server" and the given nodes into a new CertDir, which the caller must remove.
+func (s *setup) useTLS(nodes ...string) error {
 	ca, err := certs.NewAuthority(certs.AuthorityOptions{})
 	if err != nil {
 		return err
 	}
+	if s.CertDir, err = os.MkdirTemp("", "meshnode-bench-"); err != nil {
+		return err
+	}
 	pairs := map[string]*certs.Pair{"ca": ca.Pair()}
-	for _, name := range []string{"client", "server"} {
+	for _, name := range append(nodes, "client", "server") {
 		if pairs[name], err = ca.IssueNode(name, 24*time.Hour); err != nil {
 			return err
 		}
