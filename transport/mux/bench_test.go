@@ -30,7 +30,7 @@ func benchPair(b testing.TB) *Conn {
 	if err != nil {
 		b.Fatal(err)
 	}
-	go func() { _ = port.Serve(portmux.Handlers{Mesh: server.ServeConn}) }()
+	go func() { _ = port.Serve(server.PortHandlers()) }()
 	b.Cleanup(func() {
 		client.Close()
 		server.Close()

@@ -18,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/transport/connlimit"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/internal/rawconn"
 	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/portmux"
 	"github.com/meshnode/meshnode/transport/sockets"
@@ -108,7 +109,8 @@ type Endpoint struct {
 	inbound     *connlimit.Limiter // inbound connections
 	workers     *workerpool.Pool
 	pools
-	remotes remotes
+	remotes  remotes
+	rawCalls rawconn.Guard
 	// leased holds the connections on which retriable attempts may be running, by their id.
 	leased sync.Map
 
@@ -224,8 +226,15 @@ func (ep *Endpoint) ServeConn(nc net.Conn) {
 }
 
 func (ep *Endpoint) Dial(ctx context.Context, addr, want string) (*Conn, error) {
-	return ep.dialWith(ctx, func(ctx context.Context) (net.Conn, error) { return ep.cfg.Network.Dial(ctx, addr) }, addr, want)
+	connect := func(ctx context.Context) (net.Conn, error) {
+		nc, err := ep.cfg.Network.Dial(ctx, addr)
+		return ep.wrap(nc), err
+	}
+	return ep.dialWith(ctx, connect, addr, want)
 }
+
+// wrap makes the system calls of a socket cheaper. It returns any other connection, and nil, unchanged.
+func (ep *Endpoint) wrap(nc net.Conn) net.Conn { return rawconn.Wrap(nc, &ep.rawCalls) }
 
 func (ep *Endpoint) dialWith(ctx context.Context, connect connector, addr, want string) (*Conn, error) {
 	if !ep.acquire() {

@@ -5,12 +5,18 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/transport/sockets"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // FuzzConnFrames runs any script (see script) against a host.
-func FuzzConnFrames(f *testing.F) {
-	l := &harness{f, memnet.New(4096)}
+func FuzzConnFrames(f *testing.F) { fuzzFrames(f, memnet.New(4096)) }
+
+// FuzzSocketFrames does the same over real sockets, which have their own code for reads and writes.
+func FuzzSocketFrames(f *testing.F) { fuzzFrames(f, sockets.System()) }
+
+func fuzzFrames(f *testing.F, network sockets.Network) {
+	l := &harness{f, network}
 	h := l.scriptHost()
 	f.Add([]byte{})
 	for n := range uint64(20) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/internal/rawconn"
 )
 
 const (
@@ -94,7 +95,7 @@ type writerConfig struct {
 
 func (w *writer) init(cfg writerConfig) {
 	w.writerConfig = cfg
-	w.try = tryWriter(cfg.nc)
+	w.try = rawconn.TryWriter(cfg.nc)
 	w.room = sync.NewCond(&w.mu)
 }
 

@@ -113,6 +113,8 @@ type Handlers struct {
 	Mesh       func(net.Conn)
 	Gossip     func(net.Conn)
 	MsgpackRPC func(net.Conn)
+	// Wrap, if not nil, replaces each accepted connection, below TLS.
+	Wrap func(net.Conn) net.Conn
 	// TLS, if not nil, requires mutual TLS on every connection. Handlers get the decrypted stream.
 	TLS *mtls.TLS
 	// IsMember reports whether an address belongs to a cluster member, so that a flood from other
@@ -180,6 +182,9 @@ func (p *Port) Serve(h Handlers) error {
 			continue
 		}
 		failures = 0
+		if h.Wrap != nil {
+			nc = h.Wrap(nc)
+		}
 		p.accept(nc, &h)
 		h.Budget.Enforce()
 	}
