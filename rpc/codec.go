@@ -115,8 +115,12 @@ func (rawFormat) append(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 	return dst, nil
 }
 
-// decode returns a copy, because the transport reuses its buffers.
-func (rawFormat) decode(b []byte) (any, error) { return copyOf(b), nil }
+func (rawFormat) decode(b []byte, isOwned bool) (any, error) {
+	if isOwned {
+		return new(b), nil
+	}
+	return copyOf(b), nil
+}
 
 // copyOf returns a pointer to a copy of b. A small copy and its slice share one allocation.
 func copyOf(b []byte) *[]byte {

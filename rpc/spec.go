@@ -95,7 +95,7 @@ type Codec struct {
 // format is the encoding of one Go type.
 type format interface {
 	append(dst []byte, v any, b pack.Bounds) ([]byte, error)
-	decode(b []byte) (any, error)
+	decode(b []byte, isOwned bool) (any, error) // isOwned: the result may refer to b
 	custom() bool
 	schema() (map[string]any, error)
 }
@@ -141,7 +141,10 @@ func (c *Codec) encode(dst []byte, v any, bounds pack.Bounds) ([]byte, error) {
 
 // Decode returns a pointer to a new value, which is zero if b is empty. It is safe for untrusted
 // input.
-func (c *Codec) Decode(b []byte) (any, error) { return c.decode(b) }
+func (c *Codec) Decode(b []byte) (any, error) { return c.decode(b, false) }
+
+// DecodeOwned is like Decode, but the result may refer to b. The caller must not use or recycle b afterwards.
+func (c *Codec) DecodeOwned(b []byte) (any, error) { return c.decode(b, true) }
 
 // Strict returns a codec that rejects unknown fields, as with the option Strict.
 func (c *Codec) Strict() *Codec {

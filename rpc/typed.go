@@ -69,7 +69,7 @@ func (t *typedFormat) append(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 	return out, nil
 }
 
-func (t *typedFormat) decode(b []byte) (any, error) {
+func (t *typedFormat) decode(b []byte, isOwned bool) (any, error) {
 	if len(b) == 0 { // absent
 		return pack.OrZero(t.nilPointer), nil
 	}
@@ -80,7 +80,12 @@ func (t *typedFormat) decode(b []byte) (any, error) {
 	if t.strict {
 		c = c.Strict()
 	}
-	v, err := c.Decode(b)
+	var v any
+	if isOwned {
+		v, err = c.DecodeOwned(b)
+	} else {
+		v, err = c.Decode(b)
+	}
 	if err != nil {
 		return nil, decodeError(b, err)
 	}

@@ -27,9 +27,9 @@ type caller struct {
 	calls outCalls
 }
 
-// handleReply passes a reply frame to the waiting goroutine, which parses it. It runs on the reader, whose spare
-// header is h. awaited is false if the call has already ended.
-func (c *caller) handleReply(frame []byte, h *wire.Header) (awaited bool, err error) {
+// handleReply passes a reply frame to the waiting goroutine, which parses it. It runs on the reader.
+// awaited is false if the call has already ended.
+func (c *caller) handleReply(frame []byte, from *frameReader) (awaited bool, err error) {
 	id, err := wire.PeekID(frame)
 	if err != nil {
 		return false, err
@@ -42,7 +42,7 @@ func (c *caller) handleReply(frame []byte, h *wire.Header) (awaited bool, err er
 		c.ep.stats.add(repliesUnexpected, 1)
 		return false, nil
 	}
-	if err := r.copyFrame(frame, h); err != nil {
+	if err := r.keepFrame(frame, from); err != nil {
 		r.finish(&CallError{Err: errors.Join(connerr.ErrProtocol, err)})
 		return true, err
 	}

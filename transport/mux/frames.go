@@ -18,7 +18,8 @@ const (
 // declaring a large frame costs no memory.
 type frameReader struct {
 	r     io.Reader
-	limit int // largest frame without its length prefix, in bytes; at most wire.MaxFrame
+	limit int         // largest frame without its length prefix, in bytes; at most wire.MaxFrame
+	pool  *bufferPool // for detach
 	buf   []byte
 	pos   int // start of the unread bytes
 	end   int // end of the unread bytes
@@ -32,7 +33,7 @@ func (f *frameReader) ready() bool {
 	return have >= wire.Prefix && have-wire.Prefix >= wire.Length(f.buf[f.pos:])
 }
 
-// next returns the next frame without its length prefix. It is valid until the following call.
+// next returns the next frame without its length prefix. It is valid until the following call, unless it is detached.
 //
 // Errors are ErrFrameTooLarge, io.EOF between frames, io.ErrUnexpectedEOF inside one, and read
 // errors. After a read timeout, next may be called again.
@@ -88,6 +89,24 @@ func (f *frameReader) makeRoom() {
 		f.end = copy(f.buf, f.buf[f.pos:f.end])
 		f.pos = 0
 	}
+}
+
+// minDetached is the smallest frame, in bytes, that may keep the read buffer. Smaller ones would waste most of it.
+const minDetached = 48 << 10
+
+// detach gives up the buffer that holds frame, the latest result of next, and continues in one from the pool. That spares
+// a large frame its copy. detach returns nil if the frame is small, or if copying the bytes after it would cost as much.
+func (f *frameReader) detach(frame []byte) (buffer []byte) {
+	rest := f.buf[f.pos:f.end]
+	if len(frame) < minDetached || len(rest) > len(frame)/2 {
+		return nil
+	}
+	buffer = f.buf
+	f.buf = f.pool.get(wire.Prefix + len(frame)) // The next frame is probably as large.
+	f.buf = f.buf[:cap(f.buf)]
+	f.pos = 0
+	f.end = copy(f.buf, rest)
+	return buffer
 }
 
 func (f *frameReader) releaseBuffers() {

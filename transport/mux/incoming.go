@@ -58,7 +58,7 @@ type Incoming struct {
 	id      uint64
 	startBy int64 // Meta.StartBy, in ns since the endpoint's start
 	callState
-	frame []byte
+	frame []byte // holds the frame of a call that is not inline
 	parts *bodyAssembler
 	head  wire.Header
 	place *sequencer.Place
@@ -113,6 +113,9 @@ func (in *Incoming) Finish() { in.conn.server.finishCall(in) }
 
 // Inline reports whether the call runs on the connection's reader.
 func (in *Incoming) Inline() bool { return in.inline }
+
+// OwnsBody reports whether Body stays valid after the call, because it has arrived in parts and has a buffer of its own.
+func (in *Incoming) OwnsBody() bool { return in.parts != nil }
 
 func (in *Incoming) OneWay() bool { return in.oneWay }
 
@@ -201,8 +204,12 @@ func (in *Incoming) describe(body []byte, arrived time.Time) {
 	}
 }
 
-// copyFrame copies the call's frame, because the reader reuses its buffer.
-func (in *Incoming) copyFrame(frame []byte) {
+// keepFrame makes the call's frame outlive the next read. It takes the buffer of a large frame, and copies any other.
+func (in *Incoming) keepFrame(frame []byte, from *frameReader) {
+	if buffer := from.detach(frame); buffer != nil {
+		in.frame = buffer
+		return
+	}
 	if len(frame) > maxPooledFrame {
 		in.frame = in.conn.ep.buffers.get(len(frame))
 	}

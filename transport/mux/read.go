@@ -120,7 +120,7 @@ func (r *reader) dispatch(frame []byte) error {
 	}
 	switch kind {
 	case wire.KindReply:
-		awaited, err := r.conn.caller.handleReply(frame, &r.head)
+		awaited, err := r.conn.caller.handleReply(frame, &r.frames)
 		r.used = r.used || awaited
 		return err
 	case wire.KindCall, wire.KindNotify, wire.KindOpen:
@@ -194,7 +194,7 @@ func (r *reader) handleCall(frame []byte) error {
 	}
 	in.inline = c.server.runsInline(in, c.LastActivity())
 	if r.worker = !in.inline; !in.inline && !copied {
-		in.copyFrame(frame)
+		in.keepFrame(frame, &r.frames)
 	}
 	if err := c.server.admit(in); err != nil {
 		return c.server.reject(in, err)

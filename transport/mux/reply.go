@@ -19,6 +19,7 @@ type Reply struct {
 	deadline int64  // deadline in ns since the endpoint's start; 0: none
 	failover FailoverPolicy
 	frame    []byte  // the whole frame, or only its header if body is set
+	buffer   []byte  // the detached read buffer of which frame is a part, or nil
 	body     []byte  // a large body, copied to the buffer of Request.Into
 	into     *[]byte // Request.Into
 	parts    *bodyAssembler
@@ -50,6 +51,10 @@ func (ep *Endpoint) getReply(c *Conn) *Reply {
 }
 
 func (ep *Endpoint) putReply(r *Reply) {
+	if r.buffer != nil {
+		r.frame = r.buffer
+		r.buffer = nil
+	}
 	if cap(r.frame) > maxPooledFrame {
 		ep.buffers.put(r.frame)
 		r.frame = nil
@@ -94,22 +99,25 @@ func (r *Reply) finish(err error) {
 	r.done <- struct{}{}
 }
 
-// copyFrame copies a reply's frame. A large body goes straight to Request.Into, if that is set.
-func (r *Reply) copyFrame(frame []byte, h *wire.Header) error {
-	large := len(frame) > maxPooledFrame
-	if !large || r.into == nil {
-		if large {
-			r.frame = r.conn.ep.buffers.get(len(frame))
-		}
+// keepFrame makes a reply's frame outlive the next read. A large body goes straight to Request.Into, if that is set.
+func (r *Reply) keepFrame(frame []byte, from *frameReader) error {
+	switch {
+	case len(frame) <= maxPooledFrame:
 		r.frame = append(r.frame[:0], frame...)
-		return nil
+	case r.into != nil:
+		body, err := wire.Parse(frame, &r.head)
+		if err != nil {
+			return err
+		}
+		r.frame = append(r.frame[:0], frame[:len(frame)-len(body)]...)
+		r.body = append((*r.into)[:0], body...)
+	default:
+		if r.buffer = from.detach(frame); r.buffer != nil {
+			r.frame = frame
+		} else {
+			r.frame = append(r.conn.ep.buffers.get(len(frame)), frame...)
+		}
 	}
-	body, err := wire.Parse(frame, h)
-	if err != nil {
-		return err
-	}
-	r.frame = append(r.frame[:0], frame[:len(frame)-len(body)]...)
-	r.body = append((*r.into)[:0], body...)
 	return nil
 }
 
@@ -124,6 +132,9 @@ func (r *Reply) parse() error {
 		err = errors.Join(connerr.ErrProtocol, err)
 		r.conn.protocolError(err)
 		return &CallError{Err: err}
+	}
+	if !inParts {
+		r.parts = nil // A reply may abandon the parts that it has begun.
 	}
 	switch {
 	case inParts:

@@ -3,6 +3,7 @@ package pack
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 	"unsafe"
 
@@ -89,6 +90,8 @@ func (r *reader) bytes(p *[]byte) error {
 		*p = nil
 	case len(b) == 0:
 		*p = []byte{}
+	case r.ownsBuf && len(b) >= minKept && len(b) > cap(r.buf)-cap(r.buf)/4:
+		*p = slices.Clip(b)
 	default:
 		*p = r.clone(b)
 	}

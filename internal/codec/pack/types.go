@@ -197,9 +197,16 @@ const (
 
 // Decode decodes b, which must consist of one value. The result does not refer to b. It fails on
 // malformed input, a type mismatch or the memory limit; errors within a field may be a *PathError.
-func (c *Codec) Decode(b []byte) (any, error) {
+func (c *Codec) Decode(b []byte) (any, error) { return c.decode(b, false) }
+
+// DecodeOwned is like Decode, but the caller gives up b. A large []byte refers to b instead of a copy if it fills more than
+// three quarters of b's capacity. So at most one value does, and no small value retains a large buffer.
+func (c *Codec) DecodeOwned(b []byte) (any, error) { return c.decode(b, true) }
+
+func (c *Codec) decode(b []byte, isOwned bool) (any, error) {
 	var r reader // a composite literal would cost a copy
 	r.buf = b
+	r.ownsBuf = isOwned
 	r.maxDepth = c.types.cfg.MaxDepth
 	r.types = c.types
 	r.strict = c.strict

@@ -45,21 +45,18 @@ func UnsupportedEncoding(encoding uint8) error {
 	return rpc.Errorf(rpc.InvalidArgument, "the body has the unsupported encoding %d; send it uncompressed", encoding)
 }
 
-// DecodeReply decodes a reply into the method's reply type. A raw reply is not copied if it
-// came in parts or was read directly into call.Into.
+// DecodeReply decodes a reply into the method's reply type. The result may keep a body that
+// came in parts. A raw reply is not copied again if it was read into call.Into.
 func DecodeReply(call *rpc.Call, reply *mux.Reply) (any, error) {
 	spec := call.Spec
 	if encoding := reply.Meta.Encoding; encoding != 0 {
 		return nil, UnsupportedEncoding(encoding)
 	}
-	if spec.Reply().Raw() {
-		if call.Into != nil {
-			return call.Into, nil
-		}
-		if body, taken := reply.TakeBody(); taken {
-			kept := body // allocate only for a body that was taken
-			return &kept, nil
-		}
+	if call.Into != nil && spec.Reply().Raw() {
+		return call.Into, nil
+	}
+	if body, taken := reply.TakeBody(); taken && call.Into == nil {
+		return spec.Reply().DecodeOwned(body)
 	}
 	return spec.Reply().Decode(reply.Body)
 }

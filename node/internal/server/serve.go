@@ -91,7 +91,13 @@ func (s *Server) decodeRequest(spec *rpc.Spec, in *mux.Incoming) (any, error) {
 	if spec.Request().Raw() {
 		return &in.Body, nil
 	}
-	req, err := spec.Request().Decode(in.Body)
+	var req any
+	var err error
+	if in.OwnsBody() {
+		req, err = spec.Request().DecodeOwned(in.Body)
+	} else {
+		req, err = spec.Request().Decode(in.Body)
+	}
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 	}

@@ -1,0 +1,88 @@
+package mux
+
+import (
+	"bytes"
+	"context"
+	"sync"
+	"testing"
+
+	"github.com/meshnode/meshnode/transport/sockets"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// overwriteReleased fills the buffers in an endpoint's pool, which nobody may use any more.
+func overwriteReleased(ep *Endpoint) {
+	for _, size := range bufferSizes[:3] {
+		var taken [][]byte
+		for range 3 {
+			buf := ep.buffers.get(size)
+			clear(buf[:cap(buf)])
+			taken = append(taken, buf)
+		}
+		for _, buf := range taken {
+			ep.buffers.put(buf)
+		}
+	}
+}
+
+func TestBodiesOutliveLaterReads(t *testing.T) {
+	l := &harness{t, sockets.System()}
+	c, _ := l.pair(HandlerFunc(func(in *Incoming) {
+		overwriteReleased(in.conn.ep)
+		_ = in.Reply(CodeOK, nil, in.Body)
+		clear(in.Body[:cap(in.Body)]) // The frames that came after it must not be there.
+	}))
+	var callers sync.WaitGroup
+	for i, size := range []int{10, maxPooledFrame, minDetached - 100, minDetached, minDetached, wire.MaxInline, wire.MaxInline + 1} {
+		callers.Go(func() {
+			want := bytes.Repeat([]byte{byte(i + 1)}, size)
+			var held []*Reply
+			for range 20 {
+				r, err := c.Call(context.Background(), &Request{Method: "echo", Body: want})
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				held = append(held, r)
+				overwriteReleased(c.ep)
+			}
+			for _, r := range held {
+				same(t, "the reply is intact", bytes.Equal(r.Body, want), true)
+				r.Release()
+			}
+		})
+	}
+	callers.Wait()
+}
+
+func TestOnlyALargeFrameKeepsTheReadBuffer(t *testing.T) {
+	var stream []byte
+	sizes := []int{minDetached, minDetached - 1, 10, minDetached, minDetached}
+	for i, size := range sizes {
+		buf, at := wire.Begin(stream)
+		stream = wire.End(append(buf, bytes.Repeat([]byte{byte(i + 1)}, size)...), at)
+	}
+	f := frameReader{r: bytes.NewReader(stream), limit: wire.MaxFrame, pool: new(bufferPool)}
+	detached := 0
+	for i, size := range sizes {
+		frame, err := f.next()
+		if err != nil || !bytes.Equal(frame, bytes.Repeat([]byte{byte(i + 1)}, size)) {
+			t.Fatalf("frame %d is damaged: %v", i, err)
+		}
+		if buffer := f.detach(frame); buffer != nil {
+			same(t, "a detached frame is large", size >= minDetached, true)
+			clear(buffer)
+			detached++
+		}
+	}
+	same(t, "some frames are detached", detached > 0, true)
+}
+
+func TestReplyThatAbandonsItsPartsIsNotTaken(t *testing.T) {
+	r := &Reply{frame: append(wire.AppendReply(nil, 1, CodeOK, nil), "body"...), parts: new(bodyAssembler)}
+	if err := r.parse(); err != nil {
+		t.Fatal(err)
+	}
+	_, taken := r.TakeBody()
+	same(t, "a body in the pooled frame is taken", taken, false)
+}
