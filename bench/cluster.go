@@ -132,18 +132,19 @@ func (b *clusterBench) measure(ctx context.Context, o benchkit.Options, r *clust
 		return err
 	}
 	light := memberLoad{Window: 3 * o.Window, Gap: lightLoadGap * time.Duration(r.Processes)}
-	if _, _, err := cluster.apply(light); err != nil { // opens the connections, and lets gossip settle
+	if _, err := cluster.apply(light); err != nil { // opens the connections, and lets gossip settle
 		return err
 	}
 	before := loopbackPackets()
-	rate, cpu, err := cluster.apply(light)
+	atLight, err := cluster.apply(light)
 	if err != nil {
 		return err
 	}
-	calls := rate * light.Window.Seconds()
+	calls := atLight.CallsPerSecond * light.Window.Seconds()
 	r.Packets = (loopbackPackets() - before) / calls
-	r.CallCPU = cpu * 1e6 / calls
-	r.Calls, _, err = cluster.apply(memberLoad{Start: time.Now().Add(o.Window / 2), Window: o.Window, Callers: b.callers})
+	r.CallCPU = atLight.CPUSeconds * 1e6 / calls
+	saturated, err := cluster.apply(memberLoad{Start: time.Now().Add(o.Window / 2), Window: o.Window, Callers: b.callers})
+	r.Calls = saturated.CallsPerSecond
 	return err
 }
 
@@ -184,17 +185,22 @@ func (c *memberProcesses) add(ctx context.Context, cfg memberConfig, profileDir 
 	return addr, nil
 }
 
-// apply runs a load in all processes at once, and returns their calls per second and their CPU time.
-func (c memberProcesses) apply(load memberLoad) (rate, cpuSeconds float64, err error) {
+// apply runs a load in all processes at once, and returns the sum of their results.
+func (c memberProcesses) apply(load memberLoad) (total loadResult, _ error) {
 	for _, p := range c {
 		if err := json.NewEncoder(p.stdin).Encode(load); err != nil {
-			return 0, 0, err
+			return total, err
 		}
 	}
-	if rate, err = c.sum(); err == nil {
-		cpuSeconds, err = c.sum()
+	for i, p := range c {
+		var r loadResult
+		if err := p.answers.Decode(&r); err != nil {
+			return total, fmt.Errorf("n%d has failed: %w", i, err)
+		}
+		total.CallsPerSecond += r.CallsPerSecond
+		total.CPUSeconds += r.CPUSeconds
 	}
-	return rate, cpuSeconds, err
+	return total, nil
 }
 
 // sum adds the next answers of all processes.

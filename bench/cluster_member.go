@@ -26,8 +26,8 @@ const (
 	joinPoll         = 100 * time.Millisecond
 )
 
-// memberConfig is the first message to a process of the cluster. It answers with its address, and with the CPU time of its start
-// once it knows all members. Then it answers each memberLoad with its calls per second, and with the CPU seconds that it took.
+// memberConfig is the first message to a process of the cluster. The process replies with its address, and with the CPU seconds of
+// its start once it knows all members. It then answers each memberLoad with a loadResult.
 type memberConfig struct {
 	Library, Name string
 	Seeds         []string
@@ -40,6 +40,11 @@ type memberLoad struct {
 	Window  time.Duration
 	Callers int           // that call as fast as they can
 	Gap     time.Duration // if set, there is one call per Gap instead
+}
+
+type loadResult struct {
+	CallsPerSecond float64
+	CPUSeconds     float64
 }
 
 // clusterMember is one library's way to find the other processes, and to call the owner of a key.
@@ -77,8 +82,7 @@ func runMember(ctx context.Context, in *json.Decoder, out *json.Encoder) error {
 			return err
 		}
 		after, _ := benchkit.CPUTime()
-		_ = out.Encode(rate) // If the parent is gone, the input ends too.
-		_ = out.Encode((after - before).Seconds())
+		_ = out.Encode(loadResult{rate, (after - before).Seconds()}) // If the parent is gone, the input ends too.
 	}
 	return nil
 }

@@ -24,8 +24,8 @@ const (
 	slowWork = 150 * time.Millisecond
 	// headStart lets the slow work begin before the quick call is sent or answered.
 	headStart = 2 * time.Millisecond
-	// leadIn is the time before each trial, in which only the background calls run.
-	leadIn = 200 * time.Millisecond
+	// warmUp is the time before each trial, in which only the background calls run.
+	warmUp = 200 * time.Millisecond
 )
 
 // work is what a handler does before it replies with its node's name.
@@ -134,19 +134,20 @@ func (pc preemptionCase) trial(ctx context.Context, c rpc.Caller) (wait time.Dur
 		return *name, nil
 	}
 	var owner string
-	for began := time.Now(); time.Since(began) < leadIn && err == nil; {
+	for began := time.Now(); time.Since(began) < warmUp && err == nil; {
 		time.Sleep(pc.gap)
 		owner, err = call(work{})
 	}
-	slow, quick := pc.slow, work{}
+	first, quick := pc.slow, work{}
 	if pc.inClient { // A reply, and not a timer, starts the slow work. The quick call's reply arrives during it.
-		slow, quick = work{Sleep: headStart}, work{Sleep: 2 * headStart}
+		first, quick = work{Sleep: headStart}, work{Sleep: 2 * headStart}
 	}
-	var slowBy string
-	var slowErr error
+	var firstBy string
+	var firstErr error
 	var running sync.WaitGroup
 	running.Go(func() {
-		if slowBy, slowErr = call(slow); pc.inClient {
+		firstBy, firstErr = call(first)
+		if pc.inClient {
 			pc.slow.do()
 		}
 	})
@@ -157,5 +158,5 @@ func (pc preemptionCase) trial(ctx context.Context, c rpc.Caller) (wait time.Dur
 	quickBy, quickErr := call(quick)
 	wait = time.Since(began) - quick.Sleep
 	running.Wait()
-	return wait, slowBy != owner || quickBy != owner, errors.Join(err, slowErr, quickErr)
+	return wait, firstBy != owner || quickBy != owner, errors.Join(err, firstErr, quickErr)
 }

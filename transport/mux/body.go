@@ -2,7 +2,6 @@ package mux
 
 import (
 	"bytes"
-	"math"
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/transport/wire"
@@ -65,7 +64,3 @@ func (b *bodyAssembler) join() []byte {
 	b.segments = nil
 	return whole
 }
-
-// notQueued is the end offset of a request that is not fully queued yet. It is greater than any
-// real offset in the outgoing byte stream.
-const notQueued = math.MaxUint64

@@ -113,7 +113,7 @@ func (c *caller) queueCall(ctx context.Context, r *Reply, req *Request, shape ca
 	err = c.out.writableLocked()
 	var waiting int
 	if err == nil {
-		waiting, err = c.register(r, req, left)
+		waiting, err = c.registerLocked(r, req, left)
 	}
 	if err != nil {
 		c.out.turns.wakeNext() // pass the turn to the next large-body sender
@@ -207,10 +207,10 @@ func timeLeft(req *Request) (time.Duration, error) {
 	return left, nil
 }
 
-// register adds r to the table of pending calls and returns the table's size. left is the time
-// until r's deadline, if any. The caller holds the writer's lock, so that IDs increase in wire
-// order, which goaway handling relies on.
-func (c *caller) register(r *Reply, req *Request, left time.Duration) (waiting int, err error) {
+// registerLocked adds r to the table of pending calls and returns the table's size. left is the time
+// until r's deadline, if any. It requires out.mu, so that IDs increase in wire order, which goaway
+// handling relies on.
+func (c *caller) registerLocked(r *Reply, req *Request, left time.Duration) (waiting int, err error) {
 	c.calls.mu.Lock()
 	defer c.calls.mu.Unlock()
 	switch {

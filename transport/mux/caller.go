@@ -11,8 +11,8 @@ import (
 
 // caller is the outbound half of a connection. It sends calls (call.go), and completes each with its reply or an error.
 //
-// Invariant: a call is registered and queued under the writer's lock, so IDs increase in wire order. The lock of calls
-// is taken after the writer's, never before it.
+// Invariant: a call is registered and queued under the writer's lock, so IDs increase in wire order. The lock order
+// is out.mu, then calls.mu.
 type caller struct {
 	ep       *Endpoint
 	limits   *peerLimits
@@ -144,9 +144,9 @@ func (c *caller) abortIf(cause error, match func(*Reply) bool) {
 	}
 }
 
-// abortForFailover fails those calls of an unresponsive connection that should continue elsewhere. reroute
-// is Conn.reroute.
-func (c *caller) abortForFailover(reroute func() bool) {
+// abortForFailover fails those calls of an unresponsive connection that should continue elsewhere. tryReroute
+// reports whether the peer answers on another connection or is gone. If not, it starts a dial.
+func (c *caller) abortForFailover(tryReroute func() bool) {
 	silence := time.Since(c.ep.start) - time.Duration(c.liveness.lastRead.Load())
 	streamsAreStuck := silence >= 2*max(streamSilence*c.ep.cfg.Liveness.After, 2*c.liveness.timeout())
 	isReroutable := func(r *Reply) bool {
@@ -159,7 +159,7 @@ func (c *caller) abortForFailover(reroute func() bool) {
 		wantsReroute = wantsReroute || !failsOver && isReroutable(r)
 		return failsOver
 	})
-	if wantsReroute && reroute() {
+	if wantsReroute && tryReroute() {
 		c.abortIf(ErrUnresponsive, isReroutable)
 	}
 }

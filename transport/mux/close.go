@@ -18,10 +18,10 @@ type closeState struct {
 	peerGoAway  atomic.Pointer[connerr.RefusedError] // the peer's goaway; nil: none has arrived
 	peerRetired chan struct{}                        // closed when peerGoAway is set
 	failOnce    sync.Once
-	cause       error         // set before closed is closed
-	closed      chan struct{} // closed by fail
-	failed      atomic.Bool   // says the same, and is cheaper to read
-	loops       sync.WaitGroup
+	cause       error          // set before closed is closed
+	closed      chan struct{}  // closed by fail
+	failed      atomic.Bool    // says the same, and is cheaper to read
+	goroutines  sync.WaitGroup // the reader, the flusher, long inline replies and retireWithCarrier
 }
 
 func (s *closeState) isClosed() bool { return s.failed.Load() }
@@ -53,7 +53,7 @@ func (c *Conn) fail(err error) {
 			r.finish(&CallError{Unsent: r.end > written, Err: c.closeError()})
 		}
 		for _, in := range c.server.calls.closeAll(c.closeError()) {
-			c.server.abandon(in)
+			c.server.releaseUnstarted(in)
 		}
 		c.ep.remove(c)
 	})
@@ -181,7 +181,7 @@ func (c *Conn) handleGoAway(last uint64, err *connerr.RefusedError) {
 
 // closeIfDrained flushes and closes the connection if the peer sent a goaway and no call is left.
 func (c *Conn) closeIfDrained() {
-	if c.peerGoAway.Load() != nil && c.caller.calls.count() == 0 && c.server.calls.empty() {
+	if c.peerGoAway.Load() != nil && c.isIdle() {
 		c.out.closeWhenFlushed()
 	}
 }

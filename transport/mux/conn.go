@@ -72,7 +72,7 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 	}
 	c.out.init(writerConfig{
 		nc: nc, pool: &ep.buffers, stats: &ep.stats, timeout: cfg.WriteTimeout, limit: cfg.MaxQueued,
-		reading: &c.reader.busy, closed: c.closed, flushers: &c.loops, failed: c.ioFailed,
+		reading: &c.reader.hasMoreFrames, closed: c.closed, goroutines: &c.goroutines, onError: c.ioFailed,
 	})
 	c.flow = outflow{out: &c.out, limits: &c.peerLimits, stallTimeout: cfg.StallTimeout, credit: windowSize(h.ConnWindow)}
 	c.pool.init(int64(cfg.MaxUnread), int64(cfg.Window))
@@ -90,16 +90,16 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 // initCalls connects the parts for the calls of both directions.
 func (c *Conn) initCalls() {
 	ep := c.ep
-	origin := int64(time.Since(ep.start)) // A listener sends its hello only after this.
+	helloAt := int64(time.Since(ep.start)) // A listener sends its hello only after this.
 	c.caller = caller{
 		ep: ep, limits: &c.peerLimits, state: &c.closeState, out: &c.out, flow: &c.flow, liveness: &c.liveness,
 		onCallEnded: c.closeIfDrained, onPingTimeout: c.failOver,
-		calls: outCalls{start: ep.start, origin: origin, onSweep: c.caller.sweep},
+		calls: outCalls{start: ep.start, helloAt: helloAt, onSweep: c.caller.sweep},
 	}
 	if after := ep.cfg.Liveness.After; after > 0 {
 		c.caller.calls.probe = livenessProbe{
 			timeouts: c.liveness.timeouts, minAfter: int64(after), lastRead: &c.liveness.lastRead,
-			pingedAt: origin, // The handshake was a measurement.
+			pingedAt: helloAt, // The handshake was a measurement.
 		}
 	}
 	c.server = server{
@@ -107,7 +107,7 @@ func (c *Conn) initCalls() {
 		onCallEnded: c.closeIfDrained,
 		calls:       inCalls{idleCh: make(chan struct{})},
 	}
-	c.lease = Lease{ep: ep, state: &c.closeState, out: &c.out, liveness: &c.liveness, clock: peerClock{local: origin}}
+	c.lease = Lease{ep: ep, state: &c.closeState, out: &c.out, liveness: &c.liveness, clock: peerClock{local: helloAt}}
 	if c.dialled {
 		c.caller.calls.odd = 1
 	} else {
@@ -115,12 +115,12 @@ func (c *Conn) initCalls() {
 	}
 }
 
-// begin adds the reader, which run starts, to c.loops, and starts the flusher if data is queued.
+// begin starts the connection's background work. It counts the reader in c.goroutines, so run must follow.
 func (c *Conn) begin() {
 	c.upkeep.begin(c.ep.tick.Load())
-	c.loops.Add(1)
+	c.goroutines.Add(1)
 	if c.carrier != nil {
-		c.loops.Go(c.retireWithCarrier)
+		c.goroutines.Go(c.retireWithCarrier)
 	}
 	c.out.mu.Lock()
 	if len(c.out.buf) > 0 {
@@ -133,7 +133,7 @@ func (c *Conn) begin() {
 // goroutine costs an idle connection several KiB.
 func (c *Conn) run() {
 	defer c.caller.dropUnwritten()
-	defer c.loops.Wait()
+	defer c.goroutines.Wait()
 	c.reader.run()
 }
 

@@ -9,16 +9,17 @@
 // (handshake.go), possibly through a third process (relay.go). Package portmux shares one port between this protocol,
 // gossip and MessagePack-RPC.
 //
-// A Conn only connects its parts (conn.go), and closes them together (close.go):
+// A Conn connects its parts (conn.go), exposes their operations, and closes them together (close.go):
 //
-//	caller    sends calls, and completes them              caller.go, call.go, outcalls.go
+//	caller    sends calls, and completes them              caller.go, call.go, outcalls.go, probe.go
 //	server    admits and serves the peer's calls           serve.go, respond.go, incalls.go
 //	writer    batches frames into writes                   writer.go, control.go, backpressure.go
 //	reader    passes each frame to its part                read.go, frames.go
 //	outflow   sends data frames within the peer's windows  flow.go
 //	Lease     keeps abandoned attempts from starting late  lease.go, renewal.go
-//	liveness  exchanges pings, and detects silence         liveness.go, probe.go
+//	liveness  exchanges pings, and records silence         liveness.go
 //	upkeep    closes dead and idle connections             maintain.go
 //
-// Only reader and upkeep, which drive the other parts, refer to the Conn.
+// Of these parts, only reader and upkeep, which drive the others, store the Conn. A Reply, an Incoming and a Stream
+// also point to theirs.
 package mux

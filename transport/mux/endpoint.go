@@ -109,8 +109,8 @@ type Endpoint struct {
 	inbound     *connlimit.Limiter // inbound connections
 	workers     *workerpool.Pool
 	pools
-	remotes  remotes
-	rawCalls rawconn.Guard
+	remotes      remotes
+	syscallGuard rawconn.Guard
 	// leased holds the connections on which retriable attempts may be running, by their id.
 	leased sync.Map
 
@@ -228,13 +228,15 @@ func (ep *Endpoint) ServeConn(nc net.Conn) {
 func (ep *Endpoint) Dial(ctx context.Context, addr, want string) (*Conn, error) {
 	connect := func(ctx context.Context) (net.Conn, error) {
 		nc, err := ep.cfg.Network.Dial(ctx, addr)
-		return ep.wrap(nc), err
+		return ep.withRawSyscalls(nc), err
 	}
 	return ep.dialWith(ctx, connect, addr, want)
 }
 
-// wrap makes the system calls of a socket cheaper. It returns any other connection, and nil, unchanged.
-func (ep *Endpoint) wrap(nc net.Conn) net.Conn { return rawconn.Wrap(nc, &ep.rawCalls) }
+// withRawSyscalls makes the system calls of a socket cheaper. It returns any other connection, and nil, unchanged.
+func (ep *Endpoint) withRawSyscalls(nc net.Conn) net.Conn {
+	return rawconn.Wrap(nc, &ep.syscallGuard)
+}
 
 func (ep *Endpoint) dialWith(ctx context.Context, connect connector, addr, want string) (*Conn, error) {
 	if !ep.acquire() {

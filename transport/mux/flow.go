@@ -31,15 +31,15 @@ const (
 
 // sender is the sending half of a stream or of a body in parts.
 //
-// Invariant: the writer's mu guards credit, err and blocked. credit is never negative.
+// Invariant: the writer's mu guards credit, err and awaitsConnCredit. credit is never negative.
 type sender struct {
-	id      uint64
-	minPart int // size of the smallest part that is worth sending, in bytes
-	credit  int64
-	err     error         // once set, every send fails with it
-	end     *uint64       // receives the end offset of the last part; may be nil
-	blocked bool          // is in outflow.waiting
-	wake    chan struct{} // capacity 1: credit or err has changed
+	id               uint64
+	minPart          int // size of the smallest part that is worth sending, in bytes
+	credit           int64
+	err              error         // once set, every send fails with it
+	end              *uint64       // receives the end offset of the last part; may be nil
+	awaitsConnCredit bool          // is in outflow.waiting
+	wake             chan struct{} // capacity 1: credit or err has changed
 }
 
 // newSender returns the sender of a body in parts. It sends full-size parts only, except for the
@@ -59,7 +59,7 @@ func (f *outflow) newStreamSender(id uint64) *sender {
 // outflow is the send flow control of a connection. It shares the writer's lock, because taking credit and queueing the
 // data frame are one step.
 //
-// Invariant: credit is never negative, and waiting has exactly the senders that are blocked.
+// Invariant: credit is never negative, and waiting holds exactly the senders whose awaitsConnCredit is set.
 type outflow struct {
 	out          *writer
 	limits       *peerLimits
@@ -106,8 +106,8 @@ func (f *outflow) sendPart(ctx context.Context, s *sender, body []byte) (rest []
 			s.credit -= n + frameCost
 			f.credit -= n + frameCost
 			return body[n:], f.sendDataLocked(s, body[:n], n < int64(len(body)))
-		case s.credit-frameCost >= least && !s.blocked:
-			s.blocked = true
+		case s.credit-frameCost >= least && !s.awaitsConnCredit:
+			s.awaitsConnCredit = true
 			f.waiting = append(f.waiting, s)
 		}
 		f.out.mu.Unlock()
@@ -187,8 +187,8 @@ func (f *outflow) stopSender(s *sender, why error) {
 		s.err = why
 	}
 	delete(f.senders, s.id)
-	if s.blocked {
-		s.blocked = false
+	if s.awaitsConnCredit {
+		s.awaitsConnCredit = false
 		f.waiting = slices.DeleteFunc(f.waiting, func(other *sender) bool { return other == s })
 	}
 	pause.Wake(s.wake)
@@ -228,7 +228,7 @@ func (f *outflow) addCredit(id, credit uint64) error {
 		return nil
 	}
 	for _, s := range f.waiting {
-		s.blocked = false
+		s.awaitsConnCredit = false
 		pause.Wake(s.wake)
 	}
 	f.waiting = f.waiting[:0]

@@ -19,7 +19,7 @@ const (
 type frameReader struct {
 	r     io.Reader
 	limit int         // largest frame without its length prefix, in bytes; at most wire.MaxFrame
-	pool  *bufferPool // for detach
+	pool  *bufferPool // for takeBuffer
 	buf   []byte
 	pos   int // start of the unread bytes
 	end   int // end of the unread bytes
@@ -33,12 +33,12 @@ func (f *frameReader) ready() bool {
 	return have >= wire.Prefix && have-wire.Prefix >= wire.Length(f.buf[f.pos:])
 }
 
-// next returns the next frame without its length prefix. It is valid until the following call, unless it is detached.
+// next returns the next frame without its length prefix. It is valid until the following call, unless takeBuffer takes it.
 //
 // Errors are ErrFrameTooLarge, io.EOF between frames, io.ErrUnexpectedEOF inside one, and read
 // errors. After a read timeout, next may be called again.
 func (f *frameReader) next() (frame []byte, err error) {
-	if f.end-f.pos < wire.Prefix { // fast path: most frames are already buffered
+	if f.end-f.pos < wire.Prefix { // Most frames are already buffered, and need no call of fill.
 		if err := f.fill(wire.Prefix); err != nil {
 			return nil, err
 		}
@@ -91,14 +91,14 @@ func (f *frameReader) makeRoom() {
 	}
 }
 
-// minDetached is the smallest frame, in bytes, that may keep the read buffer. Smaller ones would waste most of it.
-const minDetached = 48 << 10
+// minTakenFrame is the smallest frame, in bytes, that may keep the read buffer. Smaller ones would waste most of it.
+const minTakenFrame = 48 << 10
 
-// detach gives up the buffer that holds frame, the latest result of next, and continues in one from the pool. That spares
-// a large frame its copy. detach returns nil if the frame is small, or if copying the bytes after it would cost as much.
-func (f *frameReader) detach(frame []byte) (buffer []byte) {
+// takeBuffer gives up the buffer that holds frame, the latest result of next, and continues in one from the pool. That spares
+// a large frame its copy. takeBuffer returns nil if the frame is small, or if copying the bytes after it would cost as much.
+func (f *frameReader) takeBuffer(frame []byte) (buffer []byte) {
 	rest := f.buf[f.pos:f.end]
-	if len(frame) < minDetached || len(rest) > len(frame)/2 {
+	if len(frame) < minTakenFrame || len(rest) > len(frame)/2 {
 		return nil
 	}
 	buffer = f.buf

@@ -101,7 +101,7 @@ func (l *harness) host(cfg Config, more ...func(*portmux.Handlers)) *host {
 		}
 	})
 	h.Endpoint = l.endpoint(cfg)
-	streams := portmux.Handlers{Mesh: h.ServeConn, Wrap: h.wrap, TLS: h.cfg.TLS, Refused: func(r portmux.Refusal) {
+	streams := portmux.Handlers{Mesh: h.ServeConn, Wrap: h.withRawSyscalls, TLS: h.cfg.TLS, Refused: func(r portmux.Refusal) {
 		h.refused.Add(1)
 		h.Endpoint.refused(r)
 	}}

@@ -206,7 +206,7 @@ func (in *Incoming) describe(body []byte, arrived time.Time) {
 
 // keepFrame makes the call's frame outlive the next read. It takes the buffer of a large frame, and copies any other.
 func (in *Incoming) keepFrame(frame []byte, from *frameReader) {
-	if buffer := from.detach(frame); buffer != nil {
+	if buffer := from.takeBuffer(frame); buffer != nil {
 		in.frame = buffer
 		return
 	}

@@ -26,6 +26,8 @@ import (
 //   - The retry names the attempt, and waits for it if it runs at the same receiver.
 //
 // Times on the wire count from the moment at which their sender read the other side's hello. No wall clock is involved.
+//
+// This file grants leases, and cancels replaced attempts. renewal.go has the receiver's side, the Lease.
 
 const (
 	// minLease allows for short pauses of either process, and keeps renewals within the peer's limit on pings.
@@ -88,7 +90,7 @@ func (t *outCalls) grantLocked(now int64) uint64 {
 		end = min(end, q.pingedAt+q.after) // The ping times out then, so the lease does not delay the failover.
 	}
 	t.granted = max(t.granted, end)
-	return uint64(max((end-t.origin)/int64(time.Microsecond), 1))
+	return uint64(max((end-t.helloAt)/int64(time.Microsecond), 1))
 }
 
 // renew extends the peer's lease by length. It returns this side's clock for the grant, in microseconds.
@@ -97,7 +99,7 @@ func (t *outCalls) renew(length time.Duration) (clock uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.granted = max(t.granted, int64(now+length))
-	return uint64((now - time.Duration(t.origin)).Microseconds() + 1)
+	return uint64((now - time.Duration(t.helloAt)).Microseconds() + 1)
 }
 
 // handleRenew grants the renewal that the peer asks for.
@@ -106,27 +108,6 @@ func (c *caller) handleRenew(micros uint64) {
 	clock := c.calls.renew(length + length>>driftShift)
 	// The peer never repeats a renewal, so the grant must not be dropped.
 	c.out.forceControl(byFlusher, func(buf []byte) []byte { return wire.AppendGrant(buf, clock) })
-}
-
-// peerClock translates the peer's times into local ones, both in nanoseconds.
-//
-// Invariant: at the local time local, the peer's clock showed at most peer.
-type peerClock struct{ local, peer int64 }
-
-// earliest returns a local time before which the peer's clock does not reach the given microseconds.
-func (p peerClock) earliest(micros uint64) int64 {
-	ahead := int64(micros)*int64(time.Microsecond) - p.peer
-	return p.local + ahead - ahead>>driftShift
-}
-
-// observe takes into account that the peer's clock showed micros between the local times asked and answered.
-func (p *peerClock) observe(micros uint64, asked, answered int64) {
-	at := p.earliest(micros)
-	isImprecise := at < asked
-	isWrong := at > answered // One of the clocks has stood still, as during the migration of a virtual machine.
-	if isImprecise || isWrong {
-		*p = peerClock{local: asked, peer: int64(micros) * int64(time.Microsecond)}
-	}
 }
 
 // AwaitReplaced cancels those attempts in a Meta.Replaces that this endpoint serves, and waits until their handlers have
@@ -140,7 +121,7 @@ func (ep *Endpoint) AwaitReplaced(ctx context.Context, replaces []byte) error {
 		c := found.(*Conn)
 		call := binary.BigEndian.Uint64(ids[attemptIDBytes/2:])
 		// Polling costs the other calls nothing.
-		for polls := 0; c.server.calls.abandon(call); polls++ {
+		for polls := 0; c.server.calls.cancelAttempt(call); polls++ {
 			if !pause.Sleep(ctx, backoff.Delay(polls, time.Millisecond, minLease)) {
 				return ctx.Err()
 			}
@@ -149,8 +130,8 @@ func (ep *Endpoint) AwaitReplaced(ctx context.Context, replaces []byte) error {
 	return nil
 }
 
-// abandon cancels the retriable attempt id, and reports whether its handler has yet to reply.
-func (s *inCalls) abandon(id uint64) (running bool) {
+// cancelAttempt cancels the retriable attempt id, and reports whether its handler has yet to reply.
+func (s *inCalls) cancelAttempt(id uint64) (running bool) {
 	s.mu.Lock()
 	in := s.findLocked(id)
 	if in == nil || !in.started || in.head.Meta.StartBy == 0 || in.answered.Load() {

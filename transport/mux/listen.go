@@ -33,7 +33,7 @@ func (ep *Endpoint) Listen(ctx context.Context, addr string) (netip.AddrPort, er
 func (ep *Endpoint) PortHandlers() portmux.Handlers {
 	return portmux.Handlers{
 		Mesh:     ep.ServeConn,
-		Wrap:     ep.wrap,
+		Wrap:     ep.withRawSyscalls,
 		Refused:  ep.refused,
 		TLS:      ep.cfg.TLS,
 		IsMember: ep.cfg.IsMember,

@@ -41,7 +41,7 @@ func (ep *Endpoint) openConns() []*Conn {
 
 // upkeep is the periodic work on one connection. Its times are in endpoint ticks.
 //
-// Invariant: its methods that take the current tick run only on the goroutine of Endpoint.maintain. Other goroutines
+// Invariant: after begin, only the goroutine of Endpoint.maintain uses the fields that are not atomic. Other goroutines
 // report activity through the atomic fields.
 type upkeep struct {
 	conn *Conn

@@ -13,8 +13,8 @@ import (
 // Invariant: a call is removed exactly once (by its reply, deadline, cancellation, a goaway or
 // close), and only the goroutine that removed it completes it.
 type outCalls struct {
-	start  time.Time // origin of all timestamps in the table
-	origin int64     // when the peer's hello was read; the times of leases count from it on the wire
+	start   time.Time // of the endpoint; the table's times are in ns since then
+	helloAt int64     // when the peer's hello was read; the times of leases count from it on the wire
 
 	mu       sync.Mutex
 	slots    []*Reply

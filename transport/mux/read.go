@@ -15,21 +15,22 @@ import (
 // reader reads a connection's frames, and passes each to the part that handles it. The frames of one read are a batch,
 // whose replies are written together.
 //
-// Invariant: only one goroutine uses a reader, except for busy. That goroutine never waits for the peer to read.
+// Invariant: only one goroutine uses a reader, except for hasMoreFrames. That goroutine waits for the peer to read only
+// after a protocol violation, to flush the goaway.
 type reader struct {
 	conn   *Conn
 	frames frameReader
 	flow   inflow // of the whole connection
 	head   wire.Header
 
-	inBatch bool        // frames of one read are being dispatched
-	busy    atomic.Bool // the batch has more than one frame
-	inline  bool        // the batch included inline calls
-	used    bool        // the batch included frames of calls or streams
-	now     time.Time   // when the batch was read
+	inBatch        bool        // frames of one read are being dispatched
+	hasMoreFrames  atomic.Bool // the batch has more than one frame
+	batchHadInline bool
+	batchHadCalls  bool      // or frames of streams
+	now            time.Time // when the batch was read
 
-	worker bool      // the last call went to a worker
-	next   *Incoming // left over from the last inline call, for reuse
+	lastWentToWorker bool
+	spare            *Incoming // left over from the last inline call, for reuse
 }
 
 // run reads until the connection closes. If an inline handler calls runtime.Goexit, a new goroutine resumes at the
@@ -41,7 +42,7 @@ func (r *reader) run() {
 			go r.run()
 			return
 		}
-		r.conn.loops.Done()
+		r.conn.goroutines.Done()
 	}()
 	r.conn.ioFailed(r.loop())
 	ended = true
@@ -87,7 +88,7 @@ func (r *reader) loop() error {
 func (r *reader) beginBatch() {
 	c := r.conn
 	r.inBatch = true
-	r.busy.Store(r.frames.ready())
+	r.hasMoreFrames.Store(r.frames.ready())
 	r.now = time.Now()
 	c.liveness.noteRead(r.now.Sub(c.ep.start))
 	c.out.unanswered.Store(0)
@@ -98,13 +99,13 @@ func (r *reader) beginBatch() {
 func (r *reader) endBatch() error {
 	c := r.conn
 	r.inBatch = false
-	r.busy.Store(false)
-	if r.used {
-		r.used = false
+	r.hasMoreFrames.Store(false)
+	if r.batchHadCalls {
+		r.batchHadCalls = false
 		c.upkeep.noteCalls()
 	}
-	if r.inline {
-		r.inline = false
+	if r.batchHadInline {
+		r.batchHadInline = false
 		if c.server.calls.inlineDone() {
 			c.closeIfDrained()
 		}
@@ -121,7 +122,7 @@ func (r *reader) dispatch(frame []byte) error {
 	switch kind {
 	case wire.KindReply:
 		awaited, err := r.conn.caller.handleReply(frame, &r.frames)
-		r.used = r.used || awaited
+		r.batchHadCalls = r.batchHadCalls || awaited
 		return err
 	case wire.KindCall, wire.KindNotify, wire.KindOpen:
 		return r.handleCall(frame)
@@ -170,15 +171,15 @@ func (r *reader) dispatchParsed(h *wire.Header, body []byte) error {
 // handleCall handles the first frame of a call, a one-way call or a stream. It serves an inline call itself.
 func (r *reader) handleCall(frame []byte) error {
 	c := r.conn
-	r.used = true
-	in := r.next
+	r.batchHadCalls = true
+	in := r.spare
 	if in == nil {
 		in = c.ep.getIncoming(c)
 	}
-	r.next = nil
+	r.spare = nil
 	// A worker needs its own copy of the frame. If the previous call went to a worker, this one
 	// probably will too, and copying before parsing saves a second parse.
-	copied := r.worker && len(frame) <= maxPooledFrame
+	copied := r.lastWentToWorker && len(frame) <= maxPooledFrame
 	if copied {
 		in.frame = append(in.frame[:0], frame...)
 		frame = in.frame
@@ -193,7 +194,8 @@ func (r *reader) handleCall(frame []byte) error {
 		c.lease.extend(in)
 	}
 	in.inline = c.server.runsInline(in, c.LastActivity())
-	if r.worker = !in.inline; !in.inline && !copied {
+	r.lastWentToWorker = !in.inline
+	if !in.inline && !copied {
 		in.keepFrame(frame, &r.frames)
 	}
 	if err := c.server.admit(in); err != nil {
@@ -204,9 +206,9 @@ func (r *reader) handleCall(frame []byte) error {
 		c.server.schedule(in)
 		return nil
 	}
-	r.inline = true
+	r.batchHadInline = true
 	c.server.serve(in)
-	r.next = in
+	r.spare = in
 	return nil
 }
 
@@ -214,7 +216,7 @@ func (r *reader) handleCall(frame []byte) error {
 // calls.
 func (r *reader) handleData(h *wire.Header, part []byte) error {
 	c := r.conn
-	r.used = true
+	r.batchHadCalls = true
 	stream, body, known := r.receiver(h.ID)
 	if !known {
 		return errUnexpectedFrame

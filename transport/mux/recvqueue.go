@@ -23,7 +23,7 @@ type recvQueue struct {
 	mu       sync.Mutex
 	window   int64  // bytes; changed only by the receiving goroutine, which may read it without mu
 	released bool   // the window was returned to the pool; no more credit is granted
-	filling  []byte // received parts, encoded by appendPart
+	filling  []byte // received parts, encoded by parts.Append
 	credit   int64  // the peer's remaining credit, in bytes
 	parked   []byte // holds message while the receiver is blocked
 	blocked  bool   // the receiver is blocked on wake

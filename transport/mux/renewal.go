@@ -14,6 +14,27 @@ import (
 // rounds its refills down, so renewals that are less than two refills apart would use up all of them.
 const minRenewalGap = 2 * pingEvery
 
+// peerClock translates the peer's times into local ones, both in nanoseconds.
+//
+// Invariant: at the local time local, the peer's clock showed at most peer.
+type peerClock struct{ local, peer int64 }
+
+// earliest returns a local time before which the peer's clock does not reach the given microseconds.
+func (p peerClock) earliest(micros uint64) int64 {
+	ahead := int64(micros)*int64(time.Microsecond) - p.peer
+	return p.local + ahead - ahead>>driftShift
+}
+
+// observe takes into account that the peer's clock showed micros between the local times asked and answered.
+func (p *peerClock) observe(micros uint64, asked, answered int64) {
+	at := p.earliest(micros)
+	isImprecise := at < asked
+	isWrong := at > answered // One of the clocks has stood still, as during the migration of a virtual machine.
+	if isImprecise || isWrong {
+		*p = peerClock{local: asked, peer: int64(micros) * int64(time.Microsecond)}
+	}
+}
+
 // Lease is the permission that a caller grants to start the retriable attempts of one connection; see lease.go. It is safe for
 // concurrent use. Its times are in nanoseconds since the endpoint's start.
 //

@@ -2,6 +2,7 @@ package mux
 
 import (
 	"errors"
+	"math"
 
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -15,11 +16,11 @@ type Reply struct {
 
 	conn     *Conn
 	id       uint64
-	end      uint64 // offset of the end of the request in the outgoing byte stream
+	end      uint64 // offset of the end of the request in the outgoing byte stream, or notQueued
 	deadline int64  // deadline in ns since the endpoint's start; 0: none
 	failover FailoverPolicy
 	frame    []byte  // the whole frame, or only its header if body is set
-	buffer   []byte  // the detached read buffer of which frame is a part, or nil
+	buffer   []byte  // a former read buffer of which frame is a part, or nil
 	body     []byte  // a large body, copied to the buffer of Request.Into
 	into     *[]byte // Request.Into
 	parts    *bodyAssembler
@@ -29,6 +30,10 @@ type Reply struct {
 	err      error
 	done     chan struct{} // capacity 1: signalled once the reply is filled and out of the table
 }
+
+// notQueued is the end offset of a request that is not fully queued yet. It is greater than any
+// real offset in the outgoing byte stream.
+const notQueued = math.MaxUint64
 
 // maxPooledFrame is the largest frame buffer that a pooled object retains, in bytes. A larger
 // frame uses the endpoint's buffer pool.
@@ -112,7 +117,7 @@ func (r *Reply) keepFrame(frame []byte, from *frameReader) error {
 		r.frame = append(r.frame[:0], frame[:len(frame)-len(body)]...)
 		r.body = append((*r.into)[:0], body...)
 	default:
-		if r.buffer = from.detach(frame); r.buffer != nil {
+		if r.buffer = from.takeBuffer(frame); r.buffer != nil {
 			r.frame = frame
 		} else {
 			r.frame = append(r.conn.ep.buffers.get(len(frame)), frame...)

@@ -114,7 +114,7 @@ func (s *server) replyLongInline(in *Incoming, code uint64, meta *wire.Meta, bod
 		meta = new(*meta)
 	}
 	body = append([]byte(nil), body...)
-	s.state.loops.Go(func() { _ = long.Reply(code, meta, body) })
+	s.state.goroutines.Go(func() { _ = long.Reply(code, meta, body) })
 	return nil
 }
 

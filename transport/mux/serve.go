@@ -17,7 +17,7 @@ import (
 // server is the inbound half of a connection. It admits calls, runs their handlers, and sends the replies (respond.go).
 //
 // Invariant: a call that is not inline counts in calls and in Endpoint.served from its admission until its reply is
-// queued. The lock of calls is taken after the writer's, never before it.
+// queued, its one-way handler has returned, or its incomplete body is dropped. The lock order is out.mu, then calls.mu.
 type server struct {
 	ep     *Endpoint
 	limits *peerLimits
@@ -170,8 +170,8 @@ func (s *server) reject(in *Incoming, err error) error {
 	return nil
 }
 
-// abandon releases the resources of an admitted call whose body will never be complete.
-func (s *server) abandon(in *Incoming) {
+// releaseUnstarted releases the resources of an admitted call whose body will never be complete.
+func (s *server) releaseUnstarted(in *Incoming) {
 	s.ep.served.Add(-1)
 	s.unreserve(in.declared())
 	s.calls.notifyIfIdle()
@@ -187,7 +187,7 @@ func (s *server) handleCancel(id, code uint64) {
 		why = callctx.ErrAbandoned
 	}
 	if in := s.calls.cancel(id, why); in != nil {
-		s.abandon(in)
+		s.releaseUnstarted(in)
 		s.onCallEnded()
 	}
 }
@@ -197,7 +197,7 @@ func (s *server) dropStalled(id uint64) {
 	if in == nil {
 		return
 	}
-	s.abandon(in)
+	s.releaseUnstarted(in)
 	s.ep.stats.add(streamsStalled, 1)
 	s.out.control(func(buf []byte) []byte {
 		return wire.AppendReply(buf, id, codeDeadlineExceeded, refusalMeta("the rest of the request did not come"))

@@ -42,8 +42,8 @@ type flushMode uint8
 const (
 	// byFlusher leaves it to the flusher goroutine, which batches frames of concurrent callers.
 	byFlusher flushMode = iota
-	// byCaller writes it synchronously if commitLocked can.
-	byCaller
+	// bySender writes it synchronously if commitLocked can.
+	bySender
 	// byReader leaves it to the reader, which flushes before it blocks or at readerBatch or
 	// readerFrames.
 	byReader
@@ -87,10 +87,10 @@ type writerConfig struct {
 	timeout time.Duration
 	limit   int // the limit of writer.buf, in bytes
 
-	reading  *atomic.Bool    // the reader is dispatching a batch, so more frames may follow soon
-	closed   <-chan struct{} // closed with the connection
-	flushers *sync.WaitGroup // the connection's goroutines; none is added after err is set
-	failed   func(error)     // closes the connection
+	reading    *atomic.Bool    // the reader is dispatching a batch, so more frames may follow soon
+	closed     <-chan struct{} // closed with the connection
+	goroutines *sync.WaitGroup // the connection's goroutines; none is added after err is set
+	onError    func(error)     // closes the connection
 }
 
 func (w *writer) init(cfg writerConfig) {
@@ -99,13 +99,16 @@ func (w *writer) init(cfg writerConfig) {
 	w.room = sync.NewCond(&w.mu)
 }
 
+// congestionThreshold is the length of buf, in bytes, from which no call runs inline.
+func (w *writer) congestionThreshold() int { return min(w.limit/2, 2*batchLimit) }
+
 // modeLocked selects who writes the frame of a call or reply, given the number of other calls in
 // flight. The sender does if no frame is likely to follow, or if its frame completes a batch.
 func (w *writer) modeLocked(others int) flushMode {
 	alone := others == 0 && !w.reading.Load()
 	completesBatch := w.frames+1 >= max(minBatch, others/batchesInFlight)
 	if alone || completesBatch && w.try != nil {
-		return byCaller
+		return bySender
 	}
 	return byFlusher
 }
@@ -117,7 +120,7 @@ func (w *writer) commitLocked(from int, mode flushMode) error {
 	size := len(w.buf) - from
 	w.queued += uint64(size)
 	w.frames++
-	if len(w.buf) >= min(w.limit/2, 2*batchLimit) {
+	if len(w.buf) >= w.congestionThreshold() {
 		w.congested.Store(true)
 	}
 	if len(w.buf) < batchLimit && w.turns.any() {
@@ -125,7 +128,7 @@ func (w *writer) commitLocked(from int, mode flushMode) error {
 	}
 	switch {
 	case w.busy:
-	case mode == byCaller && size <= smallFlush && (w.try != nil || w.unanswered.Load() < syncWriteWindow):
+	case mode == bySender && size <= smallFlush && (w.try != nil || w.unanswered.Load() < syncWriteWindow):
 		return w.unlockAfterWrite(w.writeNowLocked())
 	case mode == byReader && len(w.buf) < readerBatch && w.frames < readerFrames:
 	case mode == byReader && w.try != nil && !w.flushing:
@@ -141,7 +144,7 @@ func (w *writer) commitLocked(from int, mode flushMode) error {
 func (w *writer) unlockAfterWrite(err error) error {
 	w.mu.Unlock()
 	if err != nil {
-		w.failed(err)
+		w.onError(err)
 	}
 	return err
 }
@@ -153,7 +156,7 @@ func (w *writer) startFlusherLocked() {
 		return
 	}
 	w.flushing = true
-	w.flushers.Add(1)
+	w.goroutines.Add(1)
 	go w.flush()
 }
 
@@ -256,7 +259,7 @@ func (w *writer) writtenLocked(out []byte) {
 	if w.err == nil && (len(w.buf) > 0 || w.closing) {
 		w.startFlusherLocked()
 	}
-	if len(w.buf) < min(w.limit/2, 2*batchLimit) && w.congested.Load() {
+	if len(w.buf) < w.congestionThreshold() && w.congested.Load() {
 		w.congested.Store(false)
 	}
 	if w.waiters > 0 {
@@ -274,7 +277,7 @@ func (w *writer) closeWhenFlushed() {
 
 // flush is the flusher goroutine. It writes until the queue is empty.
 func (w *writer) flush() {
-	defer w.flushers.Done()
+	defer w.goroutines.Done()
 	runtime.Gosched() // let other runnable senders join the batch
 	w.mu.Lock()
 	for len(w.buf) > 0 && !w.busy && w.err == nil {
@@ -289,7 +292,7 @@ func (w *writer) flush() {
 	}
 	w.mu.Unlock()
 	if err != nil {
-		w.failed(err)
+		w.onError(err)
 	}
 }
 

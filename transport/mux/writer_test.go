@@ -25,10 +25,10 @@ func writerPair(buffer, limit int) (w *writer, far *memnet.Conn, stop func() err
 	near, far := memnet.Pair(buffer)
 	w = new(writer)
 	told := make(chan error, 1)
-	var flushers sync.WaitGroup
+	var goroutines sync.WaitGroup
 	w.init(writerConfig{
-		nc: near, pool: new(bufferPool), timeout: time.Hour, limit: limit, reading: new(atomic.Bool), flushers: &flushers,
-		failed: func(err error) {
+		nc: near, pool: new(bufferPool), timeout: time.Hour, limit: limit, reading: new(atomic.Bool), goroutines: &goroutines,
+		onError: func(err error) {
 			select {
 			case told <- err:
 			default:
@@ -38,7 +38,7 @@ func writerPair(buffer, limit int) (w *writer, far *memnet.Conn, stop func() err
 	return w, far, sync.OnceValue(func() error {
 		w.close(ErrClosed)
 		_ = near.Close()
-		flushers.Wait()
+		goroutines.Wait()
 		select {
 		case err := <-told:
 			return err
@@ -52,8 +52,8 @@ func writerPair(buffer, limit int) (w *writer, far *memnet.Conn, stop func() err
 func loneWriter(nc net.Conn, timeout time.Duration, limit int) *writer {
 	w := new(writer)
 	w.init(writerConfig{
-		nc: nc, pool: new(bufferPool), timeout: timeout, limit: limit, reading: new(atomic.Bool), flushers: new(sync.WaitGroup),
-		failed: func(error) {},
+		nc: nc, pool: new(bufferPool), timeout: timeout, limit: limit, reading: new(atomic.Bool), goroutines: new(sync.WaitGroup),
+		onError: func(error) {},
 	})
 	return w
 }
@@ -70,7 +70,7 @@ func (w *writer) put(body []byte, alone bool) error {
 	w.buf = wire.End(append(buf, body...), at)
 	who := byFlusher
 	if alone {
-		who = byCaller
+		who = bySender
 	}
 	return w.commitLocked(from, who)
 }

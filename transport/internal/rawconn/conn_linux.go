@@ -80,7 +80,7 @@ func (c *conn) readOnce(fd uintptr) (done bool) {
 	r := &c.reading
 	guard := c.guard
 	if r.hasWaited && guard.mustWakeMonitor() {
-		guard = nil
+		guard = nil // That forces an ordinary system call.
 	}
 	r.hasWaited = true
 	for {

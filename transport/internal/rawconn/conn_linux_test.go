@@ -17,7 +17,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// alwaysRaw returns a Guard whose term never ends.
+// alwaysRaw returns a Guard whose raw period never ends.
 func alwaysRaw() *Guard {
 	g := new(Guard)
 	g.ticksLeft.Store(1)
@@ -173,7 +173,7 @@ func TestOnlySmallCallsMayBeRaw(t *testing.T) {
 	_, _ = far.Write([]byte{1})
 	_, _ = near.Read(make([]byte, maxRawRead+1))
 	_, _ = near.Write(make([]byte, maxRawWrite+1))
-	if n := guard.calls.Load(); n != 0 {
+	if n := guard.syscalls.Load(); n != 0 {
 		t.Errorf("%d large calls were raw", n)
 	}
 	one := make([]byte, 1)
@@ -182,7 +182,7 @@ func TestOnlySmallCallsMayBeRaw(t *testing.T) {
 		_, _ = near.Read(one)
 		_, _ = near.Write(one)
 	})
-	if n := guard.calls.Load(); n < 10 || allocations != 0 {
+	if n := guard.syscalls.Load(); n < 10 || allocations != 0 {
 		t.Errorf("%d small calls were raw, with %v allocations per round", n, allocations)
 	}
 }

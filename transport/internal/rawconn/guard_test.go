@@ -25,7 +25,7 @@ func TestCallsAreRawOnlyInABusyProcess(t *testing.T) {
 			if share := rawShare(g, time.Millisecond); share < 0.95 {
 				t.Errorf("%.2f of 1,000 calls per second are raw", share)
 			}
-			rawShare(g, 10*time.Millisecond) // The last term ends.
+			rawShare(g, 10*time.Millisecond) // The last raw period ends.
 			if share := rawShare(g, 10*time.Millisecond); share != 0 {
 				t.Errorf("%.2f of 100 calls per second are raw", share)
 			}
@@ -40,12 +40,12 @@ func TestCallsAreRawOnlyInABusyProcess(t *testing.T) {
 func TestTicksFollowARawCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := new(Guard)
-		for range busyCalls + 1 { // The first call starts the count.
+		for range busySyscalls + 1 { // The first call starts the count.
 			if g.allowsRaw() {
 				t.Fatal("a call is raw before the monitor has seen a timer")
 			}
 		}
-		for left := int32(ticksPerTerm); left > 0; left-- {
+		for left := int32(ticksPerPeriod); left > 0; left-- {
 			if got := g.ticksLeft.Load(); got != left || !g.allowsRaw() {
 				t.Fatalf("%d ticks are left, want %d and a raw call", got, left)
 			}
@@ -53,12 +53,12 @@ func TestTicksFollowARawCall(t *testing.T) {
 			synctest.Wait()
 		}
 		if g.allowsRaw() || g.timer.Stop() {
-			t.Error("the term has not ended")
+			t.Error("the raw period has not ended")
 		}
 	})
 }
 
-func TestEveryTermBeginsWithAnOrdinaryCall(t *testing.T) {
+func TestEveryRawPeriodBeginsWithAnOrdinaryCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const gap = 700 * time.Microsecond
 		g := new(Guard)
@@ -68,7 +68,7 @@ func TestEveryTermBeginsWithAnOrdinaryCall(t *testing.T) {
 			if !g.allowsRaw() {
 				lastOrdinary = time.Now()
 			}
-			if since := time.Since(lastOrdinary); since > termLength {
+			if since := time.Since(lastOrdinary); since > rawPeriod {
 				t.Fatalf("all calls of %v were raw", since)
 			}
 		}

@@ -33,7 +33,7 @@ func TestBodiesOutliveLaterReads(t *testing.T) {
 		clear(in.Body[:cap(in.Body)]) // The frames that came after it must not be there.
 	}))
 	var callers sync.WaitGroup
-	for i, size := range []int{10, maxPooledFrame, minDetached - 100, minDetached, minDetached, wire.MaxInline, wire.MaxInline + 1} {
+	for i, size := range []int{10, maxPooledFrame, minTakenFrame - 100, minTakenFrame, minTakenFrame, wire.MaxInline, wire.MaxInline + 1} {
 		callers.Go(func() {
 			want := bytes.Repeat([]byte{byte(i + 1)}, size)
 			var held []*Reply
@@ -57,25 +57,25 @@ func TestBodiesOutliveLaterReads(t *testing.T) {
 
 func TestOnlyALargeFrameKeepsTheReadBuffer(t *testing.T) {
 	var stream []byte
-	sizes := []int{minDetached, minDetached - 1, 10, minDetached, minDetached}
+	sizes := []int{minTakenFrame, minTakenFrame - 1, 10, minTakenFrame, minTakenFrame}
 	for i, size := range sizes {
 		buf, at := wire.Begin(stream)
 		stream = wire.End(append(buf, bytes.Repeat([]byte{byte(i + 1)}, size)...), at)
 	}
 	f := frameReader{r: bytes.NewReader(stream), limit: wire.MaxFrame, pool: new(bufferPool)}
-	detached := 0
+	taken := 0
 	for i, size := range sizes {
 		frame, err := f.next()
 		if err != nil || !bytes.Equal(frame, bytes.Repeat([]byte{byte(i + 1)}, size)) {
 			t.Fatalf("frame %d is damaged: %v", i, err)
 		}
-		if buffer := f.detach(frame); buffer != nil {
-			same(t, "a detached frame is large", size >= minDetached, true)
+		if buffer := f.takeBuffer(frame); buffer != nil {
+			same(t, "a frame that keeps the buffer is large", size >= minTakenFrame, true)
 			clear(buffer)
-			detached++
+			taken++
 		}
 	}
-	same(t, "some frames are detached", detached > 0, true)
+	same(t, "some frames keep the buffer", taken > 0, true)
 }
 
 func TestReplyThatAbandonsItsPartsIsNotTaken(t *testing.T) {
