@@ -4,7 +4,7 @@ import "sync"
 
 // bufferSizes are the size classes of reused buffers, in bytes. A buffer of more than twice the
 // largest is left to the garbage collector.
-var bufferSizes = [...]int{16 << 10, 68 << 10, 132 << 10, batchLimit + 132<<10, 4 * batchLimit}
+var bufferSizes = [...]int{16 << 10, usualReadBuffer, 132 << 10, batchLimit + 132<<10, 4 * batchLimit}
 
 // bufferPool pools byte slices by size class. The garbage collector frees unused ones, so a burst
 // of large bodies does not hold memory for long.

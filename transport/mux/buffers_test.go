@@ -3,6 +3,7 @@ package mux
 import (
 	"bytes"
 	"context"
+	"slices"
 	"sync"
 	"testing"
 
@@ -57,7 +58,8 @@ func TestBodiesOutliveLaterReads(t *testing.T) {
 
 func TestOnlyALargeFrameKeepsTheReadBuffer(t *testing.T) {
 	var stream []byte
-	sizes := []int{minTakenFrame, minTakenFrame - 1, 10, minTakenFrame, minTakenFrame}
+	burst := slices.Repeat([]int{2000}, 200) // It lets the buffer grow.
+	sizes := append(burst, minTakenFrame, minTakenFrame-1, 10, minTakenFrame, minTakenFrame, wire.MaxFrame, 10, minTakenFrame)
 	for i, size := range sizes {
 		buf, at := wire.Begin(stream)
 		stream = wire.End(append(buf, bytes.Repeat([]byte{byte(i + 1)}, size)...), at)
@@ -71,11 +73,21 @@ func TestOnlyALargeFrameKeepsTheReadBuffer(t *testing.T) {
 		}
 		if buffer := f.takeBuffer(frame); buffer != nil {
 			same(t, "a frame that keeps the buffer is large", size >= minTakenFrame, true)
+			same(t, "it fills half of the buffer", 2*size >= cap(buffer), true)
 			clear(buffer)
 			taken++
 		}
 	}
 	same(t, "some frames keep the buffer", taken > 0, true)
+}
+
+func TestClosedConnectionKeepsNoReadBuffer(t *testing.T) {
+	l := &harness{t, sockets.System()}
+	c, _ := l.pair(echo{})
+	call(t, c, "echo", make([]byte, 40<<10))
+	c.Close()
+	c.goroutines.Wait()
+	same(t, "bytes of the read buffer", cap(c.reader.frames.buf), 0)
 }
 
 func TestReplyThatAbandonsItsPartsIsNotTaken(t *testing.T) {

@@ -10,6 +10,8 @@ import (
 const (
 	// minReadBuffer is the size of an idle connection's read buffer, in bytes.
 	minReadBuffer = 1 << 10
+	// usualReadBuffer holds a chunk with a usual header, and is a size class of bufferPool.
+	usualReadBuffer = 68 << 10
 	// maxReadBuffer is large enough for the largest frame, in bytes.
 	maxReadBuffer = wire.Prefix + wire.MaxFrame
 )
@@ -60,7 +62,7 @@ func (f *frameReader) next() (frame []byte, err error) {
 // fill reads until n bytes are buffered.
 func (f *frameReader) fill(n int) error {
 	for f.end-f.pos < n {
-		f.makeRoom()
+		f.makeRoom(n)
 		got, err := f.r.Read(f.buf[f.end:])
 		f.end += got
 		if err != nil && f.end-f.pos < n {
@@ -77,10 +79,14 @@ func (f *frameReader) fill(n int) error {
 }
 
 // makeRoom frees space after the unread bytes. If the last read filled the buffer, data is arriving
-// fast or the frame is large, so it doubles the buffer, up to maxReadBuffer.
-func (f *frameReader) makeRoom() {
-	if f.end == len(f.buf) && len(f.buf) < maxReadBuffer {
-		bigger := make([]byte, min(max(2*len(f.buf), minReadBuffer), maxReadBuffer))
+// fast or the frame is large, so it doubles the buffer. That exceeds usualReadBuffer only if the needed bytes do.
+func (f *frameReader) makeRoom(needed int) {
+	limit := usualReadBuffer
+	if needed > limit {
+		limit = maxReadBuffer
+	}
+	if f.end == len(f.buf) && len(f.buf) < limit {
+		bigger := make([]byte, min(max(2*len(f.buf), minReadBuffer), limit))
 		f.end = copy(bigger, f.buf[f.pos:f.end])
 		f.buf, f.pos = bigger, 0
 		return
@@ -95,10 +101,11 @@ func (f *frameReader) makeRoom() {
 const minTakenFrame = 48 << 10
 
 // takeBuffer gives up the buffer that holds frame, the latest result of next, and continues in one from the pool. That spares
-// a large frame its copy. takeBuffer returns nil if the frame is small, or if copying the bytes after it would cost as much.
+// a large frame its copy. takeBuffer returns nil if the frame is small or fills less than half of the buffer,
+// or if many bytes follow it.
 func (f *frameReader) takeBuffer(frame []byte) (buffer []byte) {
 	rest := f.buf[f.pos:f.end]
-	if len(frame) < minTakenFrame || len(rest) > len(frame)/2 {
+	if len(frame) < max(minTakenFrame, cap(f.buf)/2) || len(rest) > len(frame)/2 {
 		return nil
 	}
 	buffer = f.buf

@@ -42,6 +42,7 @@ func (r *reader) run() {
 			go r.run()
 			return
 		}
+		r.frames = frameReader{} // A Peer keeps its closed connection until it has a new one.
 		r.conn.goroutines.Done()
 	}()
 	r.conn.ioFailed(r.loop())

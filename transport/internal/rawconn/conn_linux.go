@@ -1,4 +1,4 @@
-//go:build !race && !msan && !asan
+//go:build (amd64 || arm64) && !race && !msan && !asan
 
 package rawconn
 
@@ -8,6 +8,8 @@ import (
 	"os"
 	"sync"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // Wrap returns a connection that behaves like nc, but makes raw system calls while guard allows them. It returns nc itself
@@ -118,7 +120,7 @@ const maxRawRead = 256 << 10
 
 func read(guard *Guard, fd uintptr, b []byte) (int, error) {
 	if len(b) <= maxRawRead && guard.allowsRaw() {
-		return rawTransfer(syscall.SYS_READ, fd, b)
+		return rawTransfer(unix.SYS_RECVFROM, fd, b)
 	}
 	return syscall.Read(int(fd), b)
 }

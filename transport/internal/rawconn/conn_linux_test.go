@@ -1,4 +1,4 @@
-//go:build !race && !msan && !asan
+//go:build (amd64 || arm64) && !race && !msan && !asan
 
 package rawconn
 
@@ -11,6 +11,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -164,6 +165,25 @@ func TestTryWriterStopsAtAFullBuffer(t *testing.T) {
 	_ = near.CloseWrite()
 	if n, err := io.Copy(io.Discard, far); err != nil || int(n) != written {
 		t.Errorf("read %d of %d bytes: %v", n, written, err)
+	}
+}
+
+// File.Fd makes a socket block. A raw call that blocked would stop the whole process at the next garbage collection.
+func TestRawCallsDoNotBlockOnABlockingSocket(t *testing.T) {
+	near, _ := pair(t, alwaysRaw())
+	file, err := near.(*conn).File()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	if err := syscall.SetNonblock(int(file.Fd()), false); err != nil {
+		t.Fatal(err)
+	}
+	for _, operation := range []func(net.Conn) error{readByte, writeUntilError} {
+		_ = near.SetDeadline(soon())
+		if err := operation(near); !os.IsTimeout(err) {
+			t.Errorf("got %v, want a timeout", err)
+		}
 	}
 }
 

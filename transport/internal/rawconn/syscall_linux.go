@@ -3,6 +3,8 @@ package rawconn
 import (
 	"syscall"
 	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // maxRawWrite bounds a raw write, in bytes. The garbage collector waits for a raw call, and a write runs the network stack.
@@ -12,7 +14,7 @@ const maxRawWrite = 16 << 10
 func writeBoth(guard *Guard, fd uintptr, a, b []byte) (int, error) {
 	if len(b) == 0 {
 		if len(a) <= maxRawWrite && guard.allowsRaw() {
-			return rawTransfer(syscall.SYS_WRITE, fd, a)
+			return rawTransfer(unix.SYS_SENDTO, fd, a)
 		}
 		return syscall.Write(int(fd), a)
 	}
@@ -26,9 +28,10 @@ func writeBoth(guard *Guard, fd uintptr, a, b []byte) (int, error) {
 	return int(n), nil
 }
 
-// rawTransfer makes the system call read or write without telling the runtime. fd must not block, and b is not empty.
+// rawTransfer makes the system call recvfrom or sendto without telling the runtime. b is not empty. Unlike read and write,
+// these can be told not to block, even after other code has made the socket block, as File.Fd does.
 func rawTransfer(trap, fd uintptr, b []byte) (int, error) {
-	n, _, errno := syscall.RawSyscall(trap, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)))
+	n, _, errno := syscall.RawSyscall6(trap, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), syscall.MSG_DONTWAIT, 0, 0)
 	if errno != 0 {
 		return 0, errno
 	}
