@@ -8,9 +8,9 @@ import (
 
 const (
 	// tickInterval bounds how long the monitor sleeps during a raw period. It lets a goroutine run for 10 to 20 ms anyway.
-	tickInterval = 15 * time.Millisecond
+	tickInterval = 10 * time.Millisecond
 	// ticksPerPeriod limits the ticks that a process wastes after it has become idle.
-	ticksPerPeriod = 4
+	ticksPerPeriod = 6
 	rawPeriod      = ticksPerPeriod * tickInterval
 	// busySyscalls is the number of system calls within rawPeriod from which a raw period saves more than its ticks cost. A mesh
 	// call makes three at each end, so this is about 100 mesh calls per second.
