@@ -69,7 +69,8 @@ func (n *Node) Ready() (ready bool, why string) { return n.core.Ready() }
 // Start listens, joins the cluster, and returns when the node is ready. A ready node has found a
 // seed, if it was given any, and has seen as many members as it expects. Start closes the node and
 // returns an error if the cluster rejects it (its name is taken, or its cluster name or gossip key
-// differs), or if ctx is done first. ctx does not limit how long the node runs. It runs until Stop,
+// differs), or if ctx is done first. While any seed is silent, Start keeps trying, because that seed
+// may belong to the right cluster. ctx does not limit how long the node runs. It runs until Stop,
 // or until it finds an older process with its name; see [Node.Done].
 //
 // Before it returns, Start waits up to 2 s until the other members route to the node: all of them

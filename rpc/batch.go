@@ -82,7 +82,7 @@ func (m BatchMethod[Req, Reply]) Handle(r Registrar, fn func(ctx context.Context
 // A client that depends on its contact node always sends one call for each key.
 //
 // The timeout applies to the whole batch. The replies of one request must fit into Limits.Transport.MaxBody; otherwise the largest
-// fail with [ResourceExhausted]. The caller may modify reqs once Call has returned.
+// fail with [ResourceExhausted]. The caller may modify reqs once Call has returned, and owns the replies.
 func (m BatchMethod[Req, Reply]) Call(ctx context.Context, c Caller, reqs []Req, opts ...CallOption) []Result[Reply] {
 	if len(reqs) == 0 {
 		return nil

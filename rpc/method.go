@@ -162,7 +162,7 @@ func (s *Spec) handle(r Registrar, handlerIsNil bool, serve func(context.Context
 
 // Call sends req and waits for the reply. An option sets the destination: Key, Peer or Any (the
 // default). A nil req means the zero Req. The caller may modify req once Call has returned, even
-// after a timeout or cancellation. Errors are *Error.
+// after a timeout or cancellation. It owns the reply, and may keep or modify it. Errors are *Error.
 func (m Method[Req, Reply]) Call(ctx context.Context, c Caller, req *Req, opts ...CallOption) (*Reply, error) {
 	untyped, err := m.spec.call(ctx, c, req, opts)
 	reply, _ := untyped.(*Reply)

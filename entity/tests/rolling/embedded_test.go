@@ -5,6 +5,7 @@ package rolling
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -13,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/entity/tests/entityfixture"
 	"github.com/meshnode/meshnode/entity/tests/workload"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/checks/values"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
@@ -38,7 +40,7 @@ func TestEmbeddedReleasesHandOverTheirState(t *testing.T) {
 
 // A worker exits with an error if it starts a key that still runs.
 func TestReleasesRunNoShardKeyTwice(t *testing.T) {
-	old, next := fixture.WorkerAt(t, fixture.Baseline, "shardworker"), fixture.Worker(t, "shardworker")
+	old, next := fixture.WorkerOn(t, fixture.Baseline, "shardworker"), fixture.Worker(t, "shardworker")
 	running := t.TempDir()
 	c := fixture.StartCluster(t, 1, fixture.Config{Worker: []string{old}, Flags: []string{"-profile", "lan", "-running", running, "-keys", strconv.Itoa(shardKeys)}})
 	c.Add()
@@ -56,9 +58,9 @@ func TestReleasesRunNoShardKeyTwice(t *testing.T) {
 
 // Each worker checks its own calls. Two observers, one of each release, check their values throughout.
 func TestEmbeddedMeshUpgradesAndRollsBack(t *testing.T) {
-	old, next := fixture.WorkerAt(t, fixture.Baseline, "shardworker"), fixture.Worker(t, "shardworker")
+	old, next := fixture.WorkerOn(t, fixture.Baseline, "shardworker"), fixture.Worker(t, "shardworker")
 	running := t.TempDir()
-	flags := []string{"-profile", "lan", "-running", running, "-keys", strconv.Itoa(shardKeys), "-group", "jobs"}
+	flags := []string{"-profile", "lan", "-running", running, "-keys", strconv.Itoa(shardKeys), "-group", "jobs", "-quorum", "3"}
 	c := fixture.StartCluster(t, 4, fixture.Config{Worker: []string{old}, Flags: flags})
 	servers := c.Nodes()
 	for _, program := range []string{old, next} {
@@ -83,6 +85,50 @@ func TestEmbeddedMeshUpgradesAndRollsBack(t *testing.T) {
 	c.Node(0).Await("upgrade finalize", 0, "no store")
 	for _, n := range c.Nodes() {
 		n.Signal(syscall.SIGSTOP) // Otherwise its load would fail while the test's cleanup kills the others.
+	}
+}
+
+// A crash loses the values of its own node, and no others. No idempotent call fails, and no shard key runs twice.
+func TestEmbeddedMeshOfBothReleasesSurvivesCrashes(t *testing.T) {
+	old, next := fixture.WorkerOn(t, fixture.Baseline, "shardworker"), fixture.Worker(t, "shardworker")
+	running := t.TempDir()
+	c := fixture.NewCluster(t, fixture.Config{Flags: []string{"-profile", "lan", "-running", running, "-keys", strconv.Itoa(shardKeys), "-quorum", "3"}})
+	for _, program := range []string{next, old, next, old, next} {
+		c.Worker = []string{program}
+		c.Add()
+	}
+	for round, victim := range c.Nodes()[3:] { // one of each release
+		c.AwaitConverged()
+		caller := c.Node(round).Client()
+		servedBy := map[string]string{}
+		for _, key := range fixture.Keys(200) {
+			var owner string
+			_, err := values.Set.Call(t.Context(), caller, new(round+1), rpc.Key(key), rpc.AnsweredBy(&owner))
+			fixture.Must(t, err)
+			servedBy[key] = owner
+		}
+		awaitShardKeys(t, running)
+		forgetShardKeys(t, running, victim)
+		victim.Kill()
+		for key, owner := range servedBy {
+			got, err := values.Get.Call(t.Context(), caller, nil, rpc.Key(key))
+			if fixture.Must(t, err); owner != victim.Name && *got != round+1 {
+				t.Errorf("the crash of %s has changed key %s of %s to %d", victim.Name, key, owner, *got)
+			}
+		}
+		awaitShardKeys(t, running)
+		victim.Start()
+	}
+}
+
+// forgetShardKeys removes the files of a worker that is about to crash.
+func forgetShardKeys(t *testing.T, running string, n *fixture.Node) {
+	t.Helper()
+	files, _ := filepath.Glob(filepath.Join(running, "*")) // The pattern is valid.
+	for _, file := range files {
+		if runner, _ := os.ReadFile(file); string(runner) == n.Name {
+			fixture.Must(t, os.Remove(file))
+		}
 	}
 }
 

@@ -13,3 +13,9 @@ func TestShopUpgradesAndRollsBackOnMongo(t *testing.T) { withShop(t, "mongodb", 
 func TestFinalizeSurvivesFaultsOnPostgres(t *testing.T) { withShop(t, "postgres", finalizeUnderFaults) }
 
 func TestFinalizeSurvivesFaultsOnMongo(t *testing.T) { withShop(t, "mongodb", finalizeUnderFaults) }
+
+func TestShopSurvivesCrashesWhileMixedOnPostgres(t *testing.T) {
+	withShop(t, "postgres", crashWhileMixed)
+}
+
+func TestShopSurvivesCrashesWhileMixedOnMongo(t *testing.T) { withShop(t, "mongodb", crashWhileMixed) }

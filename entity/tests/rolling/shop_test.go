@@ -159,6 +159,24 @@ func upgradeAndRollBack(u *upgrade) {
 	}
 }
 
+// crashWhileMixed kills a node of each release halfway through the upgrade. Requests that enter through those may fail, but
+// the audit must find nothing lost.
+func crashWhileMixed(u *upgrade) {
+	nodes := u.Nodes()
+	upgraded, pending := nodes[:len(nodes)/2], nodes[len(nodes)/2:]
+	u.roll(u.next, upgraded)
+	for _, n := range []*fixture.Node{upgraded[0], pending[0]} {
+		n.KillTree()
+		n.Start()
+		n.Await("health --ready", 0)
+		u.verify(n)
+	}
+	for _, n := range pending {
+		u.roll(u.next, []*fixture.Node{n})
+	}
+	u.Node(0).MustRun("upgrade finalize")
+}
+
 func finalizeUnderFaults(u *upgrade) {
 	old, via := u.Node(3), u.Node(0)
 	old.Terminate()
@@ -196,6 +214,8 @@ func finalizeUnderFaults(u *upgrade) {
 
 func TestShopUpgradesAndRollsBack(t *testing.T) { withShop(t, "builtin", upgradeAndRollBack) }
 func TestFinalizeSurvivesFaults(t *testing.T)   { withShop(t, "builtin", finalizeUnderFaults) }
+
+func TestShopSurvivesCrashesWhileMixed(t *testing.T) { withShop(t, "builtin", crashWhileMixed) }
 
 func TestShopUpgradesWithTheOldestSDKs(t *testing.T) {
 	withShopOnSDKs(t, "builtin", fixture.Release04, upgradeAndRollBack)

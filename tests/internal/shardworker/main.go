@@ -1,8 +1,8 @@
 //go:build process && linux
 
 // Command shardworker runs a shard group, a service with a handoff, and a replicated service. While a key of the group runs, a
-// file of that name exists in a directory that all workers share. The worker exits with an error if a key runs twice, or if its
-// load meets a failure. It uses only what fixture.Baseline has, so that tests can build it with either release.
+// file of that name, with the node's name in it, exists in a directory that all workers share. The worker exits with an error if a key
+// runs twice, or if its load meets a failure. It uses only what fixture.Baseline has, so that tests can build it with either release.
 package main
 
 import (
@@ -39,6 +39,8 @@ func main() {
 	group, err := shard.New(n, *service, func(ctx context.Context, key string) error {
 		file, err := os.OpenFile(filepath.Join(*dir, key), os.O_CREATE|os.O_EXCL, 0o600)
 		must(err) // The key runs twice.
+		_, err = file.WriteString(n.Name())
+		must(err)
 		must(file.Close())
 		<-ctx.Done()
 		time.Sleep(200 * time.Millisecond)
