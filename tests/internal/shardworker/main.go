@@ -37,7 +37,7 @@ func main() {
 	values.ServeWithHandoff(0, n)
 	putReplica.Handle(n, func(context.Context, *int) (*struct{}, error) { return nil, nil })
 	group, err := shard.New(n, *service, func(ctx context.Context, key string) error {
-		file, err := os.OpenFile(filepath.Join(*dir, key), os.O_CREATE|os.O_EXCL, 0o600)
+		file, err := os.OpenFile(filepath.Join(*dir, key), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		must(err) // The key runs twice.
 		_, err = file.WriteString(n.Name())
 		must(err)
