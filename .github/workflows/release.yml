@@ -1,6 +1,6 @@
 name: release
 
-# A release has two tags, in this order; see "Releases" in CONTRIBUTING.md.
+# A release has two tags, in this order; see RELEASING.md.
 #
 #   1. vX.Y.Z publishes the root module, and starts this workflow. Its artifacts contain the full build.
 #   2. entity/vX.Y.Z publishes the entity module, and starts nothing. It is on a later commit, whose entity/go.mod has
