@@ -16,7 +16,7 @@ import (
 
 // otherPrograms are those whose arguments are not checked. The list catches a misspelled meshnode.
 const otherPrograms = `. age-keygen break cat cd chmod cp docker dpkg echo env go grep head install jq kubectl ls
-	mkdir mv node npm pg_dump pip printf psql python3 read rm scp sleep systemctl umask unset`
+	mkdir mv node npm openssl pg_dump pip printf psql python3 read rm scp sleep systemctl umask unset`
 
 // checkConsole checks the commands of a transcript.
 func (c *checker) checkConsole(s sample) {
