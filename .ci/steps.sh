@@ -332,7 +332,7 @@ run_cross() {
       GOOS=$os CGO_ENABLED=0 go -C "$module" build ./...
       GOOS=$os CGO_ENABLED=0 go -C "$module" vet ./...
     done
-    for module in tests entity/tests; do GOOS=$os CGO_ENABLED=0 go -C "$module" vet ./...; done
+    GOOS=$os CGO_ENABLED=0 go -C tests vet ./... # All packages of entity/tests are for Linux.
   done
 }
 
