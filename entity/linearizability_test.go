@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/entity/internal/checks/linearize/collections"
 	"github.com/meshnode/meshnode/entity/internal/checks/linearize/transactions"
+	"github.com/meshnode/meshnode/entity/internal/linearize"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/checks/testsim"
@@ -23,7 +24,6 @@ import (
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
-	"github.com/meshnode/meshnode/sim/linearize"
 )
 
 // TestLinearizability calls durable entities, also with collections and participants, while processes, the network

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/sim/linearize"
+	"github.com/meshnode/meshnode/entity/internal/linearize"
 )
 
 // call is a user's call to a wallet. A read has the ID 0.

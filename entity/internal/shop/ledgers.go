@@ -3,7 +3,7 @@ package shop
 import (
 	"time"
 
-	"github.com/meshnode/meshnode/sim/linearize"
+	"github.com/meshnode/meshnode/entity/internal/linearize"
 )
 
 // checkLedgers compares the final ledgers with the history, and returns their entries by id. All events have

@@ -9,11 +9,11 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/linearize"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/tests/entityfixture"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/sim/linearize"
 )
 
 // Check ends the load. Calls must have been linearizable, and each acknowledged append, timer and message applied once.

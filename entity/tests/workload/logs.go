@@ -14,12 +14,12 @@ import (
 
 	"github.com/meshnode/meshnode/entity/internal/checks/linearize/collections"
 	"github.com/meshnode/meshnode/entity/internal/checks/linearize/transactions"
+	"github.com/meshnode/meshnode/entity/internal/linearize"
 	"github.com/meshnode/meshnode/entity/tests/entityfixture"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/sim/linearize"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/sim/linearize"
+	"github.com/meshnode/meshnode/entity/internal/linearize"
 )
 
 // contents is the model of an entity. The zero value is a new one.

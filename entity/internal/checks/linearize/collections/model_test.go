@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/sim/linearize"
+	"github.com/meshnode/meshnode/entity/internal/linearize"
 )
 
 func TestCheck(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/internal/linearize"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/sim/linearize"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/meshnode/meshnode/sim/linearize"
+	"github.com/meshnode/meshnode/entity/internal/linearize"
 )
 
 // effect is the sequential specification: what op makes of the accounts that it has seen, and whether it is refused.

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/entity/internal/linearize"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/sim/linearize"
 )
 
 const (

@@ -6,8 +6,6 @@
 // effect any more, and passes the final logs to Check. These tell which calls with an unknown
 // outcome were applied, so the search stays small. To bound the size of a state in a long run, move
 // on to new keys after a few thousand appends.
-//
-// This package is unstable: it serves the command meshnode sim, and any minor version may change it.
 package linearize
 
 import (
