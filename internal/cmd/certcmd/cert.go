@@ -26,8 +26,8 @@ const certLong = `Creates the certificates for a cluster that uses TLS: first a 
 (CA), then one certificate for each node and each client.
 
 This is meant for development and small clusters. If you already have a CA, use it.
-A node's certificate must have the node's name as a DNS name (SAN), and the extended
-key usages serverAuth and clientAuth.`
+A node's certificate must have the extended key usages serverAuth and clientAuth. It also
+needs the node's name as a DNS name (SAN), unless --tls-identity gives it the role node.`
 
 const certExample = `  meshnode cert ca
   meshnode cert issue node-1 node-2 node-3
