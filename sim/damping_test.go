@@ -126,19 +126,19 @@ func TestRejoinIsDampedOnce(t *testing.T) {
 		})
 		c.Pause(3)
 		c.Resume(0)
-		testkit.Eventually(t, 10*time.Second, "it has been told to wait", func() bool { return !extension.Of(c.Node(0)).DampedUntil().IsZero() })
+		testkit.Eventually(t, 10*time.Second, "it is damped", func() bool { return !extension.Of(c.Node(0)).DampedUntil().IsZero() })
 		until := extension.Of(c.Node(0)).DampedUntil()
 		time.Sleep(8 * time.Second)
 		c.Resume(3)
 		time.Sleep(5 * time.Second)
 		if again := extension.Of(c.Node(0)).DampedUntil(); again != until {
-			t.Errorf("it waits until %v, and then until %v", until, again)
+			t.Errorf("it is damped until %v, and then until %v", until, again)
 		}
 		c.MustConverge(t, time.Minute)
 	})
 }
 
-// Right after the network has healed, the node sees too few members to be held down.
+// Right after the network has healed, too few members have voted that the node flaps.
 func TestIsolatedNodeIsDampedOnceItSeesTheOthers(t *testing.T) {
 	testsim.Test(t, sim.Config{Nodes: 4, Table: testTable}, func(t *testing.T, c *sim.Cluster) {
 		for range 3 {

@@ -112,7 +112,7 @@ func (s *sampler) checkNoResurrection(now time.Time) {
 	}
 }
 
-// dampingDeadline tracks flap damping. A flapping node is deliberately kept out of the tables for a
+// dampingDeadline tracks flap damping. A flapping node stays demoted for a
 // while, so the cluster cannot be expected to converge before the damping expires.
 type dampingDeadline struct {
 	mu     sync.Mutex

@@ -51,16 +51,16 @@ func newSampler(r *run) *sampler {
 
 // snapshot is the state of the cluster at one sample.
 type snapshot struct {
-	live, ready int
-	seen        []int
-	tables      map[uint64]int // by digest of all tables and records
-	digests     map[uint64]int // by digest of the members, because tables do not show restarts
-	last        *router.Table
-	lastNode    *node.Node
-	gossip      float64 // bytes per second and live node
-	missing     string  // describes a live node that a table lacks, or a dead one that it has
-	notReady    string
-	cannotJoin  bool // the only live node has no seed to join and may not bootstrap
+	live       int
+	seen       []int
+	tables     map[uint64]int // by digest of all tables and records
+	digests    map[uint64]int // by digest of the members, because tables do not show restarts
+	last       *router.Table
+	lastNode   *node.Node
+	gossip     float64 // bytes per second and live node
+	missing    string  // describes a live node that a table lacks, or a dead one that it has
+	notReady   string
+	cannotJoin bool // the only live node has no seed to join and may not bootstrap
 }
 
 func (s *sampler) sample() {
@@ -105,7 +105,6 @@ func (s *sampler) takeSnapshot(now time.Time) snapshot {
 			l.notReady, l.cannotJoin = m.Name, s.run.cannotJoin(i)
 			continue
 		}
-		l.ready++
 		l.last = n.ClusterTable()
 		l.lastNode = n
 		_, digest := s.run.control.Placement(n)

@@ -24,7 +24,7 @@ const (
 
 // TestSimulator compares the simulator with real processes. It measures how long ten nodes take to
 // notice that one was killed, and to have it back in all tables after its restart. The node is
-// killed too often to be readmitted at once, so damping is switched off.
+// killed so often that it would be demoted, so damping is switched off.
 func TestSimulator(t *testing.T) {
 	realDetect, realBack := realRounds(t)
 	simDetect, simBack := simulatedRounds(t)

@@ -71,11 +71,29 @@ func (m *Kind) protectOpenRuns(ctx context.Context, p *purge.Purge) error {
 		}
 		return deleteRun(ctx, id)
 	}
-	open, err := wf.FindOpenRun(ctx, caller, p.Kind, p.Key)
+	open, err := findOpenRun(ctx, caller, p.Kind, p.Key)
 	if open == "" {
 		return err
 	}
 	return errOpenRun(open)
+}
+
+// findOpenRun returns the id of a run with the prefix that has not ended, or "" if there is none.
+func findOpenRun(ctx context.Context, c rpc.Caller, workflow, prefix string) (id string, _ error) {
+	// The open statuses sort last. One range also finds a run that changes between them.
+	req := entityrpc.FindRequest{Index: wf.StatusIndex, From: new(wf.Paused), KeyPrefix: prefix, Limit: 1}
+	for {
+		page, err := entityrpc.Find(workflow).Call(ctx, c, &req, rpc.Key(prefix))
+		switch {
+		case err != nil:
+			return "", err
+		case len(page.Entities) > 0:
+			return page.Entities[0].Key, nil
+		case page.Next == "":
+			return "", nil
+		}
+		req.Cursor = page.Next
+	}
 }
 
 func errOpenRun(id string) error {

@@ -15,7 +15,7 @@ const (
 	wsaConnRefused = syscall.Errno(10061)
 )
 
-// IsRefused reports whether a dial has failed because nothing listens at the address.
+// IsRefused reports whether a dial was rejected: nothing listens at the address, or a firewall says so.
 func IsRefused(err error) bool { return isAny(err, syscall.ECONNREFUSED, wsaConnRefused) }
 
 // IsDropped reports whether the other side has closed or reset a connection.

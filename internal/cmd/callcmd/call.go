@@ -201,7 +201,7 @@ func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (
 	if len(args) == 1 && mayCallEntity(req) {
 		return req, nil
 	}
-	text := []byte("{}") // older nodes reject an absent request
+	text := []byte("{}")
 	if len(args) > 1 {
 		var err error
 		if text, err = a.ReadArg(args[1]); err != nil {

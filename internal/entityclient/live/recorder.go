@@ -77,7 +77,8 @@ func (r *Recorder) MarkPersonal() { r.update(func() { r.personal = true }) }
 // prove that the result is current.
 func (r *Recorder) MarkUntracked() { r.update(func() { r.untracked = true }) }
 
-// Evaluate makes a call, and records its reads. Equal calls share one evaluation. Do not modify the outcome.
+// Evaluate makes a call, and records its reads. Equal calls share one evaluation, as when a handler looks up the same
+// entity for each of its rows. Do not modify the outcome.
 func (r *Recorder) Evaluate(ctx context.Context, n Node, call Call, purpose Purpose) (*Outcome, error) {
 	evaluate := once(func() (*Outcome, error) { return Evaluate(ctx, n, call.Evaluation(purpose)) })
 	r.update(func() {

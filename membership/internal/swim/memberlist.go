@@ -90,7 +90,7 @@ func RelativeIncarnation(boot uint64, incarnation uint32) uint32 {
 	if first := firstIncarnation(boot); incarnation >= first {
 		return incarnation - first
 	}
-	return incarnation // the process runs an older version, which starts at 1
+	return incarnation // setIncarnation has failed in that process, so it has started at 1
 }
 
 // setIncarnation sets the incarnation of a newly created list. The counter is an unexported field;

@@ -81,6 +81,6 @@ func TestFirstIncarnation(t *testing.T) {
 		}
 	}
 	if firstIncarnation(0) == 0 || RelativeIncarnation(boot(start), 5) != 5 {
-		t.Error("a process of another version has another incarnation")
+		t.Error("an incarnation that has started at 1 was converted")
 	}
 }

@@ -7,8 +7,8 @@
 //	                                          a relay reaches the peer  │   │  the dial is refused, or
 //	                                                       Relayed ◄────┘   └─► Exited   another process answers
 //
-// An answer leads back to Direct or Relayed from any state. Down expires unless it is confirmed again. No state removes
-// a member or changes a table; only gossip does.
+// An answer leads back to Direct or Relayed from any state. Down expires unless it is confirmed again. No state alone
+// removes a member or changes a table. That takes gossip, or a proof by package exit.
 package reach
 
 import "time"
@@ -23,7 +23,7 @@ const (
 	Relayed // calls cross a relay, because the direct link has failed
 	Suspect // this node does not reach the peer, which may be its own fault
 	Down    // neither this node nor another one reaches the peer, so calls go straight to fallback owners
-	Exited  // like Suspect, but the peer's host says that the process is gone; see Machine.HasExited
+	Exited  // like Suspect, but the process seems to be gone. A refusal suffices for this state, and not for Machine.HasExited
 )
 
 func (s State) String() string {
@@ -44,7 +44,7 @@ const (
 	Silent   // a timeout, or any error that says nothing about the process
 	SendOnly // The peer can send but not receive. Its frames prove nothing until a probe succeeds.
 	Dropped  // connections open, and break at once, as with a proxy in front of a dead process
-	Refused  // nothing listens at its address, or a node with another name does
+	Refused  // its host or a firewall rejects the dial, or a node with another name answers
 )
 
 // Probe is the result of one probe. All times in this package count from one arbitrary origin.

@@ -43,7 +43,7 @@ func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error)
 	switch {
 	case kind == nil:
 		return nil, rpc.Errorf(rpc.Unavailable, "cannot query %s: no member serves its kind", query.Method)
-	case !method.Query && query.Method != kind.Name+".FindStates":
+	case !method.Query && !entityrpc.IsFind(query.Method):
 		return nil, rpc.Errorf(rpc.Unimplemented, "%s is not a query; to change another entity, send it a message or declare it as a participant", query.Method)
 	}
 	sender, err := r.kind.host.senderOf(r.Run, query)

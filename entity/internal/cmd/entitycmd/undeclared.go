@@ -31,7 +31,7 @@ func isStored(ctx context.Context, c rpc.Caller, kind string) bool {
 
 func explainNoStore(err error) error {
 	if errors.Is(err, rpc.Unimplemented) {
-		return cli.Failf(rpc.FailedPrecondition, "the node has no store, or an older version of meshnode; choose another with --addr")
+		return cli.Failf(rpc.FailedPrecondition, "the node has no store; choose another with --addr")
 	}
 	return err
 }

@@ -36,7 +36,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// New returns a store whose flags have their defaults.
+// New returns the entity layer of 'meshnode run'. Its flags have their defaults.
 func New() runcmd.EntityLayer { return new(storeFlags) }
 
 // storeFlags select the node's store, and implement runcmd.EntityLayer. url may contain a password, so no message quotes it.

@@ -74,7 +74,7 @@ func greet(out io.Writer) {
 	_, _ = out.Write(controlLine(map[string]any{"protocol": protocol, "version": version.String()}))
 }
 
-// run serves one test until in ends, the parent process exits, or ctx is done. The node has nothing to save, so Run
+// run serves one test until in ends, the parent process exits, or ctx is done. The node has nothing to save, so run
 // does not stop it: the process must exit.
 func run(ctx context.Context, cfg devcmd.HarnessConfig, in io.Reader, out io.Writer) error {
 	if year := cfg.Start.Year(); year < minYear || year > maxYear {

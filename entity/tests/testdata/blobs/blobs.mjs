@@ -1,4 +1,4 @@
-// The app of sdk_memory_test.go.
+// The app of entity/tests/sdk/memory_test.go.
 import { randomBytes } from "node:crypto";
 import { entity } from "meshnode";
 import { serve } from "meshnode/node";

@@ -1,4 +1,4 @@
-// The app of sdk_process_test.go. A request names a file, whose creation lets the call continue.
+// The app of entity/tests/sdk. A request names a file, whose creation lets the call continue.
 import { existsSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -1,4 +1,4 @@
-// The app of workflow_check_test.go, which describes its arguments.
+// The app of entity/tests/runs/check_test.go, which describes its arguments.
 import { workflow } from "meshnode";
 import { serve } from "meshnode/node";
 

@@ -29,7 +29,7 @@ export function encodeIndexState(entity: Entity, storedSchema: number, state: un
  * Returns a state's value in an index, or null if it has none. It throws an EffectError that names
  * the index.
  */
-export function indexValue(index: Index, state: unknown): IndexValue | null {
+function indexValue(index: Index, state: unknown): IndexValue | null {
   let value: any;
   try {
     value = index.value(state) ?? null;

@@ -1,19 +1,15 @@
-package node
+package member
 
 import (
 	"fmt"
 	"slices"
 	"testing"
-
-	"github.com/meshnode/meshnode/membership/member"
 )
 
-// eachChange finds every difference between two lists of members, at the beginning and the end as
-// well.
-func TestEachChange(t *testing.T) {
-	list := func(names ...string) (members []member.Info) {
+func TestDiffFindsEveryChange(t *testing.T) {
+	list := func(names ...string) (members []Info) {
 		for _, name := range names {
-			m := member.Info{Name: name[:1], Boot: 1}
+			m := Info{Name: name[:1], Boot: 1}
 			if len(name) > 1 {
 				m.Boot = 2
 			}
@@ -32,7 +28,7 @@ func TestEachChange(t *testing.T) {
 		{[]string{"a"}, []string{"a2"}, []string{"=a"}},
 	} {
 		var got []string
-		member.Diff(list(c.old...), list(c.next...), func(was, now *member.Info) {
+		Diff(list(c.old...), list(c.next...), func(was, now *Info) {
 			switch {
 			case was == nil:
 				got = append(got, "+"+now.Name)
