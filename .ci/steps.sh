@@ -221,11 +221,12 @@ run_console() {
   diff -rq "$console/dist" "$work/$console/dist" || { echo "$console/dist is out of date; run make generate" && return 1; }
 }
 
-# A copy of the database may be old, so .ci/checklist records the caveat with the result. The root's minimum versions are old
-# on purpose, so what is reachable only with those is a caveat too.
+# The result holds for one release of Go, and a copy of the database may be old, so .ci/checklist records both caveats. The root's
+# minimum versions are old on purpose, so what is reachable only with those is a caveat too.
 run_vulnerabilities() {
   local scan status=0
   scan=("$(go -C tools tool -n govulncheck)" ${VULNDB:+-db "file://$VULNDB"} ./...)
+  echo "CAVEAT: scanned the standard library of $(go env GOVERSION)"
   [[ -z ${VULNDB:-} ]] ||
     echo "CAVEAT: used a copy of the database that ends with $(find "$VULNDB" -name 'GO-*.json' -printf '%f\n' | sort -V | tail -n 1 | cut -d . -f 1)"
   in_entity "${scan[@]}"

@@ -37,7 +37,8 @@ jobs:
           fetch-depth: 0 # The long forms of upgrade and operate build earlier commits.
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: 1.26.x # as in release.yml. The step vulnerabilities also scans the standard library.
+          check-latest: true
           cache: false # It would keep one cache for all jobs, which compile different things.
       - uses: actions/cache@v4
         if: inputs.suite == 'gate'
