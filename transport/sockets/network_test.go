@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 )
@@ -29,6 +31,23 @@ func TestSystemResolve(t *testing.T) {
 	cancel()
 	if _, err := System().Resolve(ctx, "no.such.host.invalid"); err == nil {
 		t.Error("a name that cannot exist has an address")
+	}
+}
+
+func TestResolveSRVNeedsANetworkWithThatMethod(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel() // so that no query leaves the machine
+	const name = "_mesh._tcp.no.such.host.invalid"
+
+	_, err := ResolveSRV(ctx, System(), name)
+	if lookup, ok := errors.AsType[*net.DNSError](err); !ok || !strings.HasPrefix(lookup.Name, name) {
+		t.Errorf("the system's network: got %v, want a failed lookup of %s", err, name)
+	}
+
+	type withoutSRV struct{ Network }
+	_, err = ResolveSRV(ctx, withoutSRV{System()}, name)
+	if err == nil || !strings.Contains(err.Error(), "withoutSRV, has no method ResolveSRV") {
+		t.Errorf("another network: got %v, want an error that names its type", err)
 	}
 }
 
