@@ -96,7 +96,8 @@ func TestToJSON(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := ToJSON(b)
-		if err != nil || string(got) != c.want {
+		// From Go 1.27, encoding/json does not escape the replacement character. Both forms are the same string.
+		if err != nil || strings.ReplaceAll(string(got), "\ufffd", `\ufffd`) != c.want {
 			t.Errorf("ToJSON(%v) = %s, %v; want %s", c.value, got, err, c.want)
 		}
 	}
