@@ -4,11 +4,14 @@ package joining
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/node/admin"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 
@@ -121,15 +124,29 @@ func TestJoiningCrashLoop(t *testing.T) {
 			p.Kill()
 			p = startOn(h, "node-3", args...)
 			if i == 0 {
-				testkit.TargetAtMost(t, "a node crashes once, and owns its share again", fixture.AwaitConverged(l.t, append(members, p)...), 5*time.Second)
+				took := fixture.AwaitConverged(l.t, append(members, p)...) + awaitOwning(t, members[0], p.Name, true)
+				testkit.TargetAtMost(t, "a node crashes once, and owns its share again", took, 5*time.Second)
 			}
 		}
 		testkit.TargetAtMost(t, "the log says why", p.AwaitLog("this node is flapping"), 5*time.Second)
-		took := fixture.AwaitConverged(l.t, append(members, p)...)
+		took := fixture.AwaitConverged(l.t, append(members, p)...) // A demoted member is ready, and in the table.
+		took += awaitOwning(t, members[0], p.Name, false)
+		took += awaitOwning(t, members[0], p.Name, true)
 		testkit.TargetAtMost(t, "a node crashes twice, and owns its share again", took, 15*time.Second)
 		if took < 5*time.Second {
 			t.Errorf("it owned its share again after %v; want about 10 s", took)
 		}
+	})
+}
+
+// awaitOwning waits until the observer's table gives the named member some keys, or none. It returns how long that took.
+func awaitOwning(t *testing.T, observer *fixture.Node, name string, want bool) time.Duration {
+	t.Helper()
+	c := observer.Client()
+	ownsKeys := func(m admin.MemberInfo) bool { return m.Name == name && m.Share > 0 }
+	return testkit.Eventually(t, testkit.Timeout, fmt.Sprintf("%s owns keys: %v", name, want), func() bool {
+		reply, err := admin.Members.Call(t.Context(), c, &admin.MembersRequest{}, rpc.Peer(observer.Name))
+		return err == nil && slices.ContainsFunc(reply.Members, ownsKeys) == want
 	})
 }
 
