@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"time"
 
@@ -92,35 +91,16 @@ type Driver struct {
 	brokeAt  map[Process]time.Time // when a batch to each peer last failed
 	arrivals map[transfer]*arrival
 	queries  map[Process]uint64 // the round of the query in flight to each member
-	orphans  orphans
-	stuck    []Wait           // those that were the same in the last two reports
-	failures map[string]error // latest error by peer name; local imports use this node's name
-	partial  error            // the latest ErrPartialExport since this node left the table
+	stuck    []Wait             // those that were the same in the last two reports
+	failures map[string]error   // latest error by peer name; local imports use this node's name
+	partial  error              // the latest ErrPartialExport since this node left the table
 	// deadOwner is the member whose death has emptied the table, if any. It may still be alive.
 	deadOwner string
-	received  time.Time // when a copy was last imported
-	paced     time.Time // earliest time of the next send under Config.Rate
-}
-
-// orphans are the missing partitions whose owner has exited, or was declared dead.
-type orphans struct {
-	owners map[uint32]string
-	logged []string // the owners that were logged in this view
-}
-
-// logOnce reports the loss of an owner's partitions.
-func (o *orphans) logOnce(log *zerolog.Logger, owner string) {
-	if slices.Contains(o.logged, owner) {
-		return
-	}
-	o.logged = append(o.logged, owner)
-	count := 0
-	for _, name := range o.owners {
-		if name == owner {
-			count++
-		}
-	}
-	log.Error().Int("partitions", count).Str("member", owner).Msg("partitions open without their state, because their owner was declared dead or has exited")
+	// lastDeparted is the latest member that has left the view of this node, or else of a member that it has asked.
+	lastDeparted string
+	loggedLoss   bool      // in this view
+	received     time.Time // when a copy was last imported
+	paced        time.Time // earliest time of the next send under Config.Rate
 }
 
 // New returns a driver whose gate is closed. It works until ctx is done.
@@ -128,7 +108,7 @@ func New(ctx context.Context, cfg Config) *Driver {
 	d := &Driver{
 		cfg: cfg, ctx: ctx, machine: newMachine(cfg.Self, cfg.Partitions), table: cfg.Cluster().Table, retry: minRetry,
 		draining: map[uint32]*time.Timer{}, queues: map[Process]*sendQueue{}, arrivals: map[transfer]*arrival{},
-		brokeAt: map[Process]time.Time{}, queries: map[Process]uint64{}, orphans: orphans{owners: map[uint32]string{}}, failures: map[string]error{},
+		brokeAt: map[Process]time.Time{}, queries: map[Process]uint64{}, failures: map[string]error{},
 	}
 	d.gate = newGate(cfg.Partitions, func(p uint32) {
 		d.mu.Lock()
@@ -186,10 +166,8 @@ func (d *Driver) refresh() <-chan struct{} {
 		if next.has(member) {
 			continue
 		}
-		for _, p := range d.table.Owned(member.Name) {
-			if c.Table.Owner(p) == d.cfg.Self.Name {
-				d.orphans.owners[p] = member.Name
-			}
+		if d.table.Len() > 0 { // Until the service has an owner, it has no state to lose.
+			d.lastDeparted = member.Name
 		}
 		if d.table.Has(member.Name) { // a member that leaves gives up its keys first
 			d.deadOwner = member.Name
@@ -205,7 +183,7 @@ func (d *Driver) refresh() <-chan struct{} {
 		d.partial = nil
 	}
 	clear(d.failures)
-	d.orphans.logged = nil
+	d.loggedLoss = false
 	d.table = c.Table
 	d.retry = minRetry
 	d.stepLocked(viewChanged{next})
@@ -340,7 +318,7 @@ func (d *Driver) importLocked(a importCopy) {
 	d.runLocked("Import", func() error { return d.cfg.State.Import(a.partition, a.peer.Name, state, a.merge) }, func(err error) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		switch owner, orphan := d.orphans.owners[a.partition]; {
+		switch {
 		case err != nil:
 			d.cfg.Stats.Add(stats.HandoffFailures)
 			d.cfg.Log.Error().Err(err).Uint32("partition", a.partition).Str("from", a.peer.Name).Msg("import failed; it is retried")
@@ -348,13 +326,28 @@ func (d *Driver) importLocked(a importCopy) {
 		case state != nil:
 			d.cfg.Stats.Add(stats.PartitionsReceived)
 			d.received = time.Now()
-		case orphan:
-			d.cfg.Stats.Add(stats.PartitionsOrphaned)
-			d.orphans.logOnce(&d.cfg.Log, owner)
-		}
-		if err == nil {
-			delete(d.orphans.owners, a.partition)
+		case d.lastDeparted != "":
+			d.reportOrphanLocked()
 		}
 		d.stepLocked(imported{a.partition, err == nil})
 	})
+}
+
+// reportOrphanLocked reports a partition that has opened without its state. The first members of a service open all partitions
+// empty. After that, a partition is missing only if its holder has departed. The tables cannot name that holder: it may have
+// crashed after it had given up its keys, or a new process may have taken its name.
+func (d *Driver) reportOrphanLocked() {
+	d.cfg.Stats.Add(stats.PartitionsOrphaned)
+	if d.loggedLoss {
+		return
+	}
+	d.loggedLoss = true
+	count := 0
+	for _, s := range d.machine.partitions {
+		if s.phase == creating {
+			count++
+		}
+	}
+	d.cfg.Log.Error().Int("partitions", count).Str("member", d.lastDeparted).
+		Msg("partitions open without their state, because their owner was declared dead or has exited")
 }

@@ -75,4 +75,6 @@ type ConfirmReply struct {
 	Digest  uint64   `json:"digest"`
 	Clock   uint64   `json:"clock"`
 	Blocked []uint32 `json:"blocked"`
+	// LastDeparted is the latest member that has left the service, if any. It tells a new process that a missing partition had a state.
+	LastDeparted string `json:"last_departed,omitempty"`
 }
