@@ -28,6 +28,14 @@ run_install() {
   GOBIN=$dir/full go install "$module/entity/cmd/meshnode@$version"
   "$dir/full/meshnode" version | grep -F "meshnode $version " | grep -w full
 
+  echo 'the installed builds send nobody to a clone'
+  { "$dir/standard/meshnode" entity 2>&1 || true; } | grep -F "go install $module/entity/cmd/meshnode@$version"
+  "$dir/standard/meshnode" init "$dir/visits" --template mesh >"$dir/next"
+  "$dir/full/meshnode" init "$dir/counter" --template go >>"$dir/next"
+  ! grep -i clone "$dir/next" || return
+  go -C "$dir/visits" mod tidy
+  go -C "$dir/visits" test
+
   echo 'the published go.sum of entity is correct, which go install does not check'
   go -C "$GOMODCACHE/$module/entity@$version" mod tidy -diff
 

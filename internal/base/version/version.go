@@ -4,6 +4,7 @@ package version
 import (
 	"cmp"
 	"runtime/debug"
+	"strings"
 )
 
 const module = "github.com/meshnode/meshnode"
@@ -52,6 +53,18 @@ func recordedIn(info *debug.BuildInfo) string {
 		}
 	}
 	return Unknown
+}
+
+// IsPublished reports whether the go command has downloaded this program at a release's tag. Its user then needs no clone.
+func IsPublished() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && isPublished(&info.Main)
+}
+
+func isPublished(m *debug.Module) bool {
+	isDownloaded := m.Sum != "" && m.Replace == nil
+	isRelease := !strings.Contains(m.Version, "-") // and no pseudo-version
+	return isDownloaded && isRelease
 }
 
 // RequireMeshnodeAndEntityAtTheSameVersion_v0_6_0 is renamed in each release. The module entity uses this module's

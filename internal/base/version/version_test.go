@@ -32,3 +32,20 @@ func TestVersionOfEachKindOfBuild(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyADownloadedReleaseIsPublished(t *testing.T) {
+	for _, test := range []struct {
+		name string
+		main debug.Module
+		want bool
+	}{
+		{"downloaded at a tag", debug.Module{Version: "v1.2.3", Sum: "h1:x"}, true},
+		{"downloaded at a commit", debug.Module{Version: "v1.2.4-0.20270101000000-0123456789ab", Sum: "h1:x"}, false},
+		{"built in a clone, at a tag", debug.Module{Version: "v1.2.3"}, false},
+		{"replaced", debug.Module{Version: "v1.2.3", Sum: "h1:x", Replace: &debug.Module{}}, false},
+	} {
+		if got := isPublished(&test.main); got != test.want {
+			t.Errorf("%s: %v, want %v", test.name, got, test.want)
+		}
+	}
+}

@@ -8,14 +8,21 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // This file lets the standard build refuse what only the full build can do.
 
 // ErrNeedsFullBuild completes a sentence whose subject is a command, a flag or a feature.
-var ErrNeedsFullBuild = errors.New("needs the full build of meshnode, and this is the standard one; " +
-	"run 'go -C entity install ./cmd/meshnode' in a clone, or see docs/how-to/install.md")
+var ErrNeedsFullBuild = errors.New("needs the full build of meshnode, and this is the standard one; " + howToInstallFullBuild())
+
+func howToInstallFullBuild() string {
+	if version.IsPublished() {
+		return "run 'go install github.com/meshnode/meshnode/entity/cmd/meshnode@" + version.String() + "'"
+	}
+	return "run 'go -C entity install ./cmd/meshnode' in a clone, or see docs/how-to/install.md"
+}
 
 // RefusedCommands returns hidden commands that fail with ErrNeedsFullBuild, whatever their arguments.
 func RefusedCommands(names ...string) (commands []*cobra.Command) {

@@ -8,12 +8,14 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/render"
 )
@@ -127,18 +129,27 @@ func (p *project) has(name string) bool {
 	return err == nil
 }
 
-// nextCommands never takes meshnode from a registry, where it is not published.
+// useClone returns the commands that make a Go project use a clone's modules, unless this program's release is published.
+func useClone(folders ...string) (commands []string) {
+	if version.IsPublished() {
+		return nil
+	}
+	for _, folder := range folders {
+		commands = append(commands, "go mod edit -replace "+path.Join("github.com/meshnode/meshnode", folder)+"="+path.Join("PATH_OF_YOUR_CLONE", folder))
+	}
+	return commands
+}
+
+// nextCommands never takes meshnode from a registry where it may not be published.
 func (p *project) nextCommands(template string) (next []string) {
 	if p.Dir != "." {
 		next = append(next, "cd "+render.ShellQuote(p.Dir))
 	}
-	const useClone = "go mod edit -replace github.com/meshnode/meshnode=PATH_OF_YOUR_CLONE"
 	switch template {
 	case "mesh":
-		return append(next, useClone, "go mod tidy", "go test", "go run .")
+		return slices.Concat(next, useClone("."), []string{"go mod tidy", "go test", "go run ."})
 	case "go":
-		const useEntity = "go mod edit -replace github.com/meshnode/meshnode/entity=PATH_OF_YOUR_CLONE/entity"
-		return append(next, useClone, useEntity, "go mod tidy", "go mod vendor", "go test", "meshnode dev")
+		return slices.Concat(next, useClone(".", "entity"), []string{"go mod tidy", "go mod vendor", "go test", "meshnode dev"})
 	}
 	if !p.has("vendor") {
 		next = append(next, "# first install meshnode into this directory, as docs/how-to/install.md shows")

@@ -108,7 +108,7 @@ func Commands(a *cli.App, ext Extensions) []*cobra.Command {
 	flags.StringVar(&f.html, "html", "", "write an HTML report with plots to `file`")
 	flags.StringVar(&f.trace, "trace", "", "write the event trace to `file`, one event per line")
 	flags.StringVar(&f.log, "logs", "", "write all nodes' logs to `file`, with virtual timestamps; incompatible with --exact")
-	flags.BoolVar(&f.exact, "exact", false, "run deterministically: the same seed gives a byte-identical trace; needs Go and a checkout of meshnode")
+	flags.BoolVar(&f.exact, "exact", false, "run deterministically: the same seed gives a byte-identical trace; needs Go and the source of meshnode")
 	a.OutputFlag(cmd)
 	cmd.AddCommand(newSimTest(a), newSimList(a), newSimInit(a), newSimFuzz(a, ext), newSimCompare(a), newSimWorker(a, ext))
 	return []*cobra.Command{cmd}
