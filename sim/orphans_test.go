@@ -43,7 +43,7 @@ func TestPartitionsOfAMemberThatCrashesDuringItsLeaveCountAsOrphaned(t *testing.
 		time.Sleep(5 * time.Second)
 		lost := c.Node(0).TableOf("values").Owned("n002")
 		isLeaving.Store(true)
-		go func() { _ = c.Stop(2) }() // The crash ends it.
+		go func() { _ = c.Stop(2) }() // Stop waits for the failing exports until the crash.
 		testkit.Eventually(t, time.Minute, "the keys move", func() bool {
 			return !c.Node(0).TableOf("values").Has("n002") && !c.Node(1).TableOf("values").Has("n002")
 		})
@@ -54,7 +54,8 @@ func TestPartitionsOfAMemberThatCrashesDuringItsLeaveCountAsOrphaned(t *testing.
 
 func TestPartitionsThatARestartedMemberOpensCountAsOrphaned(t *testing.T) {
 	var hasCrashed atomic.Bool
-	setup := serveWithFailingHandoff(t, func(i int) bool { return i != 2 && hasCrashed.Load() }) // Only the new process opens any.
+	// Imports fail on the survivors, so only the new process opens the lost partitions.
+	setup := serveWithFailingHandoff(t, func(i int) bool { return i != 2 && hasCrashed.Load() })
 	testsim.Test(t, sim.Config{Table: testsim.Table, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		time.Sleep(5 * time.Second)
 		lost := c.Node(0).TableOf("values").Owned("n002")
@@ -66,31 +67,74 @@ func TestPartitionsThatARestartedMemberOpensCountAsOrphaned(t *testing.T) {
 	})
 }
 
-func TestCrashBeforeAServiceHasOwnersOrphansNothing(t *testing.T) {
+// withStandbys runs a test with a node 0 that lacks the service, and the nodes 1 and 2, which have it but do not serve yet.
+func withStandbys(t *testing.T, serve func(int, *node.Node), test func(*testing.T, *sim.Cluster)) {
+	t.Helper()
 	setup := func(i int, n *node.Node) {
-		if i == 0 { // The simulation starts once this node serves.
-			return
-		}
-		values.ServeWithHandoff(i, n)
-		if err := n.SetNodeServing(false); err != nil {
-			t.Error(err)
+		if i > 0 {
+			serve(i, n)
+			setServing(t, n, false)
 		}
 	}
 	testsim.Test(t, sim.Config{Nodes: 1, Table: testsim.Table, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
-		awaitMembers := func(count int) {
-			testkit.Eventually(t, time.Minute, "the members change", func() bool { return len(c.Node(1).Members().Members) == count })
-		}
 		for range 2 {
 			if _, err := c.Add(); err != nil {
 				t.Fatal(err)
 			}
 		}
-		awaitMembers(3)
+		awaitMembers(t, c.Node(1), 3)
+		test(t, c)
+	})
+}
+
+func setServing(t *testing.T, n *node.Node, can bool) {
+	t.Helper()
+	if err := n.SetNodeServing(can); err != nil {
+		t.Error(err)
+	}
+}
+
+func awaitMembers(t *testing.T, n *node.Node, count int) {
+	t.Helper()
+	testkit.Eventually(t, time.Minute, "the members change", func() bool { return len(n.Members().Members) == count })
+}
+
+func TestCrashBeforeAServiceHasOwnersOrphansNothing(t *testing.T) {
+	withStandbys(t, values.ServeWithHandoff, func(t *testing.T, c *sim.Cluster) {
 		c.Crash(2)
-		awaitMembers(2)
-		if err := c.Node(1).SetNodeServing(true); err != nil {
-			t.Fatal(err)
+		awaitMembers(t, c.Node(1), 2)
+		setServing(t, c.Node(1), true)
+		wantOrphans(t, c, 0)
+	})
+}
+
+func TestCrashOfAHolderWithoutASuccessorOrphansAllPartitions(t *testing.T) {
+	withStandbys(t, values.ServeWithHandoff, func(t *testing.T, c *sim.Cluster) {
+		for _, can := range []bool{true, false} {
+			setServing(t, c.Node(2), can)
+			time.Sleep(5 * time.Second)
 		}
+		c.Crash(2)
+		awaitMembers(t, c.Node(1), 2)
+		setServing(t, c.Node(1), true)
+		wantOrphans(t, c, int(testsim.Table.Partitions))
+	})
+}
+
+func TestCrashOfAStandbyDuringTheFirstImportsOrphansNothing(t *testing.T) {
+	var hasCrashed atomic.Bool
+	awaitCrash := func(int) bool {
+		for !hasCrashed.Load() {
+			time.Sleep(time.Second)
+		}
+		return false
+	}
+	withStandbys(t, serveWithFailingHandoff(t, awaitCrash), func(t *testing.T, c *sim.Cluster) {
+		setServing(t, c.Node(1), true)
+		time.Sleep(5 * time.Second)
+		c.Crash(2)
+		awaitMembers(t, c.Node(1), 2)
+		hasCrashed.Store(true)
 		wantOrphans(t, c, 0)
 	})
 }

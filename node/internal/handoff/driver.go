@@ -91,16 +91,14 @@ type Driver struct {
 	brokeAt  map[Process]time.Time // when a batch to each peer last failed
 	arrivals map[transfer]*arrival
 	queries  map[Process]uint64 // the round of the query in flight to each member
-	stuck    []Wait             // those that were the same in the last two reports
-	failures map[string]error   // latest error by peer name; local imports use this node's name
-	partial  error              // the latest ErrPartialExport since this node left the table
+	orphans  orphans
+	stuck    []Wait           // those that were the same in the last two reports
+	failures map[string]error // latest error by peer name; local imports use this node's name
+	partial  error            // the latest ErrPartialExport since this node left the table
 	// deadOwner is the member whose death has emptied the table, if any. It may still be alive.
 	deadOwner string
-	// lastDeparted is the latest member that has left the view of this node, or else of a member that it has asked.
-	lastDeparted string
-	loggedLoss   bool      // in this view
-	received     time.Time // when a copy was last imported
-	paced        time.Time // earliest time of the next send under Config.Rate
+	received  time.Time // when a copy was last imported
+	paced     time.Time // earliest time of the next send under Config.Rate
 }
 
 // New returns a driver whose gate is closed. It works until ctx is done.
@@ -166,15 +164,14 @@ func (d *Driver) refresh() <-chan struct{} {
 		if next.has(member) {
 			continue
 		}
-		if d.table.Len() > 0 { // Until the service has an owner, it has no state to lose.
-			d.lastDeparted = member.Name
-		}
+		d.orphans.noteDeparture(member.Name)
 		if d.table.Has(member.Name) { // a member that leaves gives up its keys first
 			d.deadOwner = member.Name
 		}
 	}
 	if c.Table.Len() > 0 {
 		d.deadOwner = ""
+		d.orphans.hasHadOwner = true
 	}
 	for _, q := range d.queues { // the machine may have another receiver for them now
 		d.cancelQueuedLocked(q)
@@ -183,7 +180,7 @@ func (d *Driver) refresh() <-chan struct{} {
 		d.partial = nil
 	}
 	clear(d.failures)
-	d.loggedLoss = false
+	d.orphans.isLogged = false
 	d.table = c.Table
 	d.retry = minRetry
 	d.stepLocked(viewChanged{next})
@@ -315,6 +312,7 @@ func (d *Driver) importLocked(a importCopy) {
 	if arrival := d.arrivals[a.transfer]; arrival != nil {
 		state = bytes.NewReader(arrival.data)
 	}
+	isOrphan := state == nil && d.orphans.lastDeparted != "" // A departure during a slow import does not make it one.
 	d.runLocked("Import", func() error { return d.cfg.State.Import(a.partition, a.peer.Name, state, a.merge) }, func(err error) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -326,28 +324,9 @@ func (d *Driver) importLocked(a importCopy) {
 		case state != nil:
 			d.cfg.Stats.Add(stats.PartitionsReceived)
 			d.received = time.Now()
-		case d.lastDeparted != "":
+		case isOrphan:
 			d.reportOrphanLocked()
 		}
 		d.stepLocked(imported{a.partition, err == nil})
 	})
-}
-
-// reportOrphanLocked reports a partition that has opened without its state. The first members of a service open all partitions
-// empty. After that, a partition is missing only if its holder has departed. The tables cannot name that holder: it may have
-// crashed after it had given up its keys, or a new process may have taken its name.
-func (d *Driver) reportOrphanLocked() {
-	d.cfg.Stats.Add(stats.PartitionsOrphaned)
-	if d.loggedLoss {
-		return
-	}
-	d.loggedLoss = true
-	count := 0
-	for _, s := range d.machine.partitions {
-		if s.phase == creating {
-			count++
-		}
-	}
-	d.cfg.Log.Error().Int("partitions", count).Str("member", d.lastDeparted).
-		Msg("partitions open without their state, because their owner was declared dead or has exited")
 }

@@ -77,7 +77,7 @@ func (d *Driver) serveConfirm(ctx context.Context, req *ConfirmRequest) (*Confir
 	defer d.mu.Unlock()
 	for _, a := range d.stepLocked(queryReceived{req.Header.From, query{partitions: req.Partitions, since: req.Since}}) {
 		if a, ok := a.(sendAnswer); ok {
-			return &ConfirmReply{a.digest, a.clock, a.blocked, d.lastDeparted}, nil
+			return &ConfirmReply{a.digest, a.clock, a.blocked, d.orphans.lastDeparted}, nil
 		}
 	}
 	return nil, rpc.Errorf(rpc.Unavailable, "node %s has stopped", d.cfg.Self.Name)

@@ -326,7 +326,7 @@ func (d *Driver) queryLocked(to Process, q query) {
 			d.failures[to.Name] = err
 			return
 		}
-		d.lastDeparted = cmp.Or(d.lastDeparted, reply.LastDeparted)
+		d.orphans.lastDeparted = cmp.Or(d.orphans.lastDeparted, reply.LastDeparted)
 		d.stepLocked(answerReceived{to, answer{q.round, reply.Digest, reply.Clock, reply.Blocked}})
 	})
 }
