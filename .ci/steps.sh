@@ -221,8 +221,8 @@ run_console() {
   diff -rq "$console/dist" "$work/$console/dist" || { echo "$console/dist is out of date; run make generate" && return 1; }
 }
 
-# The result holds for one release of Go, and a copy of the database may be old, so .ci/checklist records both caveats. The root's
-# minimum versions are old on purpose, so what is reachable only with those is a caveat too.
+# .ci/checklist records each CAVEAT line: the version of Go that was scanned, the age of a copy of the database, and the findings
+# that only the root's minimum versions reach. Those versions are old on purpose.
 run_vulnerabilities() {
   local scan status=0
   scan=("$(go -C tools tool -n govulncheck)" ${VULNDB:+-db "file://$VULNDB"} ./...)

@@ -108,8 +108,10 @@ func (n *Node) Stop(ctx context.Context) error { return n.core.Stop(ctx) }
 // OnDrain registers a function that Stop runs once the node has given up its keys. Use it to drain
 // a server in front of the node: stop accepting, and return when the accepted requests are
 // complete. The node makes and serves calls until drain returns or a tenth of the drain time is
-// left. drain's context is done at the drain timeout. Functions run concurrently, and
-// beside the handoff, so the process must not exit before Stop has returned. Close runs none.
+// left. drain's context is done at the drain timeout. Close runs no such function.
+//
+// The functions run concurrently with each other and with the handoff. The handoff may outlast
+// them, so do not exit the process until Stop has returned.
 func (n *Node) OnDrain(drain func(ctx context.Context)) { n.core.OnDrain(drain) }
 
 // Close stops the node at once, as a crash would: it notifies no member and hands off no state. It

@@ -55,15 +55,15 @@ func recordedIn(info *debug.BuildInfo) string {
 	return Unknown
 }
 
-// IsPublished reports whether the go command has downloaded this program at a release's tag. Its user then needs no clone.
-func IsPublished() bool {
+// IsDownloadedRelease reports whether the go command has downloaded this program at a release's tag. Its user then needs no clone.
+func IsDownloadedRelease() bool {
 	info, ok := debug.ReadBuildInfo()
-	return ok && isPublished(&info.Main)
+	return ok && isDownloadedRelease(&info.Main)
 }
 
-func isPublished(m *debug.Module) bool {
+func isDownloadedRelease(m *debug.Module) bool {
 	isDownloaded := m.Sum != "" && m.Replace == nil
-	isRelease := !strings.Contains(m.Version, "-") // and no pseudo-version
+	isRelease := !strings.Contains(m.Version, "-") // Pre-releases and pseudo-versions contain a hyphen.
 	return isDownloaded && isRelease
 }
 

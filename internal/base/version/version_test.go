@@ -33,7 +33,7 @@ func TestVersionOfEachKindOfBuild(t *testing.T) {
 	}
 }
 
-func TestOnlyADownloadedReleaseIsPublished(t *testing.T) {
+func TestOnlyADownloadedReleaseIsDownloadedRelease(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		main debug.Module
@@ -44,7 +44,7 @@ func TestOnlyADownloadedReleaseIsPublished(t *testing.T) {
 		{"built in a clone, at a tag", debug.Module{Version: "v1.2.3"}, false},
 		{"replaced", debug.Module{Version: "v1.2.3", Sum: "h1:x", Replace: &debug.Module{}}, false},
 	} {
-		if got := isPublished(&test.main); got != test.want {
+		if got := isDownloadedRelease(&test.main); got != test.want {
 			t.Errorf("%s: %v, want %v", test.name, got, test.want)
 		}
 	}

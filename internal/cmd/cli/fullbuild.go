@@ -18,7 +18,7 @@ import (
 var ErrNeedsFullBuild = errors.New("needs the full build of meshnode, and this is the standard one; " + howToInstallFullBuild())
 
 func howToInstallFullBuild() string {
-	if version.IsPublished() {
+	if version.IsDownloadedRelease() {
 		return "run 'go install github.com/meshnode/meshnode/entity/cmd/meshnode@" + version.String() + "'"
 	}
 	return "run 'go -C entity install ./cmd/meshnode' in a clone, or see docs/how-to/install.md"

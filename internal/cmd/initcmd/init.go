@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -129,15 +128,17 @@ func (p *project) has(name string) bool {
 	return err == nil
 }
 
-// useClone returns the commands that make a Go project use a clone's modules, unless this program's release is published.
-func useClone(folders ...string) (commands []string) {
-	if version.IsPublished() {
+// replaceCommands returns the commands that make a Go project use the modules of a clone, if it needs one.
+func replaceCommands(template string) []string {
+	const useMesh = "go mod edit -replace github.com/meshnode/meshnode=PATH_OF_YOUR_CLONE"
+	const useEntity = "go mod edit -replace github.com/meshnode/meshnode/entity=PATH_OF_YOUR_CLONE/entity"
+	switch {
+	case version.IsDownloadedRelease():
 		return nil
+	case template == "mesh":
+		return []string{useMesh}
 	}
-	for _, folder := range folders {
-		commands = append(commands, "go mod edit -replace "+path.Join("github.com/meshnode/meshnode", folder)+"="+path.Join("PATH_OF_YOUR_CLONE", folder))
-	}
-	return commands
+	return []string{useMesh, useEntity}
 }
 
 // nextCommands never takes meshnode from a registry where it may not be published.
@@ -147,9 +148,9 @@ func (p *project) nextCommands(template string) (next []string) {
 	}
 	switch template {
 	case "mesh":
-		return slices.Concat(next, useClone("."), []string{"go mod tidy", "go test", "go run ."})
+		return slices.Concat(next, replaceCommands(template), []string{"go mod tidy", "go test", "go run ."})
 	case "go":
-		return slices.Concat(next, useClone(".", "entity"), []string{"go mod tidy", "go mod vendor", "go test", "meshnode dev"})
+		return slices.Concat(next, replaceCommands(template), []string{"go mod tidy", "go mod vendor", "go test", "meshnode dev"})
 	}
 	if !p.has("vendor") {
 		next = append(next, "# first install meshnode into this directory, as docs/how-to/install.md shows")

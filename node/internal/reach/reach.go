@@ -8,7 +8,7 @@
 //	                                                       Relayed ◄────┘   └─► Exited   another process answers
 //
 // An answer leads back to Direct or Relayed from any state. Down expires unless it is confirmed again. No state alone
-// removes a member or changes a table. That takes gossip, or a proof by package exit.
+// removes a member or changes a table. Only gossip does, or an exit that package exit has proved.
 package reach
 
 import "time"
@@ -23,7 +23,7 @@ const (
 	Relayed // calls cross a relay, because the direct link has failed
 	Suspect // this node does not reach the peer, which may be its own fault
 	Down    // neither this node nor another one reaches the peer, so calls go straight to fallback owners
-	Exited  // like Suspect, but the process seems to be gone. A refusal suffices for this state, and not for Machine.HasExited
+	Exited  // like Suspect, but the process seems to be gone. A refused dial leads here; Machine.HasExited needs more proof
 )
 
 func (s State) String() string {
