@@ -21,23 +21,32 @@ const (
 // concurrency, and the limit settles. Nodes that share a dependency see the same latency, and so settle together. This is
 // the window of FAST TCP (Wei, Jin, Low and Hegde, 2006), without its additive term.
 //
+// A handler that has waited for its slot can time out soon after its start. Such a short sample must not pass for a low
+// latency. Otherwise the limit grows, and the queue rejects nothing, so that ever more handlers time out.
+//
 // Invariant: the baseline rises only in a round that was too light to queue.
 type byLatency struct {
 	slots    int
 	round    round
 	baseline time.Duration // the latency without queueing; 0 before the first round
-	gain     float64       // target/latency in the latest round, from 0.5 to 2
+	target   time.Duration // of the latest round
+	recent   timeouts
+	gain     float64 // target/latency in the latest round, from 0.5 to 2
 }
 
 func newByLatency() *byLatency { return &byLatency{slots: initialAutoLimit, gain: 2} }
 
 func (b *byLatency) limit(pressure) int { return b.slots }
 
-func (b *byLatency) saturated() bool { return b.gain < math.Sqrt2 }
+func (b *byLatency) saturated() bool { return b.gain < math.Sqrt2 || b.recent.any() }
 
 func roundSamples(slots int) int { return min(max(slots/2, minRoundSamples), maxRoundSamples) }
 
 func (b *byLatency) observe(s sample) {
+	b.recent.add(s)
+	if s.outcome == aborted {
+		s.took = max(s.took, b.target)
+	}
 	if b.round.add(s); b.round.samples < roundSamples(b.slots) {
 		return
 	}
@@ -50,8 +59,8 @@ func (b *byLatency) observe(s sample) {
 	case latency < b.baseline: // One lucky round must not count in full.
 		b.baseline -= (b.baseline - latency) / 4
 	}
-	target := min(max(targetFactor*b.baseline, s.timeout/targetDivisor), (b.baseline+s.timeout)/2)
-	b.gain = min(max(float64(target)/float64(latency), 0.5), 2)
+	b.target = min(max(targetFactor*b.baseline, s.timeout/targetDivisor), (b.baseline+s.timeout)/2)
+	b.gain = min(max(float64(b.target)/float64(latency), 0.5), 2)
 	if wanted := int(math.Ceil(b.gain * concurrency)); b.gain >= 1 {
 		b.slots = max(b.slots, wanted)
 	} else {

@@ -66,6 +66,8 @@ func (t *timeouts) add(s sample) {
 	}
 }
 
+func (t timeouts) any() bool { return t != 0 }
+
 func (t timeouts) areMost() bool { return bits.OnesCount32(uint32(t)) > recentHandlers/2 }
 
 // round sums up work that has run under one limit.

@@ -180,6 +180,29 @@ func TestAutoKeepsItsGoodputAndEnds(t *testing.T) {
 	}
 }
 
+// Sixteen nodes have more slots than the pool can serve in time, so some handlers time out during the spike.
+func TestAutoRecoversAfterASpikeOnAPoolThatManyNodesShare(t *testing.T) {
+	const capacity = 88 // calls per second
+	for seed := range uint64(10) {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPool(10)
+			defer p.work.Wait()
+			l := newTraffic(16, Auto, func(ctx context.Context, random float64) bool {
+				return p.use(ctx, logNormal(100*time.Millisecond, 0.5, random))
+			})
+			l.random = rand.New(rand.NewPCG(seed, 2))
+			l.offer(0.7*capacity, 10*time.Second)
+			l.offer(5*capacity, 40*time.Second)
+			l.offer(0.7*capacity, 20*time.Second)
+			after := l.offer(0.7*capacity, 20*time.Second)
+			l.calls.Wait()
+			if after.failed() > after.succeeded.Load()/50 {
+				t.Errorf("seed %d: calls have failed below the capacity: %v", seed, after)
+			}
+		})
+	}
+}
+
 func TestBurstThatFitsItsDeadlineIsNotRejected(t *testing.T) {
 	for name, c := range map[string]struct {
 		calls, servers int
