@@ -51,7 +51,7 @@ type Cluster struct {
 	updates     *updateQueue
 	probeFailed chan struct{} // wakes bridgeLoop
 	suspicions  chan suspicion
-	hasRefuted  chan struct{} // wakes suspectLoop
+	hasNewAlive chan struct{} // wakes suspectLoop
 	flapping    chan string   // names of flapping members that have returned
 
 	ctx   context.Context // canceled by Stop
@@ -95,7 +95,7 @@ func New(cfg Config) (*Cluster, error) {
 		loss:        lossMonitor{missed: make(chan struct{}, 1), asked: make(chan struct{}, 1)},
 		probeFailed: make(chan struct{}, 1),
 		suspicions:  make(chan suspicion, suspicionBacklog),
-		hasRefuted:  make(chan struct{}, 1),
+		hasNewAlive: make(chan struct{}, 1),
 		flapping:    make(chan string, flappingBacklog),
 		life:        lifecycle{failed: make(chan error, 1), stopped: make(chan struct{})},
 	}

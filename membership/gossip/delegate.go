@@ -126,7 +126,6 @@ func (d delegate) OnSuspect(name string) {
 
 func (d delegate) OnRefute() {
 	d.c.updates.add(refuted)
-	pause.Wake(d.c.hasRefuted)
 	pause.Wake(d.c.loss.missed)
 	if d.c.silence.take(time.Now(), d.c.tune.MaxPause()) && d.c.cfg.Events.OnReconnect != nil {
 		d.c.cfg.Events.OnReconnect()

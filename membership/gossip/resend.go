@@ -13,8 +13,8 @@ import (
 // resendsPerProbe is how often a suspicion is resent in one probe interval: every 250 ms with the profile LAN.
 const resendsPerProbe = 4
 
-// refutationFanout is how many members get each repetition of a refutation.
-const refutationFanout = 2
+// aliveFanout is how many members get each repetition of an alive message.
+const aliveFanout = 2
 
 // askAlive is the first byte of a user message that asks a member for its latest alive message. The sender's name follows. The
 // lower values are those of loss.Type.
@@ -23,16 +23,18 @@ const askAlive = 16
 // resender lets a member that is reachable again refute its suspicion in time. memberlist gossips each message only for a few
 // hundred milliseconds, so an outage swallows the suspicion, or its refutation. The resender repeats this node's suspicions to
 // their suspects. It also asks them for their alive messages, because a suspect does not answer a suspicion that it has already refuted.
-// A suspect also repeats its refutation to random members, because its link to the member that resends may be cut.
 //
-// Invariant: due is nil exactly while no suspicion and no refutation is to be repeated. Only suspectLoop uses a resender.
+// It also repeats each new alive message of this node to random members: a refutation, or an update of the metadata. The link to
+// the member that resends may be cut, and a node ignores a suspicion from a member that has missed its latest alive message.
+//
+// Invariant: due is nil exactly while no suspicion and no alive message is to be repeated. Only suspectLoop uses a resender.
 type resender struct {
-	c           *Cluster
-	pending     map[string]swim.Node // the suspects, by name
-	random      *rand.Rand
-	refuteUntil time.Time
-	due         <-chan time.Time
-	rounds      int
+	c          *Cluster
+	pending    map[string]swim.Node // the suspects, by name
+	random     *rand.Rand
+	aliveUntil time.Time
+	due        <-chan time.Time
+	rounds     int
 }
 
 func (r *resender) add(suspect swim.Node) {
@@ -40,9 +42,9 @@ func (r *resender) add(suspect swim.Node) {
 	r.schedule()
 }
 
-// addRefutation repeats this node's alive message until the shortest suspicion would have expired.
-func (r *resender) addRefutation() {
-	r.refuteUntil = time.Now().Add(r.c.tune.MaxPause())
+// addAlive repeats this node's alive message until the shortest suspicion would have expired.
+func (r *resender) addAlive() {
+	r.aliveUntil = time.Now().Add(r.c.tune.MaxPause())
 	r.schedule()
 }
 
@@ -61,14 +63,14 @@ func (r *resender) send() {
 		r.c.list.SendSuspect(suspect, suspect.Addr)
 		r.c.list.SendMessage(append([]byte{askAlive}, r.c.cfg.Name...), suspect.Addr)
 	}
-	isRefuting := time.Now().Before(r.refuteUntil) && !r.c.hasLeft()
-	if own := r.c.own.alive.Load(); isRefuting && own != nil {
-		for _, other := range r.c.roster.Sample(r.random, refutationFanout, r.c.cfg.Name) {
+	repeatsAlive := time.Now().Before(r.aliveUntil) && !r.c.hasLeft()
+	if own := r.c.own.alive.Load(); repeatsAlive && own != nil {
+		for _, other := range r.c.roster.Sample(r.random, aliveFanout, r.c.cfg.Name) {
 			r.c.list.SendAlive(*own, other.Addr)
 		}
 	}
 	r.due = nil
-	if len(r.pending) > 0 || isRefuting {
+	if len(r.pending) > 0 || repeatsAlive {
 		r.schedule()
 	}
 }

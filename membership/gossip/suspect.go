@@ -45,7 +45,7 @@ func (c *Cluster) queueSuspicion(s suspicion) {
 	}
 }
 
-// suspectLoop spreads the reported suspicions, and resends all suspicions and refutations of this node.
+// suspectLoop spreads the reported suspicions, and resends all suspicions and alive messages of this node.
 func (c *Cluster) suspectLoop() {
 	reported := make(map[member.Identity]time.Time)
 	random := c.random(forSuspicions)
@@ -67,8 +67,8 @@ func (c *Cluster) suspectLoop() {
 				c.gossipSuspicion(suspect, states, random)
 			}
 			resends.add(suspect)
-		case <-c.hasRefuted:
-			resends.addRefutation()
+		case <-c.hasNewAlive:
+			resends.addAlive()
 		case <-resends.due:
 			resends.send()
 		case <-c.ctx.Done():

@@ -183,3 +183,26 @@ func TestSweep(t *testing.T) {
 		})
 	})
 }
+
+// A member ignores a suspicion that names its previous incarnation, so a node that has missed an update could drop it.
+func TestUpdateDuringAShortOutageArrivesAfterIt(t *testing.T) {
+	t.Parallel()
+	virtual(t, func(t *testing.T, h *harness) {
+		nodes, names := startMany(h, LAN, 3)
+		updated := nodes[2]
+		const outage = 900 * time.Millisecond // The update's gossip is over by then.
+		outageEnds := time.Now().Add(outage)
+		h.oneWay(func(from, _ netip.AddrPort) bool {
+			return from == updated.cfg.Advertise && time.Now().Before(outageEnds)
+		})
+		if err := updated.UpdateMeta(func(m *member.Meta) { m.Weight = 2 }); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(outage + 300*time.Millisecond)
+		for _, n := range nodes[:2] {
+			if got, want := n.incarnation(names[2]), updated.incarnation(names[2]); got != want {
+				t.Errorf("%s knows the incarnation %d; want %d", n.cfg.Name, got, want)
+			}
+		}
+	})
+}

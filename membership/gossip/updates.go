@@ -171,8 +171,8 @@ func (c *Cluster) Neighbors() []member.Info {
 }
 
 // sendMeta sends this node's metadata directly to its Neighbors. Keys that move are unavailable
-// while the members' tables disagree, and gossip would take at least one interval. Gossip still
-// covers lost packets.
+// while the members' tables disagree, and gossip would take at least one interval. Gossip and
+// the resender cover lost packets.
 func (c *Cluster) sendMeta() {
 	neighbors := c.Neighbors()
 	states, _ := c.list.LocalState(c.ctx) // none if the node has stopped
@@ -186,6 +186,7 @@ func (c *Cluster) sendMeta() {
 		addrs[i] = m.Addr
 	}
 	c.list.SendAlive(states[own], addrs...)
+	pause.Wake(c.hasNewAlive)
 }
 
 // pushUpdates spreads a join by push/pull, and a metadata change only if UDP is blocked. After a
