@@ -63,7 +63,7 @@ func (s *Store) now() (int64, error) {
 
 	for {
 		last := s.lastNow.Load()
-		now := max(last, r.Now()+time.Since(r.Received).Microseconds())
+		now := max(last, r.Now()+time.Since(r.Anchor).Microseconds())
 		if s.lastNow.CompareAndSwap(last, now) {
 			return now, nil
 		}
@@ -159,6 +159,7 @@ func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*clock.Read
 				continue
 			}
 		}
+		r.SetAnchor(s.reading.Load())
 		s.reading.Store(&r)
 		return &r, nil
 	}

@@ -48,8 +48,7 @@ type Client struct {
 	largeReads            largeReads
 	shares                shares
 
-	start       time.Time
-	clock       atomic.Int64 // the store's time at start, in Unix nanoseconds
+	storeTime   *timeEstimate
 	storeID     atomic.Uint64
 	wallClock   atomic.Pointer[Clock]  // the one with the highest version
 	lastError   atomic.Pointer[error]  // of the latest operation; nil if it succeeded
@@ -66,10 +65,9 @@ type Client struct {
 
 // New returns a client for s. Its operations fail once ctx is done.
 func New(ctx context.Context, s store.Store, log zerolog.Logger) *Client {
-	c := &Client{ctx: ctx, store: s, log: ratelog.Limit(log, 1), start: time.Now(), sent: make(chan struct{}, 1)}
+	c := &Client{ctx: ctx, store: s, log: ratelog.Limit(log, 1), storeTime: newTimeEstimate(), sent: make(chan struct{}, 1)}
 	c.shares.kinds = map[shareKey]*share{}
 	c.sharded, _ = s.(store.Sharded)
-	c.clock.Store(c.start.UnixNano())
 	c.workers = new(workerpool.Pool)
 	context.AfterFunc(ctx, c.workers.Close)
 	ordinary := batchLimits{items: 1024, inFlight: 5, maxOverdue: timeout}
@@ -222,6 +220,7 @@ func (c *Client) flushLoads(loads []*load) (sent bool) {
 	if len(live) == 0 {
 		return false
 	}
+	began := time.Now()
 	values, err := doUnlessRestoring(c, opLoad, func(ctx context.Context) ([]store.Value, error) {
 		values, err := c.store.Load(ctx, reads)
 		return checkLength(values, err, len(reads))
@@ -232,7 +231,7 @@ func (c *Client) flushLoads(loads []*load) (sent bool) {
 		return true
 	}
 	if err == nil {
-		c.observeClock(values[0].Now)
+		c.observeClock(values[0].Now, began)
 	}
 	for _, l := range live {
 		if l.err = err; err == nil {
@@ -254,9 +253,10 @@ func (c *Client) Claim(ctx context.Context, r store.ClaimRequest) (store.Claims,
 	if err := c.checkRestore(ctx, checkInterval); err != nil {
 		return store.Claims{}, err
 	}
+	began := time.Now()
 	claims, err := do(c.ctx, c, opClaim, func(ctx context.Context) (store.Claims, error) { return c.store.Claim(ctx, r) })
 	if err == nil {
-		c.observeClock(claims.Now)
+		c.observeClock(claims.Now, began)
 	}
 	if err == nil && len(claims.Messages) > 0 {
 		err = c.checkRestore(c.ctx, maxCheckAge)

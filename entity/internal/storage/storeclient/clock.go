@@ -52,9 +52,9 @@ func (c Clock) Txn() store.Txn {
 	return sysrecord.Clock.Put(c.Version, state)
 }
 
-// Now estimates store time. It lags by the latency of the latest response. Before the first response it
+// Now estimates store time. It lags by about the latency of the fastest recent response. Before the first response it
 // is the local time. A restore makes it jump, so store it only in the time fields of package store. See DataTime.
-func (c *Client) Now() time.Time { return time.Unix(0, c.clock.Load()).Add(time.Since(c.start)) }
+func (c *Client) Now() time.Time { return c.storeTime.now() }
 
 // DataTime converts a recent store time to the only clock for delays that a state, a row, or any other bytes that
 // are opaque to the store may record. Data time belongs to the data: a backup carries it, and it continues in the
@@ -96,33 +96,33 @@ func (c *Client) ToWall(t time.Time) time.Time {
 	return t.Add(c.Offset())
 }
 
-// observeClock takes note of the store time in a response. If that has jumped by more than any latency, it takes
-// the time together with the Clock instead, because data time and wall time must not jump with it.
-func (c *Client) observeClock(now time.Time) {
+// observeClock takes note of the store time in the response to a request that began at sent. If that has jumped by more
+// than any latency, it takes the time together with the Clock instead, because data time and wall time must not jump with it.
+func (c *Client) observeClock(now, sent time.Time) {
 	if now.IsZero() {
 		return
 	}
-	atStart := now.Add(-time.Since(c.start)).UnixNano()
-	jumped := time.Duration(atStart-c.clock.Load()) > timeout
+	jumped := now.Sub(c.Now()) > timeout
 	if jumped && c.wallClock.Load() != nil {
 		_, _, _ = c.Inspect(c.ctx) // After a failure, the next response tries again.
 		return
 	}
-	c.clock.Store(atStart)
+	c.storeTime.observe(now, sent)
 }
 
 // observeRecord takes note of the Clock and then of store time, from a read of its record.
-func (c *Client) observeRecord(v *store.Value) Clock {
+func (c *Client) observeRecord(v *store.Value, sent time.Time) Clock {
 	clock := ParseClock(&v.Record)
 	c.adopt(clock)
 	if !v.Now.IsZero() {
-		c.clock.Store(v.Now.Add(-time.Since(c.start)).UnixNano())
+		c.storeTime.observe(v.Now, sent)
 	}
 	return clock
 }
 
 // Inspect reads the store's Info and Clock. Like SaveClock and Advance, it bypasses the gate.
 func (c *Client) Inspect(ctx context.Context) (info store.Info, clock Clock, err error) {
+	began := time.Now()
 	values, err := run(ctx, c, opCheck, func(ctx context.Context) (values []store.Value, err error) {
 		if info, err = c.store.Info(ctx); err == nil {
 			values, err = c.store.Load(ctx, []store.Read{sysrecord.Clock.Read()})
@@ -132,7 +132,7 @@ func (c *Client) Inspect(ctx context.Context) (info store.Info, clock Clock, err
 	c.reportLoss(info.Lost)
 	if err == nil {
 		c.storeID.Store(info.ID)
-		clock = c.observeRecord(&values[0])
+		clock = c.observeRecord(&values[0], began)
 	}
 	return info, clock, err
 }

@@ -68,6 +68,7 @@ func (c *Client) flushCommits(from batchQueue[Job], queued []Job) (sent bool) {
 	if len(jobs) == 0 {
 		return false
 	}
+	began := time.Now()
 	outcomes, err := doUnlessRestoring(c, opCommit, func(ctx context.Context) ([]store.Outcome, error) {
 		outcomes, err := c.store.Commit(ctx, txns)
 		return checkLength(outcomes, err, len(txns))
@@ -80,7 +81,7 @@ func (c *Client) flushCommits(from batchQueue[Job], queued []Job) (sent bool) {
 		}
 		return true
 	}
-	c.observeClock(outcomes[0].Now)
+	c.observeClock(outcomes[0].Now, began)
 	for i, job := range jobs {
 		switch outcome := &outcomes[i]; {
 		case outcome.Err == nil:

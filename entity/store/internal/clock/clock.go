@@ -13,6 +13,8 @@ const (
 	// monotonic clock without having jumped.
 	slack      = 100 * time.Millisecond
 	driftRatio = 1000
+	// resolution allows for a server that rounds its time down to milliseconds.
+	resolution = 2 * time.Millisecond
 )
 
 // Row is the stored state of the clock, with the server's time when it was read. Times are Unix microseconds.
@@ -37,6 +39,22 @@ type Reading struct {
 	Row
 	ID             uint64 // of the store
 	Sent, Received time.Time
+	// Anchor is the earliest instant at which store time is known to have reached Now. See SetAnchor.
+	Anchor time.Time
+}
+
+// SetAnchor sets Anchor to Received, or to an earlier instant that follows from the previous reading, which may be nil. So a slow
+// reply does not make store time lag, which would shorten the delays that begin meanwhile.
+func (r *Reading) SetAnchor(previous *Reading) {
+	r.Anchor = r.Received
+	if previous == nil || previous.ID != r.ID {
+		return
+	}
+	elapsed := time.Duration(r.Now()-previous.Now()) * time.Microsecond
+	reached := previous.Anchor.Add(elapsed + elapsed/driftRatio)
+	if reached.After(r.Sent.Add(-resolution)) && reached.Before(r.Received) {
+		r.Anchor = reached
+	}
 }
 
 // Reconcile returns the row as it should be. previous is the node's last reading, or nil. It is pure.

@@ -40,3 +40,26 @@ func TestReconcile(t *testing.T) {
 		}
 	}
 }
+
+func TestSlowReplyDoesNotMoveTheAnchor(t *testing.T) {
+	began := time.Now()
+	previous := &Reading{ID: 1, Sent: began, Received: began}
+	previous.SetAnchor(nil)
+	sent := began.Add(time.Second)
+	received := sent.Add(700 * time.Millisecond)
+	for name, test := range map[string]struct {
+		id      uint64
+		elapsed time.Duration // by the server's clock
+		want    time.Time
+	}{
+		"read at once":          {1, time.Second, sent.Add(time.Millisecond)}, // for the drift
+		"the clock has stopped": {1, 0, received},
+		"the clock has leapt":   {1, time.Hour, received},
+		"another store":         {2, time.Second, received},
+	} {
+		r := Reading{Row: Row{Server: test.elapsed.Microseconds()}, ID: test.id, Sent: sent, Received: received}
+		if r.SetAnchor(previous); !r.Anchor.Equal(test.want) {
+			t.Errorf("%s: the anchor is %v after the request; want %v", name, r.Anchor.Sub(sent), test.want.Sub(sent))
+		}
+	}
+}
