@@ -136,6 +136,7 @@
   why: It is what memberlist does.
   package: sim
   test: TestHealingEvictsNoHealthyMember
+  runs: 5
   reports: has dropped
   edits: &verdicts-are-gossiped
     - file: membership/internal/swim/delegate.go
@@ -255,6 +256,7 @@
   package: sim/runner
   test: TestMeshKeepsItsPromises
   tags: long
+  runs: 8
   reports: broke (no-false-eviction|state-follows-keys|shard-)
   edits: *suspicion-is-sent-once
 
