@@ -33,6 +33,23 @@ func TestMeshKeepsItsPromises(t *testing.T) {
 // Clients return from a partition, and send their backlog through their contact nodes to a queue with little memory.
 func TestBacklogOfReturningCallersFailsNoOtherCaller(t *testing.T) {
 	text, _ := os.ReadFile("testdata/returning-callers.yaml")
+	mustHold(t, text)
+}
+
+// Each outage alone is too short for a member to be dropped. The time between them is too short for a refutation.
+func TestOutagesInQuickSuccessionCountAsOne(t *testing.T) {
+	mustHold(t, []byte(`
+name: two-outages
+nodes: 3
+duration: 20s
+workload: {mesh: true, load: 0.2}
+timeline:
+- {at: 5s, do: isolate, nodes: 0, for: 3s, times: 2, every: 3.06s}
+`))
+}
+
+func mustHold(t *testing.T, text []byte) {
+	t.Helper()
 	s, err := scenario.ParseWith(text, nil)
 	if err != nil {
 		t.Fatal(err)

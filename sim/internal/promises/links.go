@@ -9,11 +9,11 @@ import (
 
 // link is what sampleLinks has seen of the way between two nodes. A zero time means never.
 type link struct {
-	brokenSince time.Time // the start of the present outage of direct calls, or of a pause
-	brokenAt    time.Time // when such an outage had last been long enough for a member to be declared dead
-	noPathSince time.Time // the start of the present time without even a relay
-	tcpAt       time.Time // when any TCP last passed
-	noUDPAt     time.Time // when a ping last could not be answered
+	broken   outage    // of direct calls, or a pause
+	brokenAt time.Time // when such an outage had last been long enough for a member to be declared dead
+	noPath   outage    // without even a relay
+	tcpAt    time.Time // when any TCP last passed
+	noUDPAt  time.Time // when a ping last could not be answered
 }
 
 // sampleLinks records the links that are down, and suspends promises if two nodes have no path.
@@ -54,13 +54,13 @@ func (c *conditions) sampleLink(i, j int) (isBroken bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := c.linkLocked(i, j)
-	if lasts(&l.brokenSince, isBroken) > safe && isBroken || cannotPing {
+	if l.broken.sample(isBroken) > safe && isBroken || cannotPing {
 		l.brokenAt = now
 	}
 	if hasNoPath {
 		c.stalledUntil = now.Add(c.convergence)
 	}
-	if lasts(&l.noPathSince, hasNoPath) > safe && hasNoPath {
+	if l.noPath.sample(hasNoPath) > safe && hasNoPath {
 		c.unsettledUntil = now.Add(c.convergence)
 	}
 	if isRejected := there.RefuseDials && (there.ResetStreams || c.isBehindDeadSidecar(i, j)); !isRejected {
@@ -72,16 +72,26 @@ func (c *conditions) sampleLink(i, j int) (isBroken bool) {
 	return isBroken
 }
 
-// lasts updates since, the start of a condition, and returns for how long that has held.
-func lasts(since *time.Time, holds bool) time.Duration {
-	switch {
-	case !holds:
-		*since = time.Time{}
+// minRespite is how long a link must work to end an outage. In less time, a suspicion may not have been resent and refuted.
+const minRespite = 500 * time.Millisecond
+
+// outage is the latest time in which a link was down, including respites shorter than minRespite.
+type outage struct {
+	first, last time.Time // the samples that found the link down
+	isDown      bool      // at the latest sample
+}
+
+// sample records the link's present state. It returns for how long the outage has lasted, or 0 if the link works.
+func (o *outage) sample(isDown bool) time.Duration {
+	o.isDown = isDown
+	if !isDown {
 		return 0
-	case since.IsZero():
-		*since = time.Now()
 	}
-	return time.Since(*since)
+	if time.Since(o.last) > minRespite {
+		o.first = time.Now()
+	}
+	o.last = time.Now()
+	return o.last.Sub(o.first)
 }
 
 func (c *conditions) linkLocked(i, j int) *link {
@@ -123,7 +133,7 @@ func (c *conditions) isCutOff(i int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for j := range c.cfg.Cluster.Len() {
-		if !c.linkLocked(i, j).noPathSince.IsZero() {
+		if c.linkLocked(i, j).noPath.isDown {
 			return true
 		}
 	}
