@@ -41,6 +41,7 @@ func (n *core) Stop(ctx context.Context) error {
 		drained, stateErr := n.leave(bounded, cluster)
 		handlers = append(handlers, drained)
 		err = n.leaveError(ctx, bounded.Err(), stateErr)
+		n.broadcastLeave(cluster) // It may outlast the drain timeout, which aborts nothing then.
 	}
 	n.life.drainErr = err
 	limit, cancel := context.WithDeadline(ctx, due) // unlike bounded, it outlives n.ctx
@@ -143,7 +144,7 @@ const (
 	leaveTimeout = time.Second
 )
 
-// leave gives up the node's keys, drains it, and leaves the cluster. The channel is closed when the
+// leave gives up the node's keys, and drains it. The channel is closed when the
 // handlers that were running at its start have returned, which may be later. The error says which
 // state was not handed off.
 func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-chan struct{}, err error) {
@@ -179,13 +180,15 @@ func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	if err == nil && len(failed) > 0 {
 		err = fmt.Errorf("%w: %w", ErrStateLeft, <-failed)
 	}
-	broadcast, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
+	return handlers, err
+}
+
+func (n *core) broadcastLeave(cluster *gossip.Cluster) {
+	ctx, cancel := context.WithTimeout(n.ctx, leaveTimeout)
 	defer cancel()
-	defer context.AfterFunc(n.ctx, cancel)()
-	if err := cluster.Leave(broadcast); err != nil {
+	if err := cluster.Leave(ctx); err != nil {
 		n.log.Warn().Err(err).Msg("failed to broadcast the leave")
 	}
-	return handlers, err
 }
 
 // retireServices stops announcing the services of a node that has no keys, state or shard functions left. The node is about

@@ -193,6 +193,28 @@ func TestStopHonorsDrainTimeout(t *testing.T) {
 	}
 }
 
+// The last call ends just in time. The broadcast of the leave then waits for a member behind a cut link.
+func TestStopSucceedsIfOnlyItsBroadcastIsLate(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := &stopHarness{t: t, cluster: newHarness(t), release: make(chan struct{}), ends: make(chan string, 1)}
+		l.a = l.node("a")
+		l.b = l.node("b")
+		agree(t, l.a, l.b, l.node("c"))
+		l.cluster.Cut("a", "c")
+		l.call(l.a, stuck)
+		synctest.Wait()
+		began := time.Now()
+		time.AfterFunc(drainTime-100*time.Millisecond, func() { close(l.release) })
+		if err := l.a.Stop(context.Background()); err != nil {
+			t.Error(err)
+		}
+		if took := time.Since(began); took <= drainTime {
+			t.Errorf("Stop took only %v, so its broadcast was not late", took)
+		}
+		l.ended([]string{"OK"})
+	})
+}
+
 // stops stops b, which must take between least and most.
 func (l *stopHarness) stops(least, most time.Duration) {
 	began := time.Now()
