@@ -30,6 +30,16 @@ func startValues(t *testing.T, network *fixture.Network, size int, flags ...stri
 	return c
 }
 
+// awaitPartitions waits until a node that has joined holds all of its partitions, and no others.
+func awaitPartitions(t *testing.T, c *fixture.Cluster, n *fixture.Node) {
+	t.Helper()
+	owned := uint64(len(c.Local.TableOf("values").Owned(n.Name)))
+	testkit.Eventually(t, testkit.Timeout, n.Name+" has its partitions", func() bool {
+		stats, err := adminrpc.Stats.Call(t.Context(), c.Local, nil, rpc.Peer(n.Name))
+		return err == nil && stats.Counters["partitions_received"]-stats.Counters["partitions_sent"] == owned
+	})
+}
+
 func TestShortCutUndoesNoWrite(t *testing.T) {
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		// With a short probe timeout, a fallback owner would take over from one that waits for a CPU.
@@ -51,6 +61,7 @@ func TestHandoffCrossesACutLink(t *testing.T) {
 		c := startValues(t, network, 5, "-values", "handoff", "-drain-timeout", testkit.TargetTimeout(node.DefaultDrainTimeout).String())
 		one, other := c.Node(0), c.Node(1)
 		values.SetAll(t, c.Local, 1)
+		awaitPartitions(t, c, other) // A transfer that the cut leaves half open would count as an unfinished call of other.
 		fault.CutLink.Inject(fault.Target{Victim: one, Peer: other})
 		c.Node(4).Kill()
 		values.SetAll(t, c.Local, 2)
