@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 
@@ -113,11 +114,16 @@ func TestDamagedCopies(t *testing.T) {
 	})
 }
 
-// fillUp returns the number of documents after which the store rejects more.
+// fillUp returns the number of documents after which the store rejects more. One pass may leave room: the checkpoint after
+// the first rejection truncates the log, and may come after the last document.
 func (s *site) fillUp() int {
 	const tooMany = 14_000
-	s.each(tooMany, 1, "Fill", "3000")
-	s.await("meshnode doctor", "run 'meshnode store compact'")
+	var report []byte
+	testkit.EventuallyWithReason(s.T, testkit.Timeout, func() bool {
+		s.Logf("the store has accepted %d documents", s.each(tooMany, 1, "Fill", "3000"))
+		report, _ = s.command("meshnode doctor").CombinedOutput()
+		return bytes.Contains(report, []byte("run 'meshnode store compact'"))
+	}, func() string { return "the doctor reports no full disk:\n" + string(report) })
 	return tooMany
 }
 
