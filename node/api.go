@@ -98,11 +98,11 @@ func (n *Node) Stopping() <-chan struct{} { return n.core.Stopping() }
 // If state stays behind although another member serves its service, or the node's copy of the built-in
 // store could not be moved to a spare in time, the error wraps [ErrStateLeft].
 //
-// If ctx is done, Limits.DrainTimeout expires or Close is called first, Stop aborts the rest and
-// returns an error. Calls then fail because their connection is closed, and both ends of a stream
-// get Unavailable. Stop returns at most a second or two after the drain timeout. Further calls of
-// Stop return the result of the first one. A handler that calls Stop waits for itself until the
-// drain timeout; call it on a new goroutine instead.
+// If ctx is done, Limits.DrainTimeout expires or Close is called before the node has drained, Stop
+// aborts the rest and returns an error. Calls then fail because their connection is closed, and both
+// ends of a stream get Unavailable. Stop returns at most a second or two after the drain timeout.
+// Further calls of Stop return the result of the first one. A handler that calls Stop waits for
+// itself until the drain timeout; call it on a new goroutine instead.
 func (n *Node) Stop(ctx context.Context) error { return n.core.Stop(ctx) }
 
 // OnDrain registers a function that Stop runs once the node has given up its keys. Use it to drain

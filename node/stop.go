@@ -41,7 +41,7 @@ func (n *core) Stop(ctx context.Context) error {
 		drained, stateErr := n.leave(bounded, cluster)
 		handlers = append(handlers, drained)
 		err = n.leaveError(ctx, bounded.Err(), stateErr)
-		n.broadcastLeave(cluster) // It may outlast the drain timeout, which aborts nothing then.
+		n.broadcastLeave(cluster) // after leaveError, because a broadcast that outlasts the drain timeout aborts no call
 	}
 	n.life.drainErr = err
 	limit, cancel := context.WithDeadline(ctx, due) // unlike bounded, it outlives n.ctx

@@ -114,8 +114,8 @@ func TestDamagedCopies(t *testing.T) {
 	})
 }
 
-// fillUp returns the number of documents after which the store rejects more. One pass may leave room: the checkpoint after
-// the first rejection truncates the log, and may come after the last document.
+// fillUp writes documents until the doctor reports a full disk, and returns how many each pass tries. One pass may leave room:
+// the checkpoint after the first rejection truncates the log, and may come after the last document.
 func (s *site) fillUp() int {
 	const tooMany = 14_000
 	var report []byte

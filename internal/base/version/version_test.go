@@ -33,7 +33,7 @@ func TestVersionOfEachKindOfBuild(t *testing.T) {
 	}
 }
 
-func TestOnlyADownloadedReleaseIsDownloadedRelease(t *testing.T) {
+func TestClonesCommitsAndReplacementsAreNoDownloadedReleases(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		main debug.Module

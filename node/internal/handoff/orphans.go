@@ -6,7 +6,7 @@ import "github.com/meshnode/meshnode/node/internal/stats"
 // partition is missing only if its holder has departed. That holder need not be its owner in any recent table: it may have
 // crashed during its leave.
 //
-// Invariant: lastDeparted is never cleared, and each partition that opens empty after it was set counts as an orphan.
+// Invariant: lastDeparted is never cleared. A partition that opens empty is an orphan if its import began after that was set.
 type orphans struct {
 	// lastDeparted names the last member that has left this node's view. A node that has seen no departure copies the name
 	// from a ConfirmReply, because it may be the successor of the departed process.

@@ -15,7 +15,8 @@ const (
 
 // timeEstimate derives store time from the times in responses, and from this node's monotonic clock.
 //
-// Invariant: a slow response does not set the estimate back by more than the drift. A workflow's sleep that began then would end early.
+// Invariant: a slow response does not set the estimate back by more than the drift. Otherwise a workflow's sleep that
+// begins after that response would end early.
 type timeEstimate struct {
 	start   time.Time
 	atStart atomic.Int64 // store time at start, in Unix nanoseconds
@@ -37,7 +38,8 @@ func (e *timeEstimate) at(t time.Time) time.Time {
 	return time.Unix(0, e.atStart.Load()).Add(t.Sub(e.start))
 }
 
-// observe takes note of a store time that was read after sent. It keeps a later estimate, unless that contradicts the reading.
+// observe takes note of a store time that was read after sent. If the estimate is ahead of the reading by no more than
+// the request took, the reading may just be stale. The estimate then stays, less the drift.
 func (e *timeEstimate) observe(reading, sent time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
