@@ -119,7 +119,7 @@ func (s *Stack) attempt(to netip.AddrPort) (attempt, error) {
 	return attempt{wait: wait, answered: true, number: number}, nil
 }
 
-// connect creates the stream for an answered attempt, or fails if nothing listens. It returns nil,
+// connect creates the stream for an answered attempt, or fails if nothing listens or the link refuses it. It returns nil,
 // nil for a retry: the backlog is full, or the host has moved or lost power.
 func (s *Stack) connect(to netip.AddrPort, number uint64) (net.Conn, error) {
 	n := s.host.net
@@ -137,7 +137,8 @@ func (s *Stack) connect(to netip.AddrPort, number uint64) (net.Conn, error) {
 	if host.stack != nil {
 		l = host.stack.listeners[to.Port()]
 	}
-	if l == nil {
+	rules := n.linkLocked(s.host, host).rules // They may have changed since the attempt began.
+	if l == nil || rules.RefuseDials {
 		n.traceLocked(EventRefused, s.host.name, to.String(), 0, nil)
 		n.mu.Unlock()
 		return nil, os.NewSyscallError("connect", syscall.ECONNREFUSED)
@@ -145,9 +146,8 @@ func (s *Stack) connect(to netip.AddrPort, number uint64) (net.Conn, error) {
 	near, far := n.pairLocked(s, l.stack, netip.AddrPortFrom(s.host.addr, s.freePortLocked()), to, number)
 	s.conns = append(s.conns, near)
 	l.stack.conns = append(l.stack.conns, far)
-	closes := n.linkLocked(s.host, host).rules.CloseDials
 	n.mu.Unlock()
-	if closes {
+	if rules.CloseDials {
 		far.abandon(kernelCloses)
 		return near, nil
 	}

@@ -150,6 +150,16 @@ func TestRejectingLinks(t *testing.T) {
 	})
 }
 
+// Otherwise one connection would outlive a fault that has closed all others.
+func TestDialInFlightIsRefused(t *testing.T) {
+	runTestNet(t, slowLink, func(w *testNet) {
+		addr := w.listen(w.b).Addr().String()
+		refuse := Rule{Match: func(*Host, *Host) bool { return true }, Apply: func(l *Link) { l.RefuseDials = true }}
+		time.AfterFunc(oneWay/2, func() { w.net.AddRule(refuse) })
+		w.expectDialError(w.Context(), w.a, addr, errRefused, 2*oneWay)
+	})
+}
+
 // If a reset is lost in a cut, the peer learns of the exit when it sends something after the cut has healed.
 func TestKillBehindCut(t *testing.T) {
 	runTestNet(t, slowLink, func(w *testNet) {
