@@ -243,3 +243,41 @@ func TestCallsThatAreNotPoison(t *testing.T) {
 		}
 	})
 }
+
+// Two servers crash before they accept the stream. They have not seen its request, so that cannot be the cause.
+func TestFollowOutlastsTwoCrashesWhileItOpens(t *testing.T) {
+	const step = 20 * time.Millisecond
+	for second := step; second <= 6*step; second += step { // One of these hits the attempt at the fallback owner.
+		t.Run(second.String(), func(t *testing.T) {
+			testsim.Test(t, new(poisoned).sixNodes(), func(t *testing.T, c *sim.Cluster) {
+				key := keyOfOthers(c)
+				table := c.Node(0).ClusterTable()
+				owners := table.Owners(table.Partition(key), 2, nil)
+				owner, fallback := connectTo(t, c, owners[0]), connectTo(t, c, owners[1])
+				c.Pause(owner)
+				c.Pause(fallback)
+				time.AfterFunc(time.Millisecond, func() { c.Crash(owner) })
+				time.AfterFunc(second, func() { c.Crash(fallback) })
+				for _, err := range poisonStream.Follow(t.Context(), c.Node(0), key, func(*whereReply) *poisonRequest { return &poisonRequest{} }) {
+					if err != nil {
+						t.Error(err)
+					}
+					break
+				}
+				time.Sleep(second) // so that the second crash precedes the cluster's stop
+			})
+		})
+	}
+}
+
+// connectTo makes the first node connect to another one, and returns that node's index.
+func connectTo(t *testing.T, c *sim.Cluster, name string) (i int) {
+	t.Helper()
+	if _, err := poison.Call(t.Context(), c.Node(0), &poisonRequest{}, rpc.Peer(name)); err != nil {
+		t.Fatal(err)
+	}
+	for c.Node(i).Name() != name {
+		i++
+	}
+	return i
+}

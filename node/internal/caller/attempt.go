@@ -74,7 +74,7 @@ func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Durat
 	switch {
 	case err != nil:
 		f, owner, failed := cc.handleFailure(ctx, t.name, err)
-		if f == ambiguous && rpcwire.BrokenByPeer(err) {
+		if f == ambiguous && rpcwire.BrokenByPeer(err) && !cc.isResumableStream() {
 			cc.recordCrash(member.Identity{Name: t.name, Boot: t.boot})
 		}
 		if f == ambiguous {
@@ -172,8 +172,12 @@ func (cc *clientCall) dialPolicy(t *attempt) mux.DialPolicy {
 func (cc *clientCall) isFirstPass() bool { return cc.route.hops == 0 && cc.pauses == 0 }
 
 // isRepeatable reports whether the call may be executed twice.
-func (cc *clientCall) isRepeatable() bool {
-	return cc.call.Spec.Idempotent() || cc.call.Spec.IsStream() && rpcstate.OfCall(cc.call).Resumable
+func (cc *clientCall) isRepeatable() bool { return cc.call.Spec.Idempotent() || cc.isResumableStream() }
+
+// isResumableStream reports whether the call opens a stream that its caller reopens whenever it breaks. Such a call is
+// never poison: it carries no request yet, and that verdict would end the stream for good.
+func (cc *clientCall) isResumableStream() bool {
+	return cc.call.Spec.IsStream() && rpcstate.OfCall(cc.call).Resumable
 }
 
 // needsLease reports whether an abandoned attempt must not start after its retry. A call with an id is applied only once
