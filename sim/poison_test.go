@@ -244,7 +244,7 @@ func TestCallsThatAreNotPoison(t *testing.T) {
 	})
 }
 
-// Two servers crash before they accept the stream. They have not seen its request, so that cannot be the cause.
+// Two servers crash before they accept the stream. Follow has not sent its request yet, so the request cannot have crashed them.
 func TestFollowOutlastsTwoCrashesWhileItOpens(t *testing.T) {
 	const step = 20 * time.Millisecond
 	for second := step; second <= 6*step; second += step { // One of these hits the attempt at the fallback owner.
@@ -257,14 +257,18 @@ func TestFollowOutlastsTwoCrashesWhileItOpens(t *testing.T) {
 				c.Pause(owner)
 				c.Pause(fallback)
 				time.AfterFunc(time.Millisecond, func() { c.Crash(owner) })
-				time.AfterFunc(second, func() { c.Crash(fallback) })
+				crashed := make(chan struct{})
+				time.AfterFunc(second, func() {
+					c.Crash(fallback)
+					close(crashed)
+				})
 				for _, err := range poisonStream.Follow(t.Context(), c.Node(0), key, func(*whereReply) *poisonRequest { return &poisonRequest{} }) {
 					if err != nil {
 						t.Error(err)
 					}
 					break
 				}
-				time.Sleep(second) // so that the second crash precedes the cluster's stop
+				<-crashed
 			})
 		})
 	}

@@ -174,8 +174,9 @@ func (cc *clientCall) isFirstPass() bool { return cc.route.hops == 0 && cc.pause
 // isRepeatable reports whether the call may be executed twice.
 func (cc *clientCall) isRepeatable() bool { return cc.call.Spec.Idempotent() || cc.isResumableStream() }
 
-// isResumableStream reports whether the call opens a stream that its caller reopens whenever it breaks. Such a call is
-// never poison: it carries no request yet, and that verdict would end the stream for good.
+// isResumableStream reports whether the call opens a stream that its caller reopens whenever it breaks. Crashes during
+// such a call do not count towards maxCrashes: it carries no request that could have caused them, and the caller would
+// stop reopening the stream.
 func (cc *clientCall) isResumableStream() bool {
 	return cc.call.Spec.IsStream() && rpcstate.OfCall(cc.call).Resumable
 }
