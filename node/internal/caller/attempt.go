@@ -175,8 +175,8 @@ func (cc *clientCall) isFirstPass() bool { return cc.route.hops == 0 && cc.pause
 func (cc *clientCall) isRepeatable() bool { return cc.call.Spec.Idempotent() || cc.isResumableStream() }
 
 // isResumableStream reports whether the call opens a stream that its caller reopens whenever it breaks. Crashes during
-// such a call do not count towards maxCrashes: it carries no request that could have caused them, and the caller would
-// stop reopening the stream.
+// such a call do not count towards maxCrashes. If they did, two crashes before the stream is accepted would stop Follow,
+// which outlasts any number of them afterwards.
 func (cc *clientCall) isResumableStream() bool {
 	return cc.call.Spec.IsStream() && rpcstate.OfCall(cc.call).Resumable
 }
