@@ -244,7 +244,7 @@ func TestCallsThatAreNotPoison(t *testing.T) {
 	})
 }
 
-// Two servers crash before they accept the stream. Follow has not sent its request yet, so the request cannot have crashed them.
+// The owner and the fallback owner crash before they accept the stream. Follow goes on to a third node.
 func TestFollowOutlastsTwoCrashesWhileItOpens(t *testing.T) {
 	const step = 20 * time.Millisecond
 	for second := step; second <= 6*step; second += step { // One of these hits the attempt at the fallback owner.
@@ -262,19 +262,39 @@ func TestFollowOutlastsTwoCrashesWhileItOpens(t *testing.T) {
 					c.Crash(fallback)
 					close(crashed)
 				})
-				for _, err := range poisonStream.Follow(t.Context(), c.Node(0), key, func(*whereReply) *poisonRequest { return &poisonRequest{} }) {
-					if err != nil {
-						t.Error(err)
-					}
-					break
-				}
+				followUntil(t, c, key, func() bool { return true })
 				<-crashed
 			})
 		})
 	}
 }
 
-// connectTo makes the first node connect to another one, and returns that node's index.
+// An ordinary call gives up after it has crashed two nodes. Follow does not.
+func TestFollowOutlastsCrashesThatItsHandlerCauses(t *testing.T) {
+	p := &poisoned{how: (*sim.Cluster).Crash, most: 3}
+	testsim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
+		p.c = c
+		followUntil(t, c, keyOfOthers(c), func() bool { return p.ran.Load() > p.most })
+	})
+}
+
+// followUntil follows key from node 0 until done holds after a message. It fails the test if Follow ends before that.
+func followUntil(t *testing.T, c *sim.Cluster, key string, done func() bool) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for _, err := range poisonStream.Follow(ctx, c.Node(0), key, func(*whereReply) *poisonRequest { return &poisonRequest{} }) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if done() {
+			return
+		}
+	}
+	t.Fatal("Follow ended too early")
+}
+
+// connectTo opens a connection from node 0 to the node with the given name, and returns that node's index.
 func connectTo(t *testing.T, c *sim.Cluster, name string) (i int) {
 	t.Helper()
 	if _, err := poison.Call(t.Context(), c.Node(0), &poisonRequest{}, rpc.Peer(name)); err != nil {
