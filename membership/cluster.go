@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mtls"
 )
 
 // Cluster is this node's membership in a cluster. [Join] returns one. Read it with [Snapshot], watch
@@ -38,6 +39,9 @@ type Cluster struct {
 	addr     netip.AddrPort
 	stop     sync.Once
 	stopping chan struct{} // closed when Stop begins
+
+	tls      *transport.TLS // may be nil
+	secretMu sync.Mutex     // keeps the gossip keys in step with the secrets
 }
 
 // Snapshot returns the latest view of the live members. It is never nil and costs one atomic load.
@@ -58,6 +62,17 @@ func (c *Cluster) SetLabels(labels map[string]string) error {
 		return err
 	}
 	return c.gossip.UpdateMeta(func(m *member.Meta) { m.Labels = encoded })
+}
+
+// SetSecret replaces Config.Secret, for one round of a rotation. It changes nothing and fails if secret is invalid, if
+// the member does not already accept the first secret in it, or if the member has no secret.
+func (c *Cluster) SetSecret(secret string) error {
+	c.secretMu.Lock()
+	defer c.secretMu.Unlock()
+	if err := c.listener.endpoint.SetSecret(secret); err != nil {
+		return err
+	}
+	return c.gossip.SetKeys(mtls.GossipKeys(c.tls))
 }
 
 // Failed delivers [ErrNameTaken] if another live process has won this member's name. Then call Stop without Leave.

@@ -6,6 +6,7 @@
 //		Name:     "a",
 //		Bind:     "10.0.0.1:7946",
 //		Seeds:    []string{"10.0.0.1:7946", "10.0.0.2:7946"},
+//		Secret:   os.Getenv("MESHNODE_SECRET"), // from "meshnode keygen"
 //		OnChange: func(s *membership.Snapshot) { fmt.Println(s.Names()) },
 //	})
 //	...

@@ -20,6 +20,7 @@ import (
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/portmux"
 )
@@ -29,7 +30,7 @@ type Config struct {
 	// Name is unique in the cluster: 1 to 128 bytes of printable ASCII without spaces and slashes.
 	Name string
 	// Cluster is the cluster's name. Members with different names reject each other. The default is
-	// "meshnode".
+	// "meshnode", but an Insecure member beyond loopback must set it.
 	Cluster string
 	// Zone is shown to the other members: at most 128 bytes of printable UTF-8.
 	Zone string
@@ -52,8 +53,16 @@ type Config struct {
 
 	// Profile selects the timings. All members should have the same one. The default is LAN.
 	Profile Profile
-	// GossipKey encrypts and authenticates gossip; see GenerateKey. All members must have the same
-	// one. Without it, anyone who can reach the port can join.
+	// Secret authenticates and encrypts all traffic on the member's port. It is the text that "meshnode keygen" prints, or
+	// FormatKey(GenerateKey()), and the same on all members. During a rotation, a second secret follows after white space: the
+	// member presents the first, and accepts both; see Cluster.SetSecret. It excludes GossipKey, TLS and Insecure.
+	//
+	// A member whose Bind or Advertise is not on loopback needs Secret, TLS or Insecure.
+	Secret string
+	// Insecure lets a member listen beyond loopback without a Secret or TLS. Anyone who reaches its port can then call its
+	// Handler, even with a GossipKey.
+	Insecure bool
+	// GossipKey encrypts and authenticates only gossip; see GenerateKey. All members must have the same one.
 	GossipKey []byte
 	// TLS requires mutual TLS on all connections. Its certificate must contain Name, unless it has Identities. It needs a
 	// GossipKey, because TLS does not protect the packets of gossip.
@@ -73,9 +82,9 @@ type Config struct {
 	Logger zerolog.Logger
 }
 
-// setDefaults also validates what it can without the network. Its errors wrap ErrConfig.
-func (cfg *Config) setDefaults() error {
-	cfg.Cluster = cmp.Or(cfg.Cluster, "meshnode")
+// setDefaults also validates what it can without the network, and sets TLS to the credentials that Secret stands for. Its
+// errors wrap ErrConfig.
+func (cfg *Config) setDefaults() (err error) {
 	cfg.Bind = cmp.Or(cfg.Bind, "127.0.0.1:0")
 	if cfg.Network == nil {
 		cfg.Network = transport.System()
@@ -86,7 +95,30 @@ func (cfg *Config) setDefaults() error {
 	if cfg.TLS != nil && len(cfg.GossipKey) == 0 {
 		return fmt.Errorf("%w: TLS without a GossipKey would leave gossip over UDP open to anyone", ErrConfig)
 	}
+	if cfg.TLS, err = cfg.protection().Credentials(); err != nil {
+		return fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	cfg.Cluster = cmp.Or(cfg.Cluster, "meshnode")
+	cfg.GossipKey = bytes.Clone(cfg.GossipKey)
 	return errors.Join(member.CheckNames(cfg.Name, cfg.Cluster), member.CheckZone(cfg.Zone))
+}
+
+func (cfg *Config) protection() *gossip.Protection {
+	p := &gossip.Protection{
+		Bind: cfg.Bind, Cluster: cfg.Cluster, Secret: cfg.Secret, TLS: cfg.TLS, HasGossipKey: len(cfg.GossipKey) > 0, Insecure: cfg.Insecure,
+	}
+	if cfg.Advertise.IsValid() {
+		p.Advertise = cfg.Advertise.String()
+	}
+	return p
+}
+
+// gossipKeys returns the keys in use, the primary first. Call setDefaults first.
+func (cfg *Config) gossipKeys() [][]byte {
+	if len(cfg.GossipKey) == 0 {
+		return mtls.GossipKeys(cfg.TLS)
+	}
+	return [][]byte{cfg.GossipKey}
 }
 
 // Join listens, and returns once a seed has admitted this member or it has started a new cluster.
@@ -94,7 +126,7 @@ func (cfg *Config) setDefaults() error {
 // runs: the caller must call Stop, after Leave for a graceful exit.
 //
 // The error wraps [ErrConfig] for an invalid cfg. It wraps [ErrNameTaken], [ErrClusterMismatch] or
-// [ErrGossipKeyMismatch] if the cluster rejects this member, and [ErrProtocolMismatch] if the seeds are
+// [ErrGossipKeyMismatch] if the cluster rejects this member, [transport.ErrSecret] if the seeds have another secret, and [ErrProtocolMismatch] if the seeds are
 // nodes of package node, which admit only other nodes.
 func Join(ctx context.Context, cfg Config) (*Cluster, error) {
 	if err := cfg.setDefaults(); err != nil {
@@ -115,6 +147,7 @@ func Join(ctx context.Context, cfg Config) (*Cluster, error) {
 
 	if err = c.gossip.Start(); err == nil {
 		l.serve(c.gossip.ServeStream)
+		cfg.protection().WarnIfOpen(cfg.Logger)
 		err = c.gossip.Join(ctx)
 	}
 	if err != nil {
@@ -140,6 +173,10 @@ func newCluster(l *listener, cfg *Config, boot, seed uint64) (*Cluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
+	gossipKey := cfg.GossipKey
+	if mtls.HasSecret(cfg.TLS) {
+		gossipKey = mtls.GossipKeys(cfg.TLS)[0]
+	}
 	inner, err := gossip.New(gossip.Config{
 		Name:      cfg.Name,
 		Cluster:   cfg.Cluster,
@@ -150,17 +187,20 @@ func newCluster(l *listener, cfg *Config, boot, seed uint64) (*Cluster, error) {
 		Join:      member.JoinConfig{Seeds: cfg.Seeds, Bootstrap: cfg.Bootstrap, FreePort: freePort},
 		Identify:  gossip.IdentifyThrough(l.endpoint),
 		Profile:   gossip.Profile(cfg.Profile),
-		GossipKey: bytes.Clone(cfg.GossipKey),
+		GossipKey: gossipKey,
 		Events:    gossip.Events{OnChange: func(*Snapshot) { pause.Wake(changed) }},
 		Logger:    cfg.Logger,
 		RandSeed:  seed,
 	})
+	if err == nil && mtls.HasSecret(cfg.TLS) {
+		err = inner.SetKeys(mtls.GossipKeys(cfg.TLS))
+	}
 	if errors.Is(err, ErrConfig) {
 		return nil, err
 	} else if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	c := &Cluster{gossip: inner, listener: l, addr: endpoint.Unmap(advertise), stopping: make(chan struct{})}
+	c := &Cluster{gossip: inner, listener: l, tls: cfg.TLS, addr: endpoint.Unmap(advertise), stopping: make(chan struct{})}
 	if cfg.OnChange != nil {
 		go c.notify(changed, cfg.OnChange)
 	}
@@ -179,10 +219,6 @@ type listener struct {
 }
 
 func openListener(ctx context.Context, cfg *Config, boot uint64) (*listener, error) {
-	var keyIDs []uint64
-	if len(cfg.GossipKey) > 0 {
-		keyIDs = append(keyIDs, member.KeyID(cfg.GossipKey))
-	}
 	var handler mux.Handler
 	if serve := cfg.Handler; serve != nil {
 		handler = mux.HandlerFunc(func(in *mux.Incoming) { serve.ServeCall((*transport.Incoming)(in)) })
@@ -195,7 +231,7 @@ func openListener(ctx context.Context, cfg *Config, boot uint64) (*listener, err
 		Network: cfg.Network,
 		Logger:  cfg.Logger,
 		Boot:    boot,
-		KeyIDs:  func() []uint64 { return keyIDs },
+		KeyIDs:  func() []uint64 { return gossip.KeyIDs(cfg.gossipKeys()) },
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)

@@ -26,11 +26,11 @@ func TestClusterNeedsANameBeyondLoopback(t *testing.T) {
 		{advertise: "10.0.0.1:7101", needsName: true},
 		{bind: "0.0.0.0:0", advertise: "127.0.0.1:0", needsName: true},
 	} {
-		n, err := node.New(node.Config{Name: "a", Bind: test.bind, Advertise: test.advertise})
+		n, err := node.New(node.Config{Name: "a", Bind: test.bind, Advertise: test.advertise, Insecure: true})
 		if err == nil {
 			n.Close()
 		}
-		if isRefused := errors.Is(err, node.ErrConfig) && strings.Contains(err.Error(), `"meshnode"`); isRefused != test.needsName {
+		if isRefused := errors.Is(err, node.ErrConfig) && strings.Contains(err.Error(), "has the name meshnode"); isRefused != test.needsName {
 			t.Errorf("%+v: %v", test, err)
 		}
 	}
@@ -54,7 +54,7 @@ func TestBindToAllInterfacesAndAdvertiseAName(t *testing.T) {
 		"127.0.0.1+127.0.0.2.example:0": "of this node alone",
 		"0.0.0.0.example:0":             "others can reach",
 	} {
-		n, err := node.New(node.Config{Name: "a", Cluster: t.Name(), Bind: ":0", Advertise: advertise, Network: fixedNames{transport.System()}})
+		n, err := node.New(node.Config{Name: "a", Cluster: t.Name(), Insecure: true, Bind: ":0", Advertise: advertise, Network: fixedNames{transport.System()}})
 		if err != nil {
 			t.Fatal(err)
 		}

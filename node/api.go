@@ -68,8 +68,8 @@ func (n *Node) Ready() (ready bool, why string) { return n.core.Ready() }
 
 // Start listens, joins the cluster, and returns when the node is ready. A ready node has found a
 // seed, if it was given any, and has seen as many members as it expects. Start closes the node and
-// returns an error if the cluster rejects it (its name is taken, or its cluster name or gossip key
-// differs), or if ctx is done first. While any seed is silent, Start keeps trying, because that seed
+// returns an error if the cluster rejects it (its name is taken, or its cluster name, secret or gossip
+// key differs), or if ctx is done first. While any seed is silent, Start keeps trying, because that seed
 // may belong to the right cluster. ctx does not limit how long the node runs. It runs until Stop,
 // or until it finds an older process with its name; see [Node.Done].
 //
@@ -148,6 +148,13 @@ func (n *Node) SetServiceServing(service string, can bool) error {
 // SetLabels replaces Config.Labels, and does not wait for them to spread. It moves no keys. If the labels are invalid or
 // too large, it changes nothing, and the error says how many bytes are available.
 func (n *Node) SetLabels(labels map[string]string) error { return n.core.SetLabels(labels) }
+
+// SetSecret replaces Config.Secret, for one round of a rotation. If the first secret changes, the node replaces its
+// connections without failing a call. A peer whose secret is removed can start no call, and its streams end after 10 s.
+//
+// SetSecret changes nothing and fails if secret is invalid, if the node does not already accept the first secret in it, or if
+// the node has no secret.
+func (n *Node) SetSecret(secret string) error { return n.core.SetSecret(secret) }
 
 // SetAppStatus publishes the health of the node's app: in Healthy, the metrics, mesh.Ping and
 // mesh.Activity, and by gossip in mesh.Members of every member. It does not affect routing; use
@@ -229,6 +236,7 @@ type coreAPI interface {
 	SetNodeServing(can bool) error
 	SetServiceServing(service string, can bool) error
 	SetLabels(labels map[string]string) error
+	SetSecret(secret string) error
 	SetAppStatus(status admin.AppStatus)
 	Healthy() (ready bool, why string)
 	ServeMsgpackRPC(l net.Listener) error

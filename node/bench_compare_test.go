@@ -29,7 +29,7 @@ type extraMetrics struct {
 // Rounds of normal calls alternate with rounds in which both sides record ten extra sets of
 // metrics. The result is a tenth of the added CPU time, in percent, as the median of all rounds.
 func BenchmarkMetrics(b *testing.B) {
-	a, z := benchNodes(b)
+	a, z := benchNodes(b, func(*Config) {})
 	typed := &benchRequest{ID: 1 << 40, Name: "a name of some length", Score: 0.5, Data: bytes.Repeat([]byte{7}, 24)}
 	key := keyOf(a, z.Name())
 	for _, handler := range []struct {
@@ -91,7 +91,7 @@ func BenchmarkMetrics(b *testing.B) {
 // BenchmarkClient compares the throughput of a client with that of a member. They take turns, with
 // 64 callers each. The figure is the median of all turns.
 func BenchmarkClient(b *testing.B) {
-	a, z := benchNodes(b)
+	a, z := benchNodes(b, func(*Config) {})
 	typed := &benchRequest{ID: 1 << 40, Name: "a name of some length", Score: 0.5, Data: bytes.Repeat([]byte{7}, 24)}
 	key := keyOf(a, z.Name())
 	client, err := client.Dial(b.Context(), a.Addr().String(), client.Config{})
@@ -147,7 +147,7 @@ func cpuTime(b *testing.B) time.Duration {
 
 // BenchmarkScrape measures one scrape of a node that tracks the maximum number of methods.
 func BenchmarkScrape(b *testing.B) {
-	a, _ := benchNodes(b)
+	a, _ := benchNodes(b, func(*Config) {})
 	for i := range 200 {
 		m := coreOf(a).stats.Methods.Of(fmt.Sprint("bench.Method", i))
 		for _, took := range []time.Duration{time.Microsecond, time.Millisecond, time.Second} {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testca"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -31,7 +32,7 @@ var callerCounts = []int{1, 64, 512}
 
 func BenchmarkMesh(b *testing.B) {
 	ctx := context.Background()
-	a, z := benchNodes(b)
+	a, z := benchNodes(b, func(*Config) {})
 	key := keyOf(a, z.Name())
 	body := bytes.Repeat([]byte{7}, 64)
 	typed := &benchRequest{ID: 1 << 40, Name: "a name of some length", Score: 0.5, Data: body[:24]}
@@ -70,11 +71,33 @@ func BenchmarkMesh(b *testing.B) {
 	})
 }
 
+// BenchmarkProtection compares a call with a secret to one with certificates.
+func BenchmarkProtection(b *testing.B) {
+	secret, ca := newSecret(), testca.New(b)
+	for name, protect := range map[string]func(*Config){
+		"secret": func(cfg *Config) { cfg.Secret = secret },
+		"certificates": func(cfg *Config) {
+			cfg.TLS, cfg.Gossip.Key = testca.TLS(b, ca.Credentials(b, cfg.Name)), make([]byte, 32)
+		},
+	} {
+		a, z := benchNodes(b, protect)
+		key := rpc.Key(keyOf(a, z.Name()))
+		for _, size := range []int{64, 64 << 10} {
+			req := &benchRequest{Data: make([]byte, size)}
+			b.Run(fmt.Sprintf("with=%s/bytes=%d", name, size), func(b *testing.B) {
+				concurrently(b, 64, func() error { return errOf(typedEcho.Call(context.Background(), a, req, key)) })
+			})
+		}
+	}
+}
+
 // benchNodes returns two nodes that know each other.
-func benchNodes(b *testing.B) (a, z *Node) {
+func benchNodes(b *testing.B, edit func(*Config)) (a, z *Node) {
 	b.Helper()
 	start := func(name string, seeds ...string) *Node {
-		n, err := New(Config{Name: name, Cluster: "bench", Seeds: seeds, Join: Join{MinMembers: len(seeds) + 1}, Profile: membership.Local})
+		cfg := Config{Name: name, Cluster: "bench", Seeds: seeds, Join: Join{MinMembers: len(seeds) + 1}, Profile: membership.Local}
+		edit(&cfg)
+		n, err := New(cfg)
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -31,7 +31,7 @@ func TestPing(t *testing.T) {
 			}
 			i := slices.IndexFunc(nodes, func(n *Node) bool { return n.Name() == r.Peer })
 			want.Boot, want.Time = member.FormatBoot(coreOf(nodes[i]).boot), r.Reply.Time
-			if *r.Reply != want || time.Since(time.UnixMicro(want.Time)).Abs() > time.Second {
+			if !reflect.DeepEqual(*r.Reply, want) || time.Since(time.UnixMicro(want.Time)).Abs() > time.Second {
 				t.Errorf("%s answers %+v, want %+v", r.Peer, *r.Reply, want)
 			}
 		}

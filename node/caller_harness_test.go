@@ -152,7 +152,7 @@ func (l *callerHarness) rawPeer(t *testing.T, name string, boot uint64, at *Node
 	t.Helper()
 	cfg := mux.Config{Network: hostNetwork(at), Name: name, Cluster: l.name, Boot: boot}
 	if name != "" {
-		cfg.KeyIDs = coreOf(l.a).keyring.IDs
+		cfg.KeyIDs = coreOf(l.a).gossipKeyIDs
 	}
 	switch {
 	case l.pki != nil && name != "":

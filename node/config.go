@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/advertise"
 	"github.com/meshnode/meshnode/node/internal/announce"
@@ -43,9 +44,18 @@ type Config struct {
 	// Name is unique in the cluster: 1 to 128 printable ASCII characters without spaces and
 	// slashes. Empty: the host's name.
 	Name string
-	// Cluster is the cluster's name. Nodes with different names reject each other. It is required unless Bind and Advertise
-	// are on loopback, where it defaults to DefaultCluster. Two applications with one name can merge when one gets an address of the other.
+	// Cluster is the cluster's name. Nodes with different names reject each other. With a Secret or on loopback, it defaults to
+	// DefaultCluster. Otherwise it is required, because two applications with one name can merge when one gets an address of the other.
 	Cluster string
+	// Secret authenticates and encrypts all traffic on the node's port. It is the text that "meshnode keygen" prints, and the same
+	// on all nodes and clients. Whoever has it is an administrator. During a rotation, a second secret follows after white
+	// space: the node presents the first, and accepts both; see Node.SetSecret. It excludes TLS, Gossip and Insecure.
+	//
+	// A node whose Bind or Advertise is not on loopback needs Secret, TLS or Insecure.
+	Secret string
+	// Insecure lets a node listen beyond loopback without a Secret or TLS. Anyone who reaches its port is then an administrator,
+	// even with a Gossip.Key.
+	Insecure bool
 	// Bind is the "ip:port" to listen on with TCP and UDP, or "host:port" with a name of this host.
 	// ":port" listens on all interfaces. Port 0 takes any free port. Empty: DefaultBind.
 	Bind string
@@ -96,14 +106,14 @@ type Config struct {
 	Profile membership.Profile
 	// Gossip configures the encryption of gossip.
 	Gossip Gossip
-	// TLS encrypts every stream of the mesh and of gossip, with certificates on both sides. This
+	// TLS replaces Secret if callers need different roles. It encrypts every stream of the mesh and of gossip, with certificates on both sides. This
 	// node's certificate must contain its name, unless you set transport.TLSConfig.Identities. Either all members use TLS or none. Gossip.Key alone
 	// protects gossip over UDP. Nil: no TLS.
 	TLS *transport.TLS
 	// Table holds the parameters of the ownership table, which must be the same on all members.
 	Table router.Params
 	// NoMsgpackRPC rejects plain MessagePack-RPC clients. Otherwise they may call every method of
-	// the mesh through this node's port.
+	// the mesh through this node's port, unless the node has a Secret.
 	NoMsgpackRPC bool
 	// Calls is the default policy of this node's calls. A method's own policy overrides it.
 	Calls rpc.CallPolicy
@@ -217,6 +227,9 @@ func (c Config) withDefaults() (Config, error) {
 	if err := c.setAddressDefaults(); err != nil {
 		return c, err
 	}
+	if err := c.setCredentials(); err != nil {
+		return c, err
+	}
 	if c.Network == nil {
 		c.Network = transport.System()
 	}
@@ -226,10 +239,6 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if len(c.AppVersion) > placement.MaxVersion {
 		return c, bad("an app version of %d bytes; want at most %d", len(c.AppVersion), placement.MaxVersion)
-	}
-	if c.TLS != nil && len(c.Gossip.Key) == 0 && !c.Gossip.Insecure {
-		return c, bad("TLS without a gossip key, which leaves gossip over UDP open to anyone; " +
-			"set Gossip.Key (--gossip-key), or in Go, Gossip.Insecure to allow unauthenticated gossip")
 	}
 	if c.Join.MinMembers < 0 {
 		return c, bad("expect %d members; want 0 or more", c.Join.MinMembers)
@@ -262,12 +271,34 @@ func (c *Config) setAddressDefaults() error {
 			return bad("%w", err)
 		}
 	}
-	for _, addr := range []string{c.Bind, cmp.Or(c.Advertise, c.Bind)} {
-		if c.Cluster == "" && !advertise.IsLoopback(addr) {
-			return bad("Cluster is empty, and %q is not on loopback; set it to your application's name, so that no other application merges with yours. "+
-				"To join a cluster of 0.5 that has no name, set it to %q", addr, DefaultCluster)
-		}
+	return nil
+}
+
+func (c *Config) protection() *gossip.Protection {
+	return &gossip.Protection{
+		Bind: c.Bind, Advertise: c.Advertise, Cluster: c.Cluster,
+		Secret: c.Secret, TLS: c.TLS, HasGossipKey: len(c.Gossip.keys()) > 0, Insecure: c.Insecure,
 	}
+}
+
+// setCredentials replaces Secret by the TLS that it stands for, and fills in the cluster's name.
+func (c *Config) setCredentials() error {
+	protection := c.protection()
+	credentials, err := protection.Credentials()
+	switch {
+	case err != nil:
+		return bad("%w", err)
+	case len(c.Gossip.Key) == 0 && len(c.Gossip.Secondary) > 0:
+		return bad("Gossip.Secondary without Gossip.Key")
+	case c.TLS != nil && len(c.Gossip.Key) == 0 && !c.Gossip.Insecure:
+		return bad("TLS without a gossip key, which leaves gossip over UDP open to anyone; " +
+			"set Gossip.Key (--gossip-key), or in Go, Gossip.Insecure to allow unauthenticated gossip")
+	case c.TLS != nil && c.Cluster == "" && protection.ExposedAddr() != "":
+		return bad("Cluster is empty, and %q is not on loopback; set it to your application's name, so that no other application merges with yours; "+
+			"a running cluster that was given no name has the name %s", protection.ExposedAddr(), DefaultCluster)
+	}
+	c.TLS = credentials
+	c.Secret = ""
 	c.Cluster = cmp.Or(c.Cluster, DefaultCluster)
 	return nil
 }

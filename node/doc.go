@@ -2,7 +2,7 @@
 // computes the same ownership tables as the other members, serves your methods, and routes your
 // calls.
 //
-//	n, err := node.New(node.Config{Name: "a", Cluster: "greeter", Bind: "10.0.0.1:7101", Seeds: []string{"10.0.0.2:7101"}})
+//	n, err := node.New(node.Config{Name: "a", Bind: ":7101", Seeds: []string{"10.0.0.2:7101"}, Secret: os.Getenv("MESHNODE_SECRET")})
 //	Hello.Handle(n, func(ctx context.Context, req *HelloRequest) (*HelloReply, error) { ... })
 //	startCtx, cancel := context.WithTimeout(ctx, 30*time.Second) // limits only the start
 //	defer cancel()

@@ -78,7 +78,7 @@ func newHarness(t testing.TB) *harness {
 func (l *harness) defaults(h testcluster.Host) Config {
 	cfg := Config{
 		Name: h.Name, Cluster: l.name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
-		Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
+		Profile: membership.Local, Table: router.Params{Partitions: 1 << 8}, Insecure: true,
 	}
 	if !l.silence {
 		cfg.Limits.ProbeTimeout = waitTimeout

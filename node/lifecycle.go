@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/advertise"
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
+	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/portmux"
 )
 
@@ -173,7 +174,7 @@ func (n *core) openLocked(ctx context.Context) error {
 	}
 	handlers := n.router.Endpoint.PortHandlers()
 	handlers.Gossip = cluster.ServeStream
-	if !n.cfg.NoMsgpackRPC {
+	if !n.cfg.NoMsgpackRPC && !mtls.HasSecret(n.cfg.TLS) {
 		handlers.MsgpackRPC = n.server.ServeMsgpackRPC
 	}
 	n.life.tasks.Go(func() {
@@ -187,6 +188,9 @@ func (n *core) openLocked(ctx context.Context) error {
 		n.life.tasks.Go(func() { n.planner.Balance(n.ctx) })
 	}
 	n.log.Info().Stringer("addr", n.Addr()).Str("bind", n.cfg.Bind).Str("cluster", n.cfg.Cluster).Msg("listening")
+	if !n.isSimulated {
+		n.cfg.protection().WarnIfOpen(n.log)
+	}
 	return nil
 }
 
@@ -195,7 +199,7 @@ func (n *core) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Clu
 	findSeeds := join.GuardFindSeeds(n.guard, n.cfg.FindSeeds)
 	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, FindSeeds: findSeeds, Network: n.cfg.Network}
 	cfg := gossip.Config{
-		Cluster: n.cfg.Cluster, Network: n.cfg.Network, Packets: port.Packets(), GossipKey: n.cfg.Gossip.Key, SecondaryKey: n.cfg.Gossip.Secondary,
+		Cluster: n.cfg.Cluster, Network: n.cfg.Network, Packets: port.Packets(),
 		Meta: member.Meta{Protocol: Protocol}, Damping: n.cfg.Limits.Damping, Budget: n.budget,
 		Join: member.JoinConfig{Seeds: n.cfg.Seeds, FindSeeds: findSeeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},
 	}
@@ -226,7 +230,14 @@ func (n *core) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Clu
 		n.log.Info().Stringer("addr", at.Addr).Str("why", at.Why).Msg("advertising an address of this host; set Advertise (--advertise) for another")
 	}
 	n.router.Go(n.exits.Watch)
-	return n.joiner.Start(cfg, knownAt)
+	if keys := n.gossipKeys(); len(keys) > 0 {
+		cfg.GossipKey = keys[0]
+	}
+	cluster, err := n.joiner.Start(cfg, knownAt)
+	if err != nil {
+		return nil, err
+	}
+	return cluster, n.applyGossipKeys()
 }
 
 // watch stops the node when the membership reports a fatal error.

@@ -3,12 +3,12 @@ package node
 import (
 	"io"
 	"maps"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/mux"
 )
 
@@ -87,9 +87,12 @@ func (n *core) collectState(s *metrics.Sink) {
 			s.Gauge(float64(m.LossPercent)/100, m.Name)
 		}
 	}
-	if n.cfg.TLS != nil {
+	if mtls.HasCertificates(n.cfg.TLS) {
+		leaf := n.cfg.TLS.Own().Certificate.Leaf
+		s.Family("meshnode_certificate_start_timestamp_seconds", "When this node's certificate became valid, in seconds since 1970. With its expiry, that gives its lifetime.")
+		s.Gauge(float64(leaf.NotBefore.Unix()))
 		s.Family("meshnode_certificate_expiry_timestamp_seconds", "When this node's certificate expires, in seconds since 1970. Replace it before that time.")
-		s.Gauge(float64(n.cfg.TLS.Own().Certificate.Leaf.NotAfter.UnixMilli()) / float64(time.Second/time.Millisecond))
+		s.Gauge(float64(leaf.NotAfter.Unix()))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"math/rand/v2"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 
 	"github.com/rs/zerolog"
@@ -63,6 +64,9 @@ type core struct {
 	boot uint64 // identifies this run of the process
 	life lifecycle
 
+	isSimulated  bool       // No stranger can reach its network.
+	gossipKeysMu sync.Mutex // held by applyGossipKeys
+
 	ctx    context.Context // of all background work; canceled when the node closes
 	cancel context.CancelFunc
 
@@ -95,12 +99,16 @@ type extensible = extension.Holder
 func New(cfg Config) (*Node, error) {
 	var sim simhook.Network
 	sim, cfg.Network = simhook.Unwrap(cfg.Network)
+	isSimulated := sim.Network != nil
+	if isSimulated && cfg.Secret == "" {
+		cfg.Insecure = true
+	}
 	cfg.Limits.Memory = cmp.Or(cfg.Limits.Memory, defaultMemory(sim.Hooks != nil))
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	n := &core{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), stats: stats.New()}
+	n := &core{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), stats: stats.New(), isSimulated: isSimulated}
 	n.boot = member.NewBootID(sim.Hooks.Wall(), rand.New(rand.NewPCG(sim.Seed, 0)))
 	n.guard = &guard.Guard{Node: cfg.Name, Log: ratelog.Limit(n.log, 100), Stats: n.stats, Hooks: sim.Hooks}
 	n.life.leaving = make(chan struct{})
@@ -131,7 +139,7 @@ func New(cfg Config) (*Node, error) {
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,
 		Stats: n.stats, Metrics: extension.Of(n).Metrics, Counters: n.Stats, Stop: n.Stop, Log: ratelog.Limit(n.log, 1000),
 		Versions: admin.Versions{Version: version.String(), Build: version.Build(), AppVersion: cfg.AppVersion, Supports: extension.Of(n).Hooks.NewestVersion()},
-		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
+		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, SecretIDs: n.secretIDs, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
 		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall, Announcer: n.announcer, Problem: n.problem, OverMemory: n.isOverMemory,
 		Warnings: n.warnings,
 	})
@@ -217,7 +225,7 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	})
 	n.router.Endpoint, err = mux.NewEndpoint(mux.Config{
 		Network: cfg.Network, Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot,
-		KeyIDs: n.keyring.IDs, Handler: n.server, Logger: n.log, TLS: cfg.TLS,
+		KeyIDs: n.gossipKeyIDs, Handler: n.server, Logger: n.log, TLS: cfg.TLS,
 		Limits: mux.Limits(limits.Transport), RandSeed: seed, Budget: n.budget,
 		Liveness: mux.Liveness{After: pingTimeout, Yield: n.caller.MayYield},
 		IsMember: n.router.IsMember, AllowExpired: n.router.Vouches, Relays: n.router, OnOrderlyClose: n.noteOrderlyClose,

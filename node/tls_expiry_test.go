@@ -151,7 +151,7 @@ func TestClientCertificateExpires(t *testing.T) {
 		defer admin.Close()
 		// x is no member, but it has the certificate of a node.
 		x, err := mux.NewEndpoint(mux.Config{
-			Network: l.Network("x"), Name: "x", Cluster: coreOf(l.a).cfg.Cluster, Boot: 7, KeyIDs: coreOf(l.a).keyring.IDs,
+			Network: l.Network("x"), Name: "x", Cluster: coreOf(l.a).cfg.Cluster, Boot: 7, KeyIDs: coreOf(l.a).gossipKeyIDs,
 			TLS: (*transport.TLS)(l.security(l.named("x"), certLifetime)),
 		})
 		if err != nil {

@@ -55,6 +55,7 @@ func (c *Cluster) boot(ctx context.Context, p *process, seeds []string, bootstra
 		}
 	}
 	p.configure(cfg)
+	m.secret.Store(cfg.Secret)
 	cfg.Interceptors.Server = append(cfg.Interceptors.Server, m.delayHandler)
 	follow := func(*node.Node) {}
 	if c.recorder != nil {
@@ -120,6 +121,12 @@ func (m *Member) processSeed() uint64 {
 	return m.cluster.cfg.Seed*1_000_003 + uint64(m.Index)*1009 + uint64(m.starts) + 1
 }
 
+// presentSecret returns the secret of the member's latest process, or "".
+func (m *Member) presentSecret() string {
+	secret, _ := m.secret.Load().(string)
+	return secret
+}
+
 // processLogger returns a logger that discards events once the process has been killed. The
 // simulator closes the node only afterwards, and a real process would not log that.
 func (c *Cluster) processLogger(process *simnet.Stack) zerolog.Logger {
@@ -133,6 +140,7 @@ func (c *Cluster) processLogger(process *simnet.Stack) zerolog.Logger {
 func (c *Cluster) hooks(m *Member) *simhook.Hooks {
 	h := &simhook.Hooks{Tables: c.tables, Faults: c.cfg.Faults}
 	h.Skew = func() time.Duration { return time.Duration(m.skew.Load()) }
+	h.SecretSet = func(secret string) { m.secret.Store(secret) }
 	h.Panicked = func(where, text string, stack []byte) {
 		if x := c.chaos.Load(); x != nil { // Other tests may provoke panics, to see the node contain them.
 			x.reportPanic(where, text, stack)

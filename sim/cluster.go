@@ -64,6 +64,7 @@ type Member struct {
 	host      *simnet.Host
 	skew      atomic.Int64 // of its wall clock, in nanoseconds
 	syncDelay atomic.Int64 // of its slow disk, in nanoseconds
+	secret    atomic.Value // the string in its latest node.Config.Secret or SetSecret
 
 	// Guarded by Cluster.mu:
 	node       *node.Node
@@ -234,12 +235,12 @@ type hostedClient struct {
 }
 
 // Client connects to node i from a separate host, as an app that is not a member would.
-// [Cluster.Close] closes the connection.
+// It uses that node's secret, if there is one. [Cluster.Close] closes the connection.
 func (c *Cluster) Client(ctx context.Context, i int) (*client.Client, error) {
 	k := int(c.clientCount.Add(1)) - 1
 	host := c.net.Host(fmt.Sprintf("client%d", k), clientAddr(k))
 	cl, err := client.Dial(ctx, hostPort(c.Member(i).host.Addr()), client.Config{
-		Network: host.Boot(), Logger: c.cfg.Logger, Interceptors: []rpc.ClientInterceptor{countOperationCall},
+		Secret: c.Member(i).presentSecret(), Network: host.Boot(), Logger: c.cfg.Logger, Interceptors: []rpc.ClientInterceptor{countOperationCall},
 	})
 	c.mu.Lock()
 	defer c.mu.Unlock()

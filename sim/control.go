@@ -96,6 +96,7 @@ func (c *Cluster) runExtra(host *simnet.Host, salt uint64, cfg node.Config, run 
 	cfg.Cluster = node.DefaultCluster
 	cfg.Seeds = c.seedsLocked(extra)
 	c.mu.Unlock()
+	cfg.Secret = c.Member(0).presentSecret()
 	cfg.Bind = hostPort(host.Addr())
 	cfg.Profile = c.cfg.Profile
 	cfg.Table = c.cfg.Table

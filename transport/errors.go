@@ -23,10 +23,12 @@ var (
 	ErrNoTLS = connerr.ErrNoTLS
 	// ErrTLS means that a TLS handshake failed. All certificate errors wrap it.
 	ErrTLS = connerr.ErrTLS
-	// ErrCertificate means that a certificate was rejected. The next three errors wrap it.
+	// ErrCertificate means that a certificate was rejected. The next four errors wrap it.
 	ErrCertificate = connerr.ErrCertificate
 	// ErrUnknownCA means that no trusted CA has signed the certificate.
 	ErrUnknownCA = connerr.ErrUnknownCA
+	// ErrSecret means that this process has a secret, and the other has a different one, or certificates. It wraps ErrUnknownCA.
+	ErrSecret = connerr.ErrSecret
 	// ErrCertificateExpired means that the certificate has expired, or is not valid yet.
 	ErrCertificateExpired = connerr.ErrCertificateExpired
 	// ErrCertificateName means that the certificate is not that of the expected node.

@@ -38,6 +38,9 @@ type TLS = mtls.TLS
 // then the only source of roles, and a certificate without a match is refused. Names match exactly, so a wildcard matches only a
 // certificate with that wildcard. Of several matches, the lowest role applies. The name that matches, without "cn:", is the
 // caller's name. A client needs only the entries of the nodes.
+//
+// A certificate with a listed SPIFFE ID is refused if it has a second URI, or is that of a CA. Any of the CAs can issue any
+// ID, so trust only the bundle of your own trust domain.
 type TLSConfig = mtls.Config
 
 // Credentials are a process's certificate and the CAs that it trusts. They are immutable. Fields:

@@ -72,10 +72,10 @@ func TestRunHelpLayout(t *testing.T) {
 	for _, match := range regexp.MustCompile(`(?m)^  (?:-\w,|   ) --(\S+)`).FindAllStringSubmatch(first, -1) {
 		names = append(names, match[1])
 	}
-	if got := strings.Join(names, " "); got != "name bind join http cluster data-dir config" {
+	if got := strings.Join(names, " "); got != "name bind join secret http cluster data-dir config" {
 		t.Errorf("the help leads with the flags %s", got)
 	}
-	for _, want := range []string{"\nCommon flags:\n  -n, --name ", "\nSecurity:\n      --gossip-key ", "\nProxy:\n      --proxy "} {
+	for _, want := range []string{"\nCommon flags:\n  -n, --name ", "\nSecurity:\n      --insecure-mesh ", "\nProxy:\n      --proxy "} {
 		if !strings.Contains(flags, want) {
 			t.Errorf("no %q in\n%s", want, flags)
 		}

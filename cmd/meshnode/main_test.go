@@ -58,14 +58,17 @@ func TestCommandsWithTLS(t *testing.T) {
 	}
 	meshnode.MustRun(t, append([]string{"owner", "k"}, client...)...)
 	for args, want := range map[string]string{
-		"members --addr " + addr:                              "give --tls-cert, --tls-key and --tls-ca",
-		"members --addr " + plain + " " + tlsArgs(dir, "cli"): "does not use TLS",
+		"members --addr " + addr:                              "--tls-cert, --tls-key and --tls-ca, or --credentials",
+		"members --addr " + plain + " " + tlsArgs(dir, "cli"): "neither a secret nor TLS",
 		"members --addr 127.0.0.1:1 " + tlsArgs(dir, "cli"):   "is a node running there?",
 	} {
 		if r := meshnode.Run(t, "", strings.Fields(args)...); r.Status != cli.ExitFailure || !strings.Contains(r.Stderr, want) {
 			t.Errorf("%s: %d, %s; want %q", args, r.Status, r.Stderr, want)
 		}
 	}
+	t.Setenv(cli.EnvName("secret"), keygen(t)) // of another cluster
+	meshnode.MustRun(t, append([]string{"members"}, client...)...)
+	os.Unsetenv(cli.EnvName("secret"))
 	t.Setenv(cli.EnvName("tls-ca"), filepath.Join(dir, "ca.crt"))
 	t.Setenv(cli.EnvName("tls-cert"), filepath.Join(dir, "cli.crt"))
 	t.Setenv(cli.EnvName("tls-key"), filepath.Join(dir, "cli.key"))

@@ -107,9 +107,6 @@ func New(cfg Config) (*Cluster, error) {
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: cfg.Meta.Boot, Advertise: cfg.Advertise, Key: cfg.GossipKey,
 		Network: cfg.Network, Packets: cfg.Packets, Timing: &c.tune, Logger: cfg.Logger, Delegate: delegate{c}, Budget: cfg.Budget,
 	})
-	if err == nil && cfg.SecondaryKey != nil {
-		err = c.SetKeys([][]byte{cfg.GossipKey, cfg.SecondaryKey})
-	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", member.ErrConfig, err)
 	}

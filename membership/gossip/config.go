@@ -53,10 +53,8 @@ type Config struct {
 
 	Profile Profile
 	// GossipKey encrypts gossip: 16, 24 or 32 bytes, or nil for no encryption. The caller must not
-	// change the bytes.
+	// change the bytes. Cluster.SetKeys adds a second key.
 	GossipKey []byte
-	// SecondaryKey also decrypts gossip, during a rotation of GossipKey. It may be nil.
-	SecondaryKey []byte
 	// Budget limits inbound connections across a node's listeners. It may be nil.
 	Budget *connlimit.Budget
 	// Damping is the longest hold-down for a flapping member; see DampedUntil. Zero means 5

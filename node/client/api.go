@@ -27,6 +27,9 @@ func (c *Client) Done() <-chan struct{} { return c.core.Done() }
 // calls fail.
 func (c *Client) Close() { c.core.Close() }
 
+// SetSecret replaces Config.Secret, for one round of a rotation, as node.Node.SetSecret does.
+func (c *Client) SetSecret(secret string) error { return c.core.SetSecret(secret) }
+
 // Invoke implements [rpc.Caller]. Most code uses a method's Call instead.
 func (c *Client) Invoke(ctx context.Context, call *rpc.Call) error { return c.core.Invoke(ctx, call) }
 
@@ -40,6 +43,7 @@ func (c *Client) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 type coreAPI interface {
 	Done() <-chan struct{}
 	Close()
+	SetSecret(secret string) error
 	Invoke(ctx context.Context, call *rpc.Call) error
 	Targets(ctx context.Context, dest rpc.Dest) ([]string, error)
 }

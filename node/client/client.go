@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -44,8 +45,10 @@ type Config struct {
 	// ProbeTimeout is how long a key's owner may be unresponsive before calls bypass it; see
 	// node.Limits.ProbeTimeout. Default 50 ms.
 	ProbeTimeout time.Duration
-	// TLS secures the connections. If it is nil they are unencrypted, and a cluster that uses TLS
-	// rejects them.
+	// Secret is that of the nodes; see node.Config.Secret. It makes the client an administrator. It excludes TLS.
+	Secret string
+	// TLS secures the connections to nodes that have certificates. Without Secret and TLS, the connections are
+	// unencrypted, and only a plaintext cluster accepts them.
 	TLS *transport.TLS
 	// Limits sets the transport's limits. Zero fields select the defaults.
 	Limits transport.Limits
@@ -98,6 +101,9 @@ const forwardPeriod = 10 * time.Second
 // have the prefix "dns+", or be "dnssrv+name" for SRV records. Dial tries every IP address of a host name, and the client resolves the
 // names again whenever no known node is reachable.
 func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
+	if err := cfg.applySecret(); err != nil {
+		return nil, err
+	}
 	if cfg.Network == nil {
 		cfg.Network = transport.System()
 	}
@@ -125,6 +131,20 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	}
 	return &Client{c.extensible, c}, nil
 }
+
+// applySecret sets TLS to the credentials that Secret stands for.
+func (cfg *Config) applySecret() (err error) {
+	switch {
+	case cfg.Secret == "":
+	case cfg.TLS != nil:
+		err = errors.New("a client has either a secret or TLS, as its cluster does; set only one of them")
+	default:
+		cfg.TLS, err = mtls.NewFromSecret(cfg.Secret)
+	}
+	return err
+}
+
+func (c *core) SetSecret(secret string) error { return c.router.Endpoint.SetSecret(secret) }
 
 func (c *core) Done() <-chan struct{} { return c.ctx.Done() }
 

@@ -1,7 +1,7 @@
 // Package client calls methods on a mesh without joining it. A client is not a member: it owns no
 // keys, and needs neither a listening port nor the gossip key.
 //
-//	c, err := client.Dial(ctx, "10.0.0.1:7101", client.Config{})
+//	c, err := client.Dial(ctx, "10.0.0.1:7101", client.Config{Secret: os.Getenv("MESHNODE_SECRET")})
 //	if err != nil {
 //		return err
 //	}

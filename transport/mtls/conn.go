@@ -27,14 +27,15 @@ const closeTimeout = time.Second
 // a TLS 1.3 client learns only from its first read that its certificate was rejected.
 type Conn struct {
 	*tls.Conn
-	own *TLS
+	own    *TLS
+	config *tls.Config // of the handshake
 }
 
 func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if err != nil && err != io.EOF {
 		if refused := peerAlert(err); refused != nil {
-			err = refused
+			err = c.own.inTermsOfSecrets(refused)
 		}
 	}
 	return n, err
@@ -59,7 +60,7 @@ func Client(ctx context.Context, t *TLS, raw net.Conn, config *tls.Config) (*Con
 	} else if end := ctx.Err(); end != nil {
 		err = end
 	} else {
-		err = clientError(err)
+		err = t.inTermsOfSecrets(clientError(err))
 	}
 	if err != nil {
 		_ = raw.Close()
@@ -67,7 +68,7 @@ func Client(ctx context.Context, t *TLS, raw net.Conn, config *tls.Config) (*Con
 		return nil, err
 	}
 	t.handshakes.Add(1)
-	return &Conn{tc, t}, nil
+	return &Conn{tc, t, config}, nil
 }
 
 // Server performs the server side of a handshake, within timeout. On failure, the caller must close
@@ -86,10 +87,14 @@ func Server(t *TLS, raw net.Conn, timeout time.Duration) (*Conn, error) {
 	}})
 	_ = raw.SetDeadline(time.Now().Add(timeout))
 	if err := tc.Handshake(); err != nil {
-		return nil, serverError(err, offer, tc)
+		err = serverError(err, offer, tc)
+		if isCertificateRefusal(err) {
+			t.certificatesRefused.Add(1)
+		}
+		return nil, t.inTermsOfSecrets(err)
 	}
 	t.handshakes.Add(1)
-	return &Conn{tc, t}, nil
+	return &Conn{tc, t, config}, nil
 }
 
 // VerifyName returns an error unless the peer's certificate is that of the node called name.
@@ -129,9 +134,11 @@ func ClientConfig(t *TLS, proto string) *tls.Config {
 	return t.currentConfigs().mesh
 }
 
-func baseConfig() *tls.Config {
+func baseConfig(creds *Credentials) *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13,
+		Certificates: []tls.Certificate{creds.Certificate},
+		RootCAs:      creds.CAs,
+		MinVersion:   tls.VersionTLS13,
 		// Session resumption would skip the certificate check, and connections are long-lived.
 		SessionTicketsDisabled: true,
 		// Small first records help browsers. Here they only cost time.
@@ -140,8 +147,7 @@ func baseConfig() *tls.Config {
 }
 
 func (t *TLS) serverConfig(creds *Credentials) *tls.Config {
-	config := baseConfig()
-	config.Certificates = []tls.Certificate{creds.Certificate}
+	config := baseConfig(creds)
 	config.ClientAuth = tls.RequireAndVerifyClientCert
 	config.ClientCAs = creds.CAs
 	config.NextProtos = []string{ProtoMesh, ProtoGossip, protoHTTP1}
@@ -156,7 +162,7 @@ func (t *TLS) serverConfig(creds *Credentials) *tls.Config {
 }
 
 func (t *TLS) clientConfig(creds *Credentials, proto string) *tls.Config {
-	config := baseConfig()
+	config := baseConfig(creds)
 	config.NextProtos = []string{proto}
 	// By default, a client sends no certificate if the server's list of CAs does not match it. The
 	// server could then not report what is wrong with the certificate.

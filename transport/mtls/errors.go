@@ -83,6 +83,22 @@ func handshakeError(err error) error {
 	return fmt.Errorf("%w: %w", connerr.ErrTLS, err)
 }
 
+// isCertificateRefusal reports whether one side has presented a certificate that the other has refused.
+func isCertificateRefusal(err error) bool {
+	return errors.Is(err, connerr.ErrCertificate) && !errors.Is(err, connerr.ErrNoCertificate)
+}
+
+// inTermsOfSecrets replaces an error about certificates if t has a secret, whose user has never seen those.
+func (t *TLS) inTermsOfSecrets(err error) error {
+	if !HasSecret(t) || !isCertificateRefusal(err) {
+		return err
+	}
+	if _, isFromPeer := errors.AsType[*connerr.RefusedError](err); isFromPeer {
+		return &connerr.RefusedError{Err: connerr.ErrSecret}
+	}
+	return connerr.ErrSecret
+}
+
 // isIO reports whether err is a network error, an alert or EOF, rather than invalid handshake data.
 func isIO(err error) bool {
 	var ne net.Error // implemented by errors of sockets, and of alerts too

@@ -18,6 +18,9 @@ const nodeRole = "node"
 // commonNamePrefix marks an identity that is a certificate's common name.
 const commonNamePrefix = "cn:"
 
+// spiffePrefix marks an identity that is a SPIFFE ID.
+const spiffePrefix = "spiffe:"
+
 // ErrNoNodeIdentity is an error of New.
 var ErrNoNodeIdentity = errors.New("transport: no identity has the role node, so no server would be accepted; add the name in the nodes' certificate")
 
@@ -65,6 +68,17 @@ func identitiesOf(leaf *x509.Certificate) (names []string) {
 	return names
 }
 
+// svidProblem returns why the X509-SVID standard forbids a workload to use leaf with a SPIFFE ID, or "".
+func svidProblem(leaf *x509.Certificate) string {
+	switch {
+	case len(leaf.URIs) > 1:
+		return "it has more than one URI"
+	case leaf.IsCA || leaf.KeyUsage&(x509.KeyUsageCertSign|x509.KeyUsageCRLSign) != 0:
+		return "it is the certificate of a CA"
+	}
+	return ""
+}
+
 // Identify returns the name and the role of a trusted certificate, for every listener. The role is "read", "call", "admin" or
 // "node", or "" for the default. If t has identities, the name is the one that matches, without "cn:", because the CA may
 // not vouch for the others. Identify fails if none matches. t may be nil.
@@ -73,6 +87,11 @@ func Identify(t *TLS, leaf *x509.Certificate) (name, role string, err error) {
 		return certs.Subject(leaf), certs.Role(leaf), nil
 	}
 	names := identitiesOf(leaf)
+	for _, name := range names {
+		if problem := svidProblem(leaf); problem != "" && strings.HasPrefix(name, spiffePrefix) && t.cfg.Identities[name] != "" {
+			return "", "", fmt.Errorf("%w: it names %.256q, but is no X509-SVID, because %s", connerr.ErrCertificateName, name, problem)
+		}
+	}
 	for _, role := range rolesByRank() {
 		if i := slices.IndexFunc(names, func(name string) bool { return t.cfg.Identities[name] == role }); i >= 0 {
 			return strings.TrimPrefix(names[i], commonNamePrefix), role, nil
@@ -101,7 +120,7 @@ func (t *TLS) checkNodeName(leaf *x509.Certificate, name string) error {
 	const remedy = "to share one certificate among the nodes, give its name the role node in TLSConfig.Identities (--tls-identity), also on each client"
 	names := certs.Names(leaf)
 	switch {
-	case t.cfg.Identities != nil || slices.Contains(names, name):
+	case HasSecret(t) || t.cfg.Identities != nil || slices.Contains(names, name):
 		return t.checkNode(leaf)
 	case len(names) == 0:
 		return fmt.Errorf("%w: the certificate belongs to the client %.128q, so no node can use it; want a certificate for the node %q; %s",

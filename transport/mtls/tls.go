@@ -1,5 +1,5 @@
 // Package mtls implements mutual TLS between nodes: it loads and reloads credentials, performs both
-// sides of the handshake, and checks node names in certificates.
+// sides of the handshake, and checks node names in certificates. secret.go derives credentials from a secret.
 //
 // Package transport has aliases of TLS, Config and Credentials, and the functions that create
 // them. This package is unstable in all other names, which serve the transport.
@@ -28,6 +28,8 @@ const defaultRecheck = time.Second
 type Credentials struct {
 	Certificate tls.Certificate // with its chain and key
 	CAs         *x509.CertPool  // trusted to sign the certificates of peers
+
+	gossipKeys [][]byte // of the secrets from which they are derived, if any
 }
 
 // Config configures New.
@@ -58,6 +60,7 @@ type TLS struct {
 	loading atomic.Bool  // a reload is in progress
 
 	handshakes, handshakesFailed, reloads, reloadsFailed atomic.Uint64
+	certificatesRefused                                  atomic.Uint64 // see CertificatesRefused
 
 	mu       sync.Mutex
 	names    []string     // node names that the certificate must contain; see RequireName
@@ -159,6 +162,9 @@ func RequireName(t *TLS, name string) error {
 
 // Own returns the current credentials. Once per Recheck it first waits up to a second for a reload.
 func (t *TLS) Own() *Credentials {
+	if HasSecret(t) {
+		return t.creds.Load()
+	}
 	now := int64(time.Since(t.start))
 	due := t.checkAt.Load()
 	if now >= due && t.checkAt.CompareAndSwap(due, now+int64(t.cfg.Recheck)) {
@@ -251,6 +257,9 @@ func CounterHelp() map[string]string {
 		"tls_reloads_failed":    "Failed certificate reloads. The previous certificate stays in use. Alert on any increase.",
 	}
 }
+
+// CertificatesRefused returns how many inbound handshakes have failed because one side refused the other's certificate.
+func CertificatesRefused(t *TLS) uint64 { return t.certificatesRefused.Load() }
 
 // CountRejected counts a rejected inbound connection as a failed handshake.
 func CountRejected(t *TLS) { t.handshakesFailed.Add(1) }

@@ -17,6 +17,7 @@ type closeState struct {
 	goaway      atomic.Bool                          // no new calls are sent, because one side has sent a goaway
 	peerGoAway  atomic.Pointer[connerr.RefusedError] // the peer's goaway; nil: none has arrived
 	peerRetired chan struct{}                        // closed when peerGoAway is set
+	peerLeaving chan struct{}                        // closed at the peer's first goaway that is not about its secrets
 	failOnce    sync.Once
 	cause       error          // set before closed is closed
 	closed      chan struct{}  // closed by fail
@@ -170,6 +171,13 @@ func (c *Conn) finishSending() {
 func (c *Conn) handleGoAway(last uint64, err *connerr.RefusedError) {
 	if c.peerGoAway.Swap(err) == nil {
 		close(c.peerRetired)
+	}
+	if err.Err != connerr.ErrSecretChanged {
+		select {
+		case <-c.peerLeaving:
+		default:
+			close(c.peerLeaving) // Only the reader does.
+		}
 	}
 	c.goaway.Store(true)
 	c.ep.log.Debug().Err(err).Str("peer", c.peer.Name).Msg("received goaway")

@@ -65,7 +65,7 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 		dialled:    dialled,
 		peerLimits: negotiateLimits(h, cfg),
 		carrier:    carrierOf(nc),
-		closeState: closeState{closed: make(chan struct{}), peerRetired: make(chan struct{})},
+		closeState: closeState{closed: make(chan struct{}), peerRetired: make(chan struct{}), peerLeaving: make(chan struct{})},
 	}
 	if !dialled {
 		c.expires = CertificateExpiry(nc)
@@ -134,6 +134,7 @@ func (c *Conn) begin() {
 func (c *Conn) run() {
 	defer c.caller.dropUnwritten()
 	defer c.goroutines.Wait()
+	c.applySecrets()
 	c.reader.run()
 }
 

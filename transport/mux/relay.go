@@ -287,11 +287,20 @@ func carrierOf(nc net.Conn) *Conn {
 }
 
 // retireWithCarrier closes a relayed connection gracefully once its relay sends a goaway, so that the relay can stop.
+// A relay that has only changed its secret keeps carrying the in-flight calls, however long they take.
 func (c *Conn) retireWithCarrier() {
 	select {
 	case <-c.closed:
 		return
 	case <-c.carrier.peerRetired:
+	}
+	if c.carrier.peerGoAway.Load().Err == connerr.ErrSecretChanged {
+		c.requestReplacement()
+	}
+	select {
+	case <-c.closed:
+		return
+	case <-c.carrier.peerLeaving:
 	}
 	c.sendGoAway(connerr.ErrIdle)
 	select {

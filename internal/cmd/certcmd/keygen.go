@@ -16,13 +16,17 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const keygenLong = `Generates a random gossip encryption key, encoded as base64. All nodes of a cluster
-need the same key. A node without it can neither read the gossip nor join.
+const keygenLong = `Generates a cluster's secret: 32 random bytes, encoded as base64. Give it to every node and
+command with --secret. Whoever has it is an admin; nobody else can join, call or read.
 
---out writes the key to a file that only its owner can read. Otherwise the key is
+--out writes the secret to a file that only its owner can read. Otherwise the secret is
 printed; if you redirect it to a file, your shell determines the file's permissions.
 
-Keys of 16, 24 and 32 bytes select AES-128, AES-192 and AES-256.`
+The output also serves as a token, or as the --gossip-key of a cluster with certificates.
+There, --bytes 16 and 24 select AES-128 and AES-192.`
+
+// secretBytes is the only length that --secret accepts.
+const secretBytes = 32
 
 type keygenFlags struct {
 	size  int
@@ -34,10 +38,10 @@ func newKeygen(a *cli.App) *cobra.Command {
 	f := &keygenFlags{}
 	cmd := &cobra.Command{
 		Use:   "keygen",
-		Short: "Generate a gossip encryption key",
+		Short: "Generate a cluster's secret, or a gossip key",
 		Long:  keygenLong,
-		Example: `  meshnode keygen --out gossip.key
-  meshnode run --join 127.0.0.1:7101 --gossip-key @gossip.key`,
+		Example: `  meshnode keygen --out secret
+  meshnode run --bind :7101 --seed shop.internal:7101 --secret @secret`,
 		Args: cli.NoArgs,
 		RunE: cli.Action(func(_ context.Context, cmd *cobra.Command, _ []string) error {
 			switch {
@@ -77,7 +81,11 @@ func runKeygen(a *cli.App, f *keygenFlags) error {
 	if err := writeSecret(f.out, []byte(key+"\n"), f.force); err != nil {
 		return err
 	}
-	return a.Print(keyJSON{File: f.out, Bytes: f.size}, fmt.Sprintf("%s  a key of %d bytes; every node needs it: --gossip-key @%s", f.out, f.size, render.ShellQuote(f.out)))
+	use := "every node and command needs it: --secret"
+	if f.size != secretBytes {
+		use = "every node needs it: --gossip-key"
+	}
+	return a.Print(keyJSON{File: f.out, Bytes: f.size}, fmt.Sprintf("%s  a key of %d bytes; %s @%s", f.out, f.size, use, render.ShellQuote(f.out)))
 }
 
 // writeSecret writes a file with mode 0600. An existing file is an error unless replace is set, in

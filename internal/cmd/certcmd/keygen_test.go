@@ -48,7 +48,7 @@ func TestKeygenFile(t *testing.T) {
 	}
 	out := meshnode.MustRun(t, "keygen", "--out", file)
 	first := read()
-	if strings.Contains(out, strings.TrimSpace(first)) || !strings.Contains(out, "--gossip-key @"+file) {
+	if strings.Contains(out, strings.TrimSpace(first)) || !strings.Contains(out, "--secret @"+file) {
 		t.Errorf("it says %q", out)
 	}
 	r := meshnode.Run(t, "", "keygen", "--out", file)

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/internal/cmd/render"
+	"github.com/meshnode/meshnode/transport/mtls"
 )
 
 const (
@@ -36,6 +37,9 @@ type App struct {
 
 	output string // text or json
 	tls    TLSFlags
+	secret string // value of --secret
+
+	secretText string // what secret stands for; empty before the first Dial
 }
 
 // Execute runs the subcommand of root that args select, prints any error, and returns the exit
@@ -116,6 +120,21 @@ func (a *App) ReadSecret(arg string) ([]byte, error) {
 	return a.ReadArg(arg)
 }
 
+// ReadClusterSecret returns the text that a value of --secret stands for, or "" without that flag. No error contains a secret.
+func (a *App) ReadClusterSecret(arg string) (string, error) {
+	if arg == "" {
+		return "", nil
+	}
+	text, err := a.ReadSecret(arg)
+	if err != nil {
+		return "", fmt.Errorf("--secret: %w", err)
+	}
+	if _, err := mtls.NewFromSecret(string(text)); err != nil { // also an empty file, which must not turn the protection off
+		return "", Usagef("--secret: %w", err)
+	}
+	return string(text), nil
+}
+
 func NoArgs(_ *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return fmt.Errorf("unexpected argument %q", args[0])
@@ -147,7 +166,10 @@ func NewRoot(a *App, groups ...Group) *cobra.Command {
 		SilenceErrors:     true,
 		SilenceUsage:      true,
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
-		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return cmp.Or(applyEnv(cmd), applyCredentials(cmd)) },
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			preferGivenCredentials(cmd)
+			return cmp.Or(applyEnv(cmd), applyCredentials(cmd))
+		},
 		// report adds the suggestion itself, to keep the error on one line.
 		DisableSuggestions:         true,
 		SuggestionsMinimumDistance: 2,

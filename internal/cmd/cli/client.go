@@ -27,7 +27,7 @@ const DefaultAddr = "127.0.0.1:7101"
 // PollTimeout limits one status request to a node, or one connection attempt while polling.
 const PollTimeout = time.Second
 
-// AnyAddrFlag adds --addr and the TLS flags to a command that can use any node. --addr accepts a
+// AnyAddrFlag adds --addr and the flags for credentials to a command that can use any node. --addr accepts a
 // list.
 func (a *App) AnyAddrFlag(cmd *cobra.Command) {
 	const usage = "`host:port` of any node in the cluster; with a comma-separated list, the first reachable one is used"
@@ -35,7 +35,7 @@ func (a *App) AnyAddrFlag(cmd *cobra.Command) {
 	a.addCredentialFlags(cmd)
 }
 
-// AddrFlag adds --addr, with the help text usage, and the TLS flags to a command for a single node.
+// AddrFlag adds --addr, with the help text usage, and the flags for credentials to a command for a single node.
 func (a *App) AddrFlag(cmd *cobra.Command, usage string) {
 	Flag(cmd, &a.Addr, "addr", "a", DefaultAddr, usage+" (a single address)", ParseHostPort)
 	a.addCredentialFlags(cmd)
@@ -47,7 +47,15 @@ func (a *App) Dial(ctx context.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := client.Dial(ctx, a.Addr, client.Config{TLS: security, ProbeTimeout: time.Second / 2})
+	if a.secret != "" && security != nil {
+		return nil, Usagef("--secret excludes --credentials and --tls-cert; give what the nodes use, and unset the variable of the other")
+	}
+	if a.secretText == "" { // Standard input and pipes can be read only once.
+		if a.secretText, err = a.ReadClusterSecret(a.secret); err != nil {
+			return nil, err
+		}
+	}
+	c, err := client.Dial(ctx, a.Addr, client.Config{Secret: a.secretText, TLS: security, ProbeTimeout: time.Second / 2})
 	switch {
 	case err == nil:
 		return c, nil
@@ -216,11 +224,13 @@ func (f *TLSFlags) flagFor(err error) string {
 func dialHint(err error) string {
 	switch {
 	case errors.Is(err, transport.ErrTLSRequired):
-		return "the node requires TLS: give --tls-cert, --tls-key and --tls-ca, or --credentials"
+		return "the node requires credentials: give --secret; or if it has a certificate, --tls-cert, --tls-key and --tls-ca, or --credentials"
 	case errors.Is(err, transport.ErrNoTLS):
-		return "the node does not use TLS: omit --tls-cert, --tls-key and --tls-ca"
+		return "the node has neither a secret nor TLS: omit --secret, --tls-cert, --tls-key and --tls-ca, and unset their variables"
+	case errors.Is(err, transport.ErrSecret):
+		return "is --secret the node's present one? if the node has a certificate, give --credentials or --tls-cert instead"
 	case errors.Is(err, transport.ErrUnknownCA):
-		return "are --tls-ca and --tls-cert from the node's CA?"
+		return "are --tls-ca and --tls-cert from the node's CA? if the node has a secret, give --secret instead"
 	case errors.Is(err, transport.ErrCertificateName):
 		return "if the nodes share a certificate, give its name as --tls-identity NAME=node"
 	case errors.Is(err, transport.ErrTLS):

@@ -3,6 +3,7 @@ package cli
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -16,15 +17,36 @@ const (
 	ClientKeyFile  = "client.key"
 )
 
-const credentialsFlag = "credentials"
+const (
+	credentialsFlag = "credentials"
+	secretFlag      = "secret"
+)
 
 func (a *App) addCredentialFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&a.secret, secretFlag, "", "the cluster's `secret` from 'meshnode keygen', or @file")
 	cmd.Flags().String(credentialsFlag, "", "take --addr and the TLS files from this `directory` of 'meshnode config generate'")
 	a.tls.AddTo(cmd)
 }
 
 // ClientCert returns the path of the certificate that Dial presents, or "".
 func (a *App) ClientCert() string { return a.tls.Cert }
+
+// preferGivenCredentials lets a secret or certificates on the command line override the variables of the other, which may be
+// left over from another cluster. It does not concern run, which refuses to have both.
+func preferGivenCredentials(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	if flags.Lookup(credentialsFlag) == nil {
+		return
+	}
+	certificates := []string{credentialsFlag, "tls-cert", "tls-key", "tls-ca", "tls-identity"}
+	isGiven := func(name string) bool { return Given(cmd, name) }
+	switch {
+	case isGiven(secretFlag):
+		IgnoreEnv(cmd, certificates...)
+	case slices.ContainsFunc(certificates, isGiven):
+		IgnoreEnv(cmd, secretFlag)
+	}
+}
 
 // applyCredentials sets the flags that --credentials stands for. On the command line, it overrides their variables,
 // which may be left over from another cluster.

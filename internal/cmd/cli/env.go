@@ -101,7 +101,7 @@ func applyEnv(cmd *cobra.Command) error {
 // expand. Treating it as unset would silently turn the protection off.
 func rejectEmptySecurity(flags *pflag.FlagSet) error {
 	for _, name := range []string{
-		"gossip-key", "tls-cert", "tls-key", "tls-ca", "tls-identity", "http-token", "http-cert", "http-key", "policy", "config",
+		secretFlag, "gossip-key", "tls-cert", "tls-key", "tls-ca", "tls-identity", "http-token", "http-cert", "http-key", "policy", "config",
 		"backup-encrypt-to", "encrypt-to", credentialsFlag,
 	} {
 		f := flags.Lookup(name)
@@ -111,7 +111,7 @@ func rejectEmptySecurity(flags *pflag.FlagSet) error {
 		if f.Changed && f.Annotations[fromEnv] == nil {
 			return Usagef("--%s is empty; give it a value, or leave it out", name)
 		}
-		if _, set := os.LookupEnv(EnvName(name)); set {
+		if _, set := os.LookupEnv(EnvName(name)); set && HasEnv(f) {
 			return Usagef("%s is set but empty; give it a value, or unset it", EnvName(name))
 		}
 	}

@@ -24,7 +24,6 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/transport"
 )
 
 const devLong = `Runs a local cluster of --nodes processes, named node-1, node-2 and so on, on
@@ -101,6 +100,7 @@ type devFlags struct {
 	faults          bool
 	harness         string // the time at which the node of an SDK's Harness starts
 	project         string
+	secret          string
 	program         string
 	origins         []string
 	policy          string
@@ -150,7 +150,9 @@ func (f *devFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.harness, "harness", "", "run the node of an SDK's Harness, whose clock starts at this `time`")
 	_ = flags.MarkHidden("harness") // it exists
 	flags.BoolVar(&f.faults, "faults", false, "run handlers and steps twice, drop caches and replay workflows, as crashes would")
+	flags.StringVar(&f.secret, "secret", "", "give the nodes this `secret` from 'meshnode keygen', or @file")
 	flags.BoolVar(&f.tls, "tls", false, "enable TLS with a temporary CA")
+	cli.MarkExclusive(cmd, "secret", "tls")
 	flags.Var(&cli.List{Items: &f.origins, Check: runcmd.CheckOrigin, Commas: true}, "http-origin",
 		"allow cross-origin requests from this `origin`, such as http://localhost:5173, which need no token unless you give --jwt-issuer; repeatable or comma-separated")
 	flags.BoolVarP(&f.verbose, "verbose", "v", false, "copy the nodes' logs to stderr")
@@ -223,14 +225,11 @@ func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
 	if err != nil {
 		return err
 	}
-	var tlsConfig *transport.TLS
-	if f.tls {
-		var removeTLS func() error
-		if tlsConfig, removeTLS, err = setUpTLS(a, c.all); err != nil {
-			return err
-		}
-		defer func() { err = errors.Join(err, removeTLS()) }()
+	credentials, removeCredentials, err := f.protect(a, c.all)
+	if err != nil {
+		return err
 	}
+	defer func() { err = errors.Join(err, removeCredentials()) }()
 	for _, p := range c.all { // last, because everything after "--" goes to the app
 		p.args = append(p.args, f.appArgs(p.proxy)...)
 	}
@@ -242,7 +241,7 @@ func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
 	if err := c.start(); err != nil {
 		return errors.Join(err, cleanup())
 	}
-	w := &watcher{tls: tlsConfig, hasStore: f.isFullBuild(), procs: c.all, clients: make([]*client.Client, len(c.all))}
+	w := &watcher{credentials: credentials, hasStore: f.isFullBuild(), procs: c.all, clients: make([]*client.Client, len(c.all))}
 	defer func() {
 		w.close()
 		clean := stopAll(a, c, a.JSON() || f.test)

@@ -21,6 +21,7 @@ type process struct {
 	http       string // ip:port
 	proxy      string // ip:port; empty: none
 	args       []string
+	env        []string // as NAME=VALUE
 
 	cmd  *exec.Cmd
 	log  *os.File      // nil: not written to a file
@@ -68,6 +69,7 @@ func (c *cluster) start() error {
 func (c *cluster) startOne(p *process) error {
 	cmd := exec.Command(c.executable, p.args...)
 	cmd.Env = append(cli.StripEnv(os.Environ()), "PYTHONUNBUFFERED=1") // or a Python app's output appears only when it exits
+	cmd.Env = append(cmd.Env, p.env...)
 	cmd.SysProcAttr = childAttributes()
 	if c.logDir != "" {
 		log, err := os.Create(filepath.Join(c.logDir, p.name+".log"))

@@ -53,6 +53,7 @@ func (f *devFlags) load(a *cli.App, cmd *cobra.Command) error {
 		f.dataDir = ""
 		f.logDir = ""
 		f.tls = false
+		f.secret = ""
 		f.verbose = true
 		f.watch = runcmd.WatchFlags{}
 	}

@@ -11,11 +11,29 @@ import (
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/render"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/certs"
 )
 
 const clientName = "client"
+
+// protect applies --secret or --tls to procs, and returns the credentials for dev's own connections. cleanup removes any files.
+func (f *devFlags) protect(a *cli.App, procs []*process) (own client.Config, cleanup func() error, err error) {
+	if f.tls && f.secret != "" {
+		return own, nil, cli.Usagef("--secret excludes --tls; give one of them")
+	}
+	if f.tls {
+		own.TLS, cleanup, err = setUpTLS(a, procs)
+		return own, cleanup, err
+	}
+	if own.Secret, err = a.ReadClusterSecret(f.secret); own.Secret != "" {
+		for _, p := range procs {
+			p.env = append(p.env, cli.EnvName("secret")+"="+own.Secret) // Other users can read a process's arguments.
+		}
+	}
+	return own, func() error { return nil }, err
+}
 
 // setUpTLS creates a temporary CA, a gossip key and a certificate for each process, and adds the
 // matching flags to procs. It returns the TLS configuration for dev's own connections. cleanup

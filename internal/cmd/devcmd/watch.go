@@ -15,15 +15,14 @@ import (
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
 )
 
 // watcher polls the dev cluster over one client connection per process.
 type watcher struct {
-	hasStore bool
-	procs    []*process
-	clients  []*client.Client // by process; nil: not connected yet
-	tls      *transport.TLS   // nil: no TLS
+	hasStore    bool
+	procs       []*process
+	clients     []*client.Client // by process; nil: not connected yet
+	credentials client.Config
 }
 
 func (w *watcher) close() {
@@ -74,7 +73,7 @@ func (w *watcher) ping(ctx context.Context, i int) (*adminrpc.PingReply, error) 
 	if w.clients[i] == nil {
 		ctx, cancel := context.WithTimeout(ctx, cli.PollTimeout)
 		defer cancel()
-		c, err := client.Dial(ctx, w.procs[i].addr, client.Config{TLS: w.tls})
+		c, err := client.Dial(ctx, w.procs[i].addr, w.credentials)
 		if err != nil {
 			return nil, err
 		}

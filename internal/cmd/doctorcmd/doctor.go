@@ -24,7 +24,8 @@ needs the role admin.
   listeners      the mesh and HTTP ports are encrypted, and require credentials
   store          it accepts writes, and has enough healthy copies
   backups        they are scheduled, and the last one is recent
-  certificates   none expires within 30 days
+  secrets        the members' secrets by id, and whether the next round of a rotation is safe
+  certificates   each has a quarter of its lifetime left, or 30 days
   rollouts       none is still set
   pauses         no kind is paused, nor is balancing
   migrations     all entities have the current schema, expire and indexes
@@ -57,6 +58,7 @@ type check struct {
 	Name     string    `json:"name"`
 	Status   status    `json:"status"`
 	Findings []finding `json:"findings"`
+	Notes    []string  `json:"notes,omitempty"` // facts that are shown whatever the status
 }
 
 func (c *check) add(s status, problem, fix string) {
@@ -78,7 +80,8 @@ func Commands(a *cli.App) []*cobra.Command {
 		Use:   "doctor",
 		Short: "Check a cluster, and say how to fix its problems",
 		Long:  long,
-		Example: `  meshnode doctor --credentials production/admin
+		Example: `  meshnode doctor --secret @secret
+  meshnode doctor --credentials production/admin
   meshnode doctor -o json | jq '.checks[] | select(.status != "ok")'`,
 		Args: cli.NoArgs,
 		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error {
@@ -114,6 +117,9 @@ func diagnose(f *facts) *report {
 		run("store", f.checkStore)
 		run("backups", f.checkBackups)
 	}
+	if f.hasSecret() {
+		run("secrets", f.checkSecrets)
+	}
 	run("certificates", f.checkCertificates)
 	run("rollouts", f.checkRollouts)
 	run("pauses", f.checkPauses)
@@ -134,6 +140,9 @@ func (r *report) lines() (lines []string) {
 			lines = append(lines,
 				fmt.Sprintf(columns, f.Status, c.Name, render.OneLine(f.Problem)),
 				fmt.Sprintf(columns, "", "", "fix: "+render.OneLine(f.Fix)))
+		}
+		for _, note := range c.Notes {
+			lines = append(lines, fmt.Sprintf(columns, "", "", render.OneLine(note)))
 		}
 	}
 	return lines

@@ -28,7 +28,7 @@ func healthy() *facts {
 		f.members = append(f.members, &member{
 			MemberInfo: admin.MemberInfo{Name: name, Addr: "127.0.0.1:7101"},
 			ping:       &adminrpc.PingReply{Ready: true},
-			expiry:     day(31),
+			validity:   nodeinfo.Validity{Start: day(-334), Expiry: day(31)},
 			info: &nodeinfo.Info{
 				Shared:    map[string]string{"profile": "lan"},
 				Listeners: []nodeinfo.Listener{{Setting: "http", Addr: "[::]:7180", Encrypted: true, Authenticated: true}},
@@ -95,10 +95,10 @@ func TestEachProblemIsFoundWithItsFix(t *testing.T) {
 		{"backups", failed, "store backup", func(f *facts, _ *member) { f.store.reply.Backups.Age = 7201 }},
 		{"backups", warning, "first backup", func(f *facts, _ *member) { f.store.reply.Backups.Last = "" }},
 		{"backups", failed, "denied", func(f *facts, _ *member) { f.store.reply.Backups = &admin.BackupStatus{Error: "denied"} }},
-		{"certificates", warning, "2030-01-30", func(_ *facts, m *member) { m.expiry = day(29) }},
+		{"certificates", warning, "2030-01-30", func(_ *facts, m *member) { m.validity.Expiry = day(29) }},
 		{"certificates", failed, "replace the CA", func(_ *facts, m *member) { m.info.Expiries["tls-ca"] = day(6) }},
 		{"certificates", failed, "expired", func(_ *facts, m *member) { m.info.Expiries["http-cert"] = day(-1) }},
-		{"certificates", warning, "your own", func(f *facts, _ *member) { f.clientExpiry = day(8) }},
+		{"certificates", warning, "your own", func(f *facts, _ *member) { f.clientValidity.Expiry = day(8) }},
 		{"certificates", unknown, "not checked on a", func(_ *facts, m *member) { m.err = timeout }},
 		{"rollouts", warning, "rollout clear", func(f *facts, _ *member) { f.placement.reply.Rollouts = map[string]placement.Rollout{"cart": {}} }},
 		{"pauses", warning, "resume --all", func(f *facts, _ *member) { f.pauses.reply.Pauses = []admin.PausedKind{{Kind: admin.AllKinds}} }},

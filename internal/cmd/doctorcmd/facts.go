@@ -19,10 +19,10 @@ import (
 
 // facts are the answers of a cluster.
 type facts struct {
-	now          time.Time
-	hasTLS       bool      // all members use TLS, or none
-	clientExpiry time.Time // of the operator's certificate
-	members      []*member // without those that have left
+	now            time.Time
+	hasTLS         bool              // all members have certificates, or none
+	clientValidity nodeinfo.Validity // of the operator's certificate
+	members        []*member         // without those that have left
 
 	// A cluster without a store has neither a reply nor an error in store and pauses.
 	store     answer[admin.StoreStatusReply]
@@ -42,8 +42,8 @@ type member struct {
 	admin.MemberInfo
 	err        error
 	ping       *adminrpc.PingReply
-	expiry     time.Time      // of its certificate; zero without TLS
-	info       *nodeinfo.Info // nil if it is no daemon
+	validity   nodeinfo.Validity // of its certificate; zero without one
+	info       *nodeinfo.Info    // nil if it is no daemon
 	warnings   []adminrpc.MeshWarning
 	wrongMTU   []string // the members whose path from this one drops large packets; it may be set despite err
 	lossyLinks []string // likewise, those on whose paths it has measured its LossPercent
@@ -56,8 +56,8 @@ func gather(ctx context.Context, c rpc.Caller, clientCert string, timeout rpc.Ca
 	}
 	f := &facts{now: time.Now(), hasTLS: clientCert != ""}
 	text, _ := os.ReadFile(clientCert) // if there is one, the connection has just used it
-	if all := nodeinfo.Expiries(text); len(all) > 0 {
-		f.clientExpiry = all[0]
+	if all := nodeinfo.Certificates(text); len(all) > 0 {
+		f.clientValidity = nodeinfo.Validity{Start: all[0].NotBefore, Expiry: all[0].NotAfter}
 	}
 	var wg sync.WaitGroup
 	for _, info := range list.Members {
@@ -76,8 +76,21 @@ func gather(ctx context.Context, c rpc.Caller, clientCert string, timeout rpc.Ca
 	return f, ctx.Err()
 }
 
-// expiryMetric is the source of a certificate's expiry, because embedded nodes have it too.
-var expiryMetric = regexp.MustCompile(`(?m)^meshnode_certificate_expiry_timestamp_seconds(?:\{.*\})? (\S+)`)
+// The metrics are the source of a certificate's validity, because embedded nodes have them too.
+var (
+	startMetric  = regexp.MustCompile(`(?m)^meshnode_certificate_start_timestamp_seconds(?:\{.*\})? (\S+)`)
+	expiryMetric = regexp.MustCompile(`(?m)^meshnode_certificate_expiry_timestamp_seconds(?:\{.*\})? (\S+)`)
+)
+
+// timeIn returns the value of a metric in text, or the zero time.
+func timeIn(text string, metric *regexp.Regexp) time.Time {
+	if match := metric.FindStringSubmatch(text); match != nil {
+		if seconds, err := strconv.ParseFloat(match[1], 64); err == nil {
+			return time.Unix(int64(seconds), 0)
+		}
+	}
+	return time.Time{}
+}
 
 func (m *member) ask(ctx context.Context, c rpc.Caller, hasTLS bool, opts ...rpc.CallOption) (err error) {
 	if m.State == "dead" {
@@ -112,13 +125,11 @@ func (m *member) ask(ctx context.Context, c rpc.Caller, hasTLS bool, opts ...rpc
 	if err != nil {
 		return err
 	}
-	match := expiryMetric.FindStringSubmatch(metrics.Text)
-	if match == nil {
+	m.validity = nodeinfo.Validity{Start: timeIn(metrics.Text, startMetric), Expiry: timeIn(metrics.Text, expiryMetric)}
+	if m.validity.Expiry.IsZero() {
 		return errors.New("its metrics lack the expiry of its certificate")
 	}
-	seconds, err := strconv.ParseFloat(match[1], 64)
-	m.expiry = time.Unix(int64(seconds), 0)
-	return err
+	return nil
 }
 
 // askAny returns the answer of the first member that serves a method. It is empty if no member that answers does so. A silent

@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/base/version"
@@ -16,11 +15,6 @@ import (
 	"github.com/meshnode/meshnode/internal/cmd/render"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
-)
-
-const (
-	expiryWarning = 30 * 24 * time.Hour
-	expiryFailure = 7 * 24 * time.Hour // as the alert MeshnodeCertificateExpires
 )
 
 func (f *facts) checkMembers(c *check) {
@@ -95,12 +89,12 @@ func (f *facts) reportSilentMembers(c *check) {
 }
 
 func (f *facts) checkListeners(c *check) {
-	if !f.hasTLS {
-		const fix = "restart the cluster with TLS; see docs/how-to/secure.md"
+	if !f.hasTLS && !f.hasSecret() {
+		const fix = "stop all nodes, and start them with --secret; see docs/how-to/secure.md"
 		if i := slices.IndexFunc(f.members, (*member).isExposed); i >= 0 {
-			c.add(failed, "the mesh has no TLS, so anyone who reaches "+f.members[i].Name+" is an admin", fix)
+			c.add(failed, "the mesh has no secret and no TLS, so anyone who reaches "+f.members[i].Name+" is an admin", fix)
 		} else {
-			c.add(warning, "the mesh has no TLS, so every process on its machine is an admin", fix)
+			c.add(warning, "the mesh has no secret and no TLS, so every process on its machine is an admin", fix)
 		}
 	}
 	var embedded []string
@@ -144,31 +138,6 @@ func (m *member) isExposed() bool {
 func isLoopback(addr string) bool {
 	parsed, err := netip.ParseAddrPort(addr)
 	return err == nil && parsed.Addr().Unmap().IsLoopback()
-}
-
-func (f *facts) checkCertificates(c *check) {
-	const renew = "renew it with 'meshnode config generate' or your own CA"
-	f.checkExpiry(c, "your own certificate", f.clientExpiry, renew)
-	for _, m := range f.answering(c) {
-		f.checkExpiry(c, "the certificate of "+m.Name, m.expiry, renew+", and copy it to the host, which reloads it")
-		if m.info != nil {
-			f.checkExpiry(c, "a CA that "+m.Name+" trusts", m.info.Expiries["tls-ca"], "replace the CA; see docs/how-to/secure.md")
-			f.checkExpiry(c, "the http-cert of "+m.Name, m.info.Expiries["http-cert"], "renew it at its issuer, and replace the files, which the node reloads")
-		}
-	}
-}
-
-func (f *facts) checkExpiry(c *check, subject string, expiry time.Time, fix string) {
-	day := expiry.UTC().Format(time.DateOnly)
-	switch left := expiry.Sub(f.now); {
-	case expiry.IsZero():
-	case left < 0:
-		c.add(failed, subject+" expired on "+day, fix)
-	case left < expiryFailure:
-		c.add(failed, subject+" expires on "+day, fix)
-	case left < expiryWarning:
-		c.add(warning, subject+" expires on "+day, fix)
-	}
 }
 
 func (f *facts) checkSettings(c *check) {

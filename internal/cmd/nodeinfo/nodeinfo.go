@@ -28,6 +28,8 @@ type Info struct {
 	Listeners []Listener `json:"listeners,omitempty"`
 	// Expiries says when the certificates of tls-ca and http-cert expire, by setting.
 	Expiries map[string]time.Time `json:"expiries,omitempty"`
+	// Starts says when they became valid.
+	Starts map[string]time.Time `json:"starts,omitempty"`
 }
 
 // Listener is an HTTP port.

@@ -38,7 +38,7 @@ that expire within 90 days. It remembers the hosts, and never changes secrets/ o
 A cluster that the full build creates has the built-in store, unless meshnode.yaml names another.
 One that the standard build creates has no store, until meshnode.yaml names one.
 
-Documentation: docs/how-to/three-machines.md`
+Documentation: docs/how-to/generate-cluster.md`
 
 // Validators check the contents of a node's files, as the node does.
 type Validators struct {

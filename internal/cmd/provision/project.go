@@ -45,9 +45,11 @@ func loadProject(file string, validate func(text string) error, devFlags []strin
 		switch s.Name {
 		case "name", "bind", "join", "gossip-key", "tls-ca", "tls-cert", "tls-key", "http-token":
 			return nil, cli.Usagef("%s: %w", file, s.Errorf("each host gets a generated value; remove this line"))
+		case "secret":
+			return nil, cli.Usagef("%s: %w", file, s.Errorf("the generated cluster has certificates, which replace a secret; remove this line"))
 		case "advertise":
 			return nil, cli.Usagef("%s: %w", file, s.Errorf("it differs between hosts; remove this line, and start a node behind NAT with --advertise"))
-		case "bootstrap", "insecure-http", "jwt-dev", "watch":
+		case "bootstrap", "insecure-mesh", "insecure-http", "jwt-dev", "watch":
 			return nil, cli.Usagef("%s: %w", file, s.Errorf("it is not safe in production; remove this line"))
 		}
 	}

@@ -140,7 +140,7 @@ func redactEach(name string, values []string) []string {
 func redact(name, value string) string {
 	scheme, rest, isURL := strings.Cut(value, "://")
 	switch {
-	case (name == "gossip-key" || name == "http-token" || name == "app-secret") && !strings.HasPrefix(value, "@"), name == "store" && !config.IsDatabaseURL(value) && value != config.BuiltinStore:
+	case (name == "secret" || name == "gossip-key" || name == "http-token" || name == "app-secret") && !strings.HasPrefix(value, "@"), name == "store" && !config.IsDatabaseURL(value) && value != config.BuiltinStore:
 		return redacted
 	case !isURL:
 		return value

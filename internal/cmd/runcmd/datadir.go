@@ -44,7 +44,7 @@ func openDataDir(path string, cfg *node.Config, clusterSet bool) (*datadir.Dir, 
 		return nil, BadConfig(err)
 	}
 	store, err := loadPeers(dir, cfg)
-	if err == nil {
+	if err == nil && cfg.Secret == "" {
 		err = loadKeys(dir, cfg)
 	}
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/rs/zerolog"
 
@@ -21,7 +20,7 @@ import (
 // serveInfo makes n answer nodeinfo.Describe. Any of files may be nil.
 func (f *runFlags) serveInfo(n *node.Node, reloads *Reloader, files []*watchedFile) {
 	nodeinfo.Describe.Handle(n, func(ctx context.Context, _ *struct{}) (*nodeinfo.Info, error) {
-		info := &nodeinfo.Info{Shared: f.sharedSettings(), Bind: f.node.Bind, Listeners: f.http.listeners, Expiries: map[string]time.Time{}}
+		info := &nodeinfo.Info{Shared: f.sharedSettings(), Bind: f.node.Bind, Listeners: f.http.listeners}
 		if pending := reloads.pendingNames.Load(); pending != nil {
 			// Adding a host changes the seeds of all others, which need them only when they start.
 			info.Pending = slices.DeleteFunc(slices.Clone(*pending), func(name string) bool { return name == "join" })
@@ -44,12 +43,13 @@ func (f *runFlags) describeTLS(info *nodeinfo.Info) {
 		return
 	}
 	text, _ := os.ReadFile(f.tls.CA) // an unreadable file has no certificates
-	expiries := nodeinfo.Expiries(text)
-	if len(expiries) == 0 {
+	bundle := nodeinfo.Certificates(text)
+	if len(bundle) == 0 {
 		info.Invalid = append(info.Invalid, f.tls.CA)
 		return
 	}
-	info.Expiries["tls-ca"] = slices.MinFunc(expiries, time.Time.Compare)
+	chain, _ := os.ReadFile(f.tls.Cert) // Load reports an unreadable file
+	info.AddCertificate("tls-ca", nodeinfo.FirstToExpire(bundle, nodeinfo.Certificates(chain)))
 	if _, err := f.tls.Load(zerolog.Nop()); err != nil {
 		info.Invalid = append(info.Invalid, f.tls.Cert+" with "+f.tls.Key)
 	}
@@ -90,8 +90,8 @@ func (f *watchedFile) describe(info *nodeinfo.Info) {
 	case "policy", "http-token":
 		info.Shared[f.flag] = digest(text)
 	case "http-cert":
-		if all := nodeinfo.Expiries([]byte(text)); len(all) > 0 {
-			info.Expiries[f.flag] = all[0]
+		if all := nodeinfo.Certificates([]byte(text)); len(all) > 0 {
+			info.AddCertificate(f.flag, all[0])
 		}
 	}
 }

@@ -32,6 +32,7 @@ type runFlags struct {
 
 	node      node.Config
 	advertise string
+	secret    string
 	gossipKey string
 	dataDir   string
 	socket    string
@@ -77,7 +78,10 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	flags.StringVarP(&f.dataDir, "data-dir", "d", "", "persist the node's identity, its known peers and its copy of the built-in store in this `directory`")
 	cli.GroupFlags(cmd, "Storage and messages")
 
-	flags.StringVar(&f.gossipKey, "gossip-key", "", "encrypt gossip with this base64 `key` from 'meshnode keygen', or @file; a second key after it only decrypts")
+	flags.StringVar(&f.secret, "secret", "",
+		"protect the node's port with this `secret` from 'meshnode keygen', or @file, which is reloaded on change; a second secret after it is only accepted")
+	flags.BoolVar(&c.Insecure, "insecure-mesh", false, "listen beyond loopback without --secret or TLS, so that anyone who reaches the port is an admin")
+	flags.StringVar(&f.gossipKey, "gossip-key", "", "with TLS, encrypt gossip with this base64 `key` from 'meshnode keygen', or @file; a second key after it only decrypts")
 	f.tls.AddTo(cmd)
 	flags.StringVar(&f.policy, "policy", "", "limit the role call to the methods and keys that this YAML `file` allows; it is reloaded on change")
 	cli.GroupFlags(cmd, "Security")
@@ -106,7 +110,7 @@ func (f *runFlags) add(cmd *cobra.Command) {
 
 	f.log.AddTo(cmd)
 	cli.GroupFlags(cmd, "Logs")
-	cli.LeadFlags(cmd, "Common flags", "name", "bind", "join", "http", "cluster", "data-dir", "config")
+	cli.LeadFlags(cmd, "Common flags", "name", "bind", "join", "secret", "http", "cluster", "data-dir", "config")
 	hideDevFlags(flags)
 	if !f.ext.HasEntities() {
 		cli.RefuseFlags(cmd, "dev-faults", "entity", "app-socket", "app-secret", "app-workers")
@@ -177,7 +181,10 @@ func nodeConfig(ctx context.Context, a *cli.App, f *runFlags) (node.Config, erro
 			return cfg, err
 		}
 	}
-	return cfg, nil
+	if cfg.Secret, err = a.ReadClusterSecret(f.secret); err != nil {
+		return cfg, err
+	}
+	return cfg, f.checkProtection(&cfg)
 }
 
 // readGossipKeys parses the value of --gossip-key. Errors never contain a key.

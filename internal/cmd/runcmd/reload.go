@@ -64,13 +64,13 @@ func NewReloader(n *node.Node) *Reloader {
 	r := &Reloader{log: n.Logger()}
 	r.reloads = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "meshnode_reloads_total",
-		Help: "Reloads of the files of --config, --policy, --http-token and --http-cert, by result: ok or failed. After a failure, the previous contents are still in use, except for revoked tokens.",
+		Help: "Reloads of the files of --config, --secret, --policy, --http-token and --http-cert, by result: ok or failed. After a failure, the previous contents are still in use, except for revoked tokens.",
 	}, []string{"flag", "result"})
 	r.failing = prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "meshnode_reload_failing",
 		Help: "1 while the latest reload of the file of a flag has failed. Alert on it: your change is not in effect, and a restart would fail.",
 	}, []string{"flag"})
-	for _, flag := range []string{"config", "policy", "http-token", "http-cert"} {
+	for _, flag := range []string{"config", "secret", "policy", "http-token", "http-cert"} {
 		r.reloads.WithLabelValues(flag, "ok")
 		r.reloads.WithLabelValues(flag, "failed")
 		r.failing.WithLabelValues(flag)
@@ -208,7 +208,7 @@ func (f *runFlags) openPolicy(n *node.Node, cfg *node.Config) (*watchedFile, err
 	if err := file.apply(file.text); err != nil {
 		return nil, cli.Usagef("%s: %w", f.policy, err)
 	}
-	if cfg.TLS == nil {
+	if cfg.TLS == nil && cfg.Secret == "" {
 		cfg.Logger.Warn().Msg("without TLS, the access policy applies only to HTTP tokens; every client of the mesh port is an admin")
 	}
 	if host, _, _ := net.SplitHostPort(f.http.addr); f.http.token == "" && (f.http.insecure || host == "localhost" || net.ParseIP(host).IsLoopback()) {

@@ -32,7 +32,7 @@ Usage:
 Examples:
   meshnode run --name a --seed 127.0.0.1:7101 --http 127.0.0.1:7180
   meshnode run --name b --seed 127.0.0.1:7101 --bind 127.0.0.1:7102
-  meshnode run --config production/node-1/meshnode.yaml    # from 'meshnode config generate'`
+  meshnode run --bind :7101 --seed shop.internal:7101 --secret @secret    # from 'meshnode keygen'`
 
 const runLong = `Runs a node until it receives a signal or 'meshnode leave'.
 
@@ -40,7 +40,8 @@ The node uses one port number, on TCP and UDP, for calls, gossip and these comma
 retries its seeds (--join) until one responds. Give every node the same seeds; a node
 skips its own address. It is ready once it has joined and sees --bootstrap-expect members.
 A node with no other seeds waits a few seconds for an existing cluster to contact it, and
-then starts a new one. Node names must be unique among the live members.
+then starts a new one. Node names must be unique among the live members. Beyond
+loopback, all nodes and commands need the same --secret from 'meshnode keygen', or TLS.
 
 SIGINT and SIGTERM shut the node down gracefully: it fails its readiness check, keeps
 serving for --shutdown-delay, hands off its keys, and waits up to --drain-timeout for
@@ -61,20 +62,19 @@ replicate it. With any store, run 'meshnode store init' once when they are up; o
 with no seeds and --store-replicas 1 does that itself. Other calls continue while the store is down.
 
 Documentation:
-  docs/how-to/three-machines.md     a first cluster with TLS and the built-in store
+  docs/how-to/three-machines.md     a first cluster with a secret
   docs/how-to/fix-mistakes.md       nodes that do not join
   docs/reference/configuration.md   the configuration file
   docs/reference/http.md            the HTTP API
-  docs/reference/app-protocol.md    apps
-  docs/reference/proxy.md           the sharding proxy`
+  docs/reference/app-protocol.md    apps; proxy.md beside it has the sharding proxy`
 
-const runExample = `  meshnode run --config production/node-1/meshnode.yaml    # from 'meshnode config generate'
-  meshnode run --name a --join 127.0.0.1:7101 --http 127.0.0.1:7180
-  meshnode run --name b --bind 127.0.0.1:7102 --join 127.0.0.1:7101 --data-dir /var/lib/meshnode/b
+const runExample = `  meshnode run --bind :7101 --join mesh.internal:7101 --secret @secret
+  meshnode run --config production/node-1/meshnode.yaml    # from 'meshnode config generate'
+  meshnode run --name a --join 127.0.0.1:7101 --http 127.0.0.1:7180 --data-dir /var/lib/meshnode/a
   meshnode run --join 127.0.0.1:7101 --proxy 127.0.0.1:8080 --route header:X-User -- node app.js
   MESHNODE_NAME=c MESHNODE_BIND=127.0.0.1:7103 MESHNODE_JOIN=127.0.0.1:7101 meshnode run
   # In the full build:
-  meshnode run --bind 0.0.0.0:7101 --join mesh.internal:7101 --store builtin --data-dir data
+  meshnode run --bind :7101 --join mesh.internal:7101 --secret @secret --store builtin -d data
   meshnode run --store postgres://mesh@db.internal/mesh --store-password-file db.password
   meshnode run --join 127.0.0.1:7101 --store builtin --data-dir data -- python3 counter.py
   meshnode run --join 127.0.0.1:7101 --http 127.0.0.1:7180 --entity cart:memory -- ruby cart.rb`
@@ -161,7 +161,7 @@ const fewConnections = 4096
 func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *node.Config, listening <-chan net.Addr) error {
 	cfg.Logger = n.Logger() // adds the node name to each entry
 	addProcessMetrics(n)
-	if cfg.Cluster == node.DefaultCluster && !f.clusterSet {
+	if cfg.Cluster == node.DefaultCluster && !f.clusterSet && cfg.Secret == "" {
 		cfg.Logger.Info().Str("cluster", cfg.Cluster).
 			Msg("no --cluster given: this cluster will merge with any reachable cluster that also uses the default name")
 	}
@@ -194,7 +194,7 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 	}
 	defer shutdown()
 	reloads := NewReloader(n)
-	files := []*watchedFile{reloads.watchConfig(a, n, f.ext, &f.config), policy, f.http.tokenFile, f.http.certFile}
+	files := []*watchedFile{reloads.watchConfig(a, n, f.ext, &f.config), f.watchSecret(n, cfg), policy, f.http.tokenFile, f.http.certFile}
 	f.serveInfo(n, reloads, files)
 	defer reloads.start(files...)()
 	if socket := os.Getenv("NOTIFY_SOCKET"); socket != "" {

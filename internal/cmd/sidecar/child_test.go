@@ -63,7 +63,7 @@ func newChildTest(t *testing.T) *childTest {
 	var err error
 	c.node, err = node.New(node.Config{
 		Cluster: t.Name(),
-		Name:    "a", Network: c.network, Bind: "10.0.0.1:7101", Profile: membership.Local,
+		Name:    "a", Network: c.network, Bind: "10.0.0.1:7101", Profile: membership.Local, Insecure: true,
 		Join: node.Join{Bootstrap: true}, Limits: node.Limits{ShutdownDelay: time.Minute},
 	})
 	if err != nil {

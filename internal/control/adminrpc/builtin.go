@@ -53,6 +53,8 @@ type (
 		OverMemory bool `json:"over_memory,omitempty"`
 		// PeakOwners is the highest number of owners that the node knows its cluster to have had.
 		PeakOwners int `json:"peak_owners,omitempty"`
+		// Secrets has the id of each secret that the node accepts, beginning with the one that it presents. No id reveals its secret.
+		Secrets []string `json:"secrets,omitempty"`
 		admin.Versions
 	}
 	// EchoRequest carries any value.

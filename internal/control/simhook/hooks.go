@@ -20,6 +20,8 @@ type Hooks struct {
 	Published func(old, next *router.Table)
 	// Panicked, if not nil, is called when the node has recovered a panic of the application's code, which where describes.
 	Panicked func(where, text string, stack []byte)
+	// SecretSet, if not nil, is called with each value that SetSecret has accepted.
+	SecretSet func(secret string)
 	// Disk, if not nil, replaces the operating system's file system for the built-in store.
 	Disk disk.FS
 	// Skew, if not nil, returns how far the node's wall clock is ahead. Monotonic time is not affected.
@@ -63,6 +65,13 @@ func (h *Hooks) With(old *router.Table, members []router.Member) (*router.Table,
 func (h *Hooks) Publish(old, next *router.Table) {
 	if h != nil && h.Published != nil {
 		h.Published(old, next)
+	}
+}
+
+// NoteSecret calls SecretSet, if there is one.
+func (h *Hooks) NoteSecret(secret string) {
+	if h != nil && h.SecretSet != nil {
+		h.SecretSet(secret)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim/simnet"
 	"github.com/meshnode/meshnode/sim/simtime"
+	"github.com/meshnode/meshnode/transport"
 )
 
 const seed = "10.0.0.1:7946"
@@ -23,7 +24,7 @@ const seed = "10.0.0.1:7946"
 func onHost(network *simnet.Net, number byte, name string) (membership.Config, *simnet.Host) {
 	addr := netip.AddrFrom4([4]byte{10, 0, 0, number})
 	host := network.Host(fmt.Sprint("host", number), addr)
-	return membership.Config{Name: name, Bind: addr.String() + ":7946", Seeds: []string{seed}, Network: host.Boot()}, host
+	return membership.Config{Name: name, Cluster: node.DefaultCluster, Bind: addr.String() + ":7946", Seeds: []string{seed}, Network: host.Boot(), Insecure: true}, host
 }
 
 // simulate runs test in virtual time, and then waits for the probes that memberlist leaves running.
@@ -79,6 +80,31 @@ func TestMembersWithoutNodeNoticeCrashAndLeave(t *testing.T) {
 	})
 }
 
+func TestMembersRotateTheirSecret(t *testing.T) {
+	simulate(t, func(t *testing.T, network *simnet.Net) {
+		old, next := membership.FormatKey(membership.GenerateKey()), membership.FormatKey(membership.GenerateKey())
+		withSecret := func(number byte, name, secret string) membership.Config {
+			cfg, _ := onHost(network, number, name)
+			cfg.Insecure, cfg.Cluster, cfg.Secret = false, "", secret
+			return cfg
+		}
+		members := []*membership.Cluster{mustJoin(t, withSecret(1, "a", old)), mustJoin(t, withSecret(2, "b", old+" "+next))}
+		for _, round := range []string{old + " " + next, next + " " + old, next} {
+			for _, c := range members {
+				if err := c.SetSecret(round); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Minute)
+				awaitNames(t, time.Millisecond, members[0], "a", "b")
+			}
+		}
+		if _, err := membership.Join(t.Context(), withSecret(3, "late", old)); !errors.Is(err, transport.ErrSecret) {
+			t.Errorf("a member with the old secret gets %v", err)
+		}
+		awaitNames(t, time.Second, mustJoin(t, withSecret(4, "c", next)), "a", "b", "c")
+	})
+}
+
 // Each failed Join must free the port, or the next one could not bind it.
 func TestJoinSaysWhyItFailed(t *testing.T) {
 	simulate(t, func(t *testing.T, network *simnet.Net) {
@@ -87,7 +113,7 @@ func TestJoinSaysWhyItFailed(t *testing.T) {
 		valid, _ := onHost(network, 2, "b")
 
 		embedded, _ := onHost(network, 3, "node")
-		n, err := node.New(node.Config{Name: embedded.Name, Cluster: node.DefaultCluster, Bind: embedded.Bind, Network: embedded.Network})
+		n, err := node.New(node.Config{Name: embedded.Name, Cluster: node.DefaultCluster, Bind: embedded.Bind, Network: embedded.Network, Insecure: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -105,6 +131,9 @@ func TestJoinSaysWhyItFailed(t *testing.T) {
 			{"seed without port", func(c *membership.Config) { c.Seeds = []string{"10.0.0.1"} }, membership.ErrConfig},
 			{"bind without port", func(c *membership.Config) { c.Bind = "10.0.0.1" }, membership.ErrConfig},
 			{"TLS without key", func(c *membership.Config) { c.TLS = testca.TLS(t, testca.New(t).Credentials(t, "b")) }, membership.ErrConfig},
+			{"no protection", func(c *membership.Config) { c.Insecure = false }, membership.ErrConfig},
+			{"only a gossip key", func(c *membership.Config) { c.Insecure, c.GossipKey = false, membership.GenerateKey() }, membership.ErrConfig},
+			{"insecure without a cluster", func(c *membership.Config) { c.Cluster = "" }, membership.ErrConfig},
 			{"short key", func(c *membership.Config) { c.GossipKey = []byte("short") }, membership.ErrConfig},
 			{"all interfaces", func(c *membership.Config) { c.Advertise = netip.MustParseAddrPort("0.0.0.0:7946") }, membership.ErrConfig},
 			{"name taken", func(c *membership.Config) { c.Name = "a" }, membership.ErrNameTaken},

@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/membership/internal/roster"
 	"github.com/meshnode/meshnode/membership/member"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // idleDelay is how long discoveryLoop sleeps when it has no work, unless it is woken.
@@ -122,7 +123,10 @@ func (d *search) findCluster(ctx context.Context) time.Duration {
 	began := time.Now()
 	err := d.round(ctx)
 	if err == nil {
-		d.succeed(ctx, time.Since(began))
+		err = d.checkOtherCAs(d.joinRemaining(ctx, time.Since(began)))
+	}
+	if err == nil {
+		d.succeed(ctx)
 		return d.healInterval()
 	}
 	if ctx.Err() != nil {
@@ -133,7 +137,8 @@ func (d *search) findCluster(ctx context.Context) time.Duration {
 	switch {
 	case reason != "":
 		d.bootstrap(reason)
-		d.succeed(ctx, 0)
+		d.joinRemaining(ctx, 0)
+		d.succeed(ctx)
 		return d.healInterval()
 	case listen > 0:
 		return listen
@@ -155,11 +160,8 @@ func (d *search) findCluster(ctx context.Context) time.Duration {
 	return d.backoff(err)
 }
 
-// succeed completes the search after this node has joined or bootstrapped a cluster. took is how long the join took.
-func (d *search) succeed(ctx context.Context, took time.Duration) {
-	d.found = time.Now()
-	// A join takes over ten round trips, which is longer than a probe on a slow network.
-	d.joinRemaining(ctx, d.c.tune.ProbeTimeout+2*min(took, d.c.tune.ContactTimeout))
+// succeed completes the search after this node has joined or bootstrapped a cluster.
+func (d *search) succeed(ctx context.Context) {
 	if !d.bootstrapped {
 		d.listenForCluster(ctx)
 	}
@@ -167,18 +169,34 @@ func (d *search) succeed(ctx context.Context, took time.Duration) {
 	d.c.join.succeed()
 }
 
+// checkOtherCAs fails if the members found are all still joining, and at least as many seeds have another CA or secret.
+// Those seeds are most likely the running cluster, so the members found would form a second one.
+func (d *search) checkOtherCAs(refused seedErrors) error {
+	members := d.c.roster.Members()
+	clusterExists := slices.ContainsFunc(members, func(m member.Info) bool { return m.State != member.StateJoining })
+	refused = slices.DeleteFunc(refused, func(se *seedError) bool { return !errors.Is(se.err, transport.ErrUnknownCA) })
+	if clusterExists || len(refused) < max(len(members), 1) {
+		return nil
+	}
+	d.found = time.Time{}
+	return refused
+}
+
 // joinRemaining joins the other seeds and known peers that are not yet in the cluster this node has
-// just found. Nodes that start simultaneously first form small groups, and this merges them.
-func (d *search) joinRemaining(ctx context.Context, timeout time.Duration) {
+// just found. Nodes that start simultaneously first form small groups, and this merges them. took is how long
+// the join took. It returns the errors of those that it could not inspect.
+func (d *search) joinRemaining(ctx context.Context, took time.Duration) (failed seedErrors) {
 	c := d.c
+	d.found = time.Now()
 	targets := d.missingSeeds(ctx)
 	for _, k := range d.unseenPeers(time.Now()) {
 		targets = append(targets, knownTarget(k))
 	}
 	if len(targets) == 0 {
-		return
+		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	// A join takes over ten round trips, which is longer than a probe on a slow network.
+	ctx, cancel := context.WithTimeout(ctx, c.tune.ProbeTimeout+2*min(took, c.tune.ContactTimeout))
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -186,6 +204,9 @@ func (d *search) joinRemaining(ctx context.Context, timeout time.Duration) {
 	for range targets {
 		out := <-results
 		c.noteAbsence(targets[out.index], out.err)
+		if out.err != nil {
+			failed = append(failed, targets[out.index].failed(out.err))
+		}
 		if out.err != nil || d.isMember(out.peer) {
 			continue
 		}
@@ -195,6 +216,7 @@ func (d *search) joinRemaining(ctx context.Context, timeout time.Duration) {
 		}
 		d.recordJoin(out.peer)
 	}
+	return failed
 }
 
 // rejoin runs a join round after all other members were lost, and returns the delay until the next

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/membership/member"
+	"github.com/meshnode/meshnode/transport"
 )
 
 var (
@@ -51,7 +52,8 @@ type seedError struct {
 
 // inCluster reports whether the error shows that the target is a process of this cluster.
 func (e *seedError) inCluster() bool {
-	return e.rejected || isAny(e.err, member.ErrNameTaken, member.ErrNameNotReleased, member.ErrParamsMismatch, member.ErrProtocolMismatch)
+	return e.rejected || isAny(e.err, member.ErrNameTaken, member.ErrNameNotReleased, member.ErrParamsMismatch, member.ErrProtocolMismatch) ||
+		e.hint.IsValid() && errors.Is(e.err, transport.ErrUnknownCA) // Its gossip has had this cluster's name and key.
 }
 
 func (e *seedError) Error() string {
@@ -108,7 +110,7 @@ func (e seedErrors) permanent() bool {
 // permanent reports whether err is a rejection that retrying will not fix.
 func permanent(err error) bool {
 	return isAny(err, member.ErrClusterMismatch, member.ErrGossipKeyMismatch, member.ErrParamsMismatch,
-		member.ErrProtocolMismatch, member.ErrLoopback, member.ErrNameTaken)
+		member.ErrProtocolMismatch, member.ErrLoopback, member.ErrNameTaken, transport.ErrSecret)
 }
 
 func isAny(err error, targets ...error) bool {

@@ -69,16 +69,19 @@ func (l *List) SetKeys(keys [][]byte) error {
 		return fmt.Errorf("%w: encryption cannot be turned on or off at run time", member.ErrKey)
 	}
 	for _, key := range keys {
-		if err := ring.AddKey(key); err != nil {
+		if err := memberlist.ValidateKey(key); err != nil {
 			return fmt.Errorf("%w: %w", member.ErrKey, err)
 		}
 	}
+	_ = ring.AddKey(keys[0]) // it is valid
 	_ = ring.UseKey(keys[0]) // it was just added
+	// Remove before adding the second key. With three keys, RemoveKey would race with the decryption of packets.
 	for _, old := range slices.Backward(ring.GetKeys()) {
 		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
 			_ = ring.RemoveKey(old) // it is not the primary
 		}
 	}
+	_ = ring.AddKey(keys[len(keys)-1]) // it is valid
 	return nil
 }
 

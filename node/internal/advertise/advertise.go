@@ -47,13 +47,6 @@ func split(text string) (host string, port uint16, err error) {
 	return host, uint16(number), nil
 }
 
-// IsLoopback reports whether only this host can reach a bind or advertise address. It resolves no name but localhost.
-func IsLoopback(text string) bool {
-	host, _, _ := net.SplitHostPort(text)
-	ip, _ := netip.ParseAddr(host)
-	return ip.IsLoopback() || host == "localhost"
-}
-
 // configured resolves Advertise. Of a name's usable addresses, it prefers the bound one, then those of its family, then those of this host.
 func (c *Config) configured(ctx context.Context, bound netip.AddrPort) (netip.AddrPort, error) {
 	host, port, err := split(c.Advertise)

@@ -32,6 +32,7 @@ type Config struct {
 	Versions      admin.Versions
 	Caller        rpc.Caller
 	Keyring       *Keyring
+	SecretIDs     func() []string // see adminrpc.PingReply.Secrets
 	Router        *routing.Router
 	Announcer     *announce.Announcer
 	Server        *server.Server
@@ -110,6 +111,7 @@ func (s *service) ping(context.Context, *adminrpc.PingRequest) (*adminrpc.PingRe
 	}
 	reply.Ready, reply.Why = s.Router.Readiness(v)
 	reply.Problem = s.Problem()
+	reply.Secrets = s.SecretIDs()
 	reply.OverMemory = s.OverMemory()
 	reply.Isolated = s.Router.Isolation.Problem() != ""
 	return reply, nil

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/control/keyring"
-	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -26,15 +25,15 @@ func NewKeyring(keys [][]byte, save func([][]byte) error) *Keyring {
 	return k
 }
 
-// IDs returns the member.KeyID of each key, the primary first.
-func (k *Keyring) IDs() (ids []uint64) {
-	for _, key := range k.state.Load().Keys {
-		ids = append(ids, member.KeyID(key))
-	}
-	return ids
-}
+// Keys returns the keys, the primary first. The caller must not modify them.
+func (k *Keyring) Keys() [][]byte { return k.state.Load().Keys }
 
 func (s *service) stepKeyring(ctx context.Context, req *keyring.Request) (*keyring.Report, error) {
+	if len(s.SecretIDs()) > 0 {
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "this cluster derives its gossip key from a secret; rotate the secret instead, "+
+			"in three rounds on all nodes and clients: write the old and the new secret into the file of --secret, then the new and the old one, "+
+			"then only the new one; 'meshnode doctor' says when the next round is safe")
+	}
 	k := s.Keyring
 	cluster := s.Router.Cluster()
 	if cluster == nil || !cluster.Joined() {

@@ -94,7 +94,7 @@ func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	if err := cluster.Start(); err != nil {
 		return nil, err
 	}
-	if j.cfg.TLS != nil {
+	if j.router.Verifier.IsNeeded() {
 		j.router.Go(j.router.Verifier.Watch)
 	}
 	return cluster, nil

@@ -5,12 +5,14 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/mux"
 )
 
@@ -23,7 +25,7 @@ const (
 // Await waits until every serving member has been verified or rejected, for at most
 // joinVerifyTimeout. It fails if ctx is done or the membership cannot be synchronized.
 func (vf *Verifier) Await(ctx context.Context, cluster *gossip.Cluster) error {
-	if vf.cfg.TLS == nil {
+	if !vf.IsNeeded() {
 		return nil
 	}
 	if err := cluster.Sync(ctx); err != nil { // otherwise some serving members may be unknown
@@ -44,20 +46,28 @@ func (vf *Verifier) Await(ctx context.Context, cluster *gossip.Cluster) error {
 }
 
 // Watch periodically checks this node's certificate and those of its peers. It verifies
-// a peer again if its certificate is about to expire or is no longer valid. It runs only with TLS.
+// a peer again if its certificate is about to expire or is no longer valid, or may have changed. It runs only if IsNeeded is true.
 func (vf *Verifier) Watch() {
 	creds := vf.cfg.TLS.Own()
+	refusals := mtls.CertificatesRefused(vf.cfg.TLS)
 	attempted := make(map[*mux.Peer]time.Time)
 	for {
 		next := deadline.Earlier(time.Now().Add(certCheckInterval), vf.checkOwnCert())
 		newTrust := vf.cfg.TLS.Own() != creds
 		creds = vf.cfg.TLS.Own()
 		latest := make(map[*mux.Peer]time.Time, len(attempted))
-		for _, p := range vf.router.View().Peers {
+		v := vf.router.View()
+		var rechecks []*Peer
+		if now := mtls.CertificatesRefused(vf.cfg.TLS); now != refusals {
+			refusals = now
+			rechecks = recheckCandidates(v, attempted)
+		}
+		for _, p := range v.Peers {
 			if at, ok := attempted[p.Peer]; ok {
 				latest[p.Peer] = at
 			}
 			due, needed := vf.checkPeerCert(p, newTrust)
+			needed = needed || slices.Contains(rechecks, p)
 			if again := latest[p.Peer].Add(maxVerifyBackoff); needed && !newTrust && again.After(time.Now()) {
 				due = deadline.Earlier(due, again)
 				needed = false
@@ -112,16 +122,28 @@ func (vf *Verifier) reverify(p *Peer) {
 		chain, err = peerChain(conn, p.boot)
 		conn.Close()
 	}
-	if err == nil {
-		if p.identity == identityExpired {
-			vf.cfg.Stats.Add(stats.IdentitiesProven)
-			vf.cfg.Log.Info().Str("member", p.Name()).Msg("member identity verified again")
-		}
-		vf.submitResult(verifyResult{peer: p.Peer, boot: p.boot, identity: identityVerified, chain: chain})
+	if err != nil {
+		vf.noteFailedReverification(p, err)
 		return
 	}
-	if bad := vf.cfg.TLS.Verify(p.chain); bad != nil && p.identity == identityVerified {
-		vf.markExpired(p, errors.Join(bad, err))
+	if p.identity == identityExpired {
+		vf.cfg.Stats.Add(stats.IdentitiesProven)
+		vf.cfg.Log.Info().Str("member", p.Name()).Msg("member identity verified again")
+	}
+	if p.identity != identityVerified || !slices.EqualFunc(chain, p.chain, (*x509.Certificate).Equal) {
+		vf.submitResult(verifyResult{peer: p.Peer, boot: p.boot, identity: identityVerified, chain: chain})
+	}
+}
+
+// noteFailedReverification withdraws the verification of p if the failed dial, or else its known chain, gives a reason. The
+// dial comes first, because it has seen the present certificate.
+func (vf *Verifier) noteFailedReverification(p *Peer, dialErr error) {
+	knownErr := vf.cfg.TLS.Verify(p.chain)
+	switch {
+	case isOtherCA(dialErr), isRejection(dialErr) && (knownErr != nil || p.hasOtherCA):
+		vf.markExpired(p, dialErr)
+	case knownErr != nil && p.identity == identityVerified:
+		vf.markExpired(p, errors.Join(knownErr, dialErr))
 	}
 }
 
@@ -131,10 +153,13 @@ func (vf *Verifier) markExpired(p *Peer, why error) {
 }
 
 // acceptExpiry reports whether the expiry f applies to p, that is, whether p is still verified by
-// the chain in f. If so, it logs and counts the expiry.
+// the chain in f, or has expired for another cause. It logs and counts a new expiry.
 func (vf *Verifier) acceptExpiry(p *Peer, f verifyResult) bool {
-	if p.identity != identityVerified || len(p.chain) == 0 || p.chain[0] != f.chain[0] {
-		return false // already expired, or verified by a newer certificate
+	if len(p.chain) == 0 || p.chain[0] != f.chain[0] {
+		return false // verified by a newer certificate
+	}
+	if p.identity != identityVerified {
+		return p.hasOtherCA != isOtherCA(f.err)
 	}
 	vf.cfg.Stats.Add(stats.IdentitiesLapsed)
 	vf.cfg.Log.Warn().Err(f.err).Str("member", p.Name()).Str("addr", p.Addr()).

@@ -104,5 +104,8 @@ func (v *View) IsVerified(name string) bool {
 	if p := v.Peers[name]; p != nil {
 		return p.identity == identityVerified
 	}
-	return v.ownCertErr == nil
+	return v.isSelfVerified()
 }
+
+// isSelfVerified reports whether this node's certificate is valid, and is of the CA that most members use.
+func (v *View) isSelfVerified() bool { return v.ownCertErr == nil && v.trustErr == nil }

@@ -27,6 +27,7 @@ type Peer struct {
 	identity       identityState
 	chain          []*x509.Certificate // the chain that verified it
 	verifyErr      string              // why verification failed; empty if pending or verified
+	hasOtherCA     bool                // verification failed because one side does not know the other's CA
 	isProvedExited bool                // see Router.Omit
 	link           *link
 	Load           *balance.Node // for calls that may go to several nodes

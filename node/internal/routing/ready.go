@@ -31,6 +31,8 @@ func (r *Router) WhyNotReady(v *View) string {
 		return WhyPaused
 	case v.ownCertErr != nil:
 		return fmt.Sprintf("its own certificate is no longer valid: %v", *v.ownCertErr)
+	case v.trustErr != nil:
+		return v.trustErr.Error()
 	case v.pending() != "":
 		return fmt.Sprintf("it is waiting to verify the identity of %s", v.pending())
 	}
@@ -53,9 +55,9 @@ func (r *Router) Paused(now time.Time) bool {
 	return cluster != nil && cluster.Paused(now)
 }
 
-// mayServe reports whether a node that has joined may serve and route keys: its certificate is
-// valid, and it is not recovering from a pause.
-func (r *Router) mayServe(v *View) bool { return v.ownCertErr == nil && !r.paused.Load() }
+// mayServe reports whether a node that has joined may serve and route keys: its identity is
+// verified, and it is not recovering from a pause.
+func (r *Router) mayServe(v *View) bool { return v.isSelfVerified() && !r.paused.Load() }
 
 // Readiness reports whether this node is ready according to v and, if it is not, the reason.
 func (r *Router) Readiness(v *View) (ready bool, why string) {

@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/mux"
 )
 
@@ -28,7 +29,7 @@ const (
 )
 
 // Verifier checks the certificates of the members and of this node, and puts the results into the view.
-// Without TLS it does nothing.
+// It does nothing unless IsNeeded is true.
 //
 // Invariant: at most one goroutine applies results. The others queue theirs for it, so that a burst
 // of verifications rebuilds the tables only a few times.
@@ -48,19 +49,29 @@ func newVerifier(p part) *Verifier {
 	return &Verifier{part: p, firstSlots: make(chan struct{}, maxConcurrentVerify), retrySlots: make(chan struct{}, maxConcurrentVerify)}
 }
 
+// IsNeeded reports whether the members have certificates to verify. With a secret they have none of their own: its
+// holder may be any member.
+func (vf *Verifier) IsNeeded() bool { return mtls.HasCertificates(vf.cfg.TLS) }
+
 // Settled reports whether a joining node no longer waits to verify a serving member. Until then, a table
 // built from v would contain only the members that were verified first.
 func (vf *Verifier) Settled(v *View) bool {
-	return vf.cfg.TLS == nil || vf.timedOut.Load() || v.pending() == ""
+	return !vf.IsNeeded() || vf.timedOut.Load() || v.pending() == ""
 }
 
 // Describe returns the Identity and Doubt of admin.MemberInfo, and whether they keep m from owning keys.
 func (vf *Verifier) Describe(v *View, m *member.Info) (identity, verificationError string, excluded bool) {
-	if p := v.Peers[m.Name]; p != nil && vf.cfg.TLS != nil && p.boot == m.Boot {
+	if p := v.Peers[m.Name]; p != nil && vf.IsNeeded() && p.boot == m.Boot {
+		if p.hasOtherCA {
+			return identityRejected.String(), p.verifyErr, true
+		}
 		return p.identity.String(), p.verifyErr, p.identity != identityVerified
 	}
 	if v.ownCertErr != nil && m.Name == vf.cfg.Name {
 		return identityExpired.String(), (*v.ownCertErr).Error(), true
+	}
+	if v.trustErr != nil && m.Name == vf.cfg.Name {
+		return identityRejected.String(), v.trustErr.Error(), true
 	}
 	return "", "", false
 }
@@ -73,10 +84,10 @@ type verifyResult struct {
 	err      error               // why the peer is not verified
 }
 
-// start verifies a new peer in the background. Without TLS every peer counts as verified. So
+// start verifies a new peer in the background. Without certificates every peer counts as verified. So
 // does every peer of a client, which trusts the member list of its contact node.
 func (vf *Verifier) start(p *Peer) {
-	if vf.cfg.TLS == nil || vf.cfg.External {
+	if !vf.IsNeeded() || vf.cfg.External {
 		p.identity = identityVerified
 		return
 	}
@@ -107,7 +118,8 @@ func (vf *Verifier) verify(p *mux.Peer, boot uint64) {
 				vf.cfg.Log.Warn().Err(fmt.Errorf("%w: %w", errIdentity, err)).Str("member", p.Name()).Str("addr", p.Addr()).
 					Int("tries", failures).Msg("not routing to member")
 			}
-			if failures == maxVerifyFailures || failures < maxVerifyFailures && isRejection(err) {
+			isOtherCause := current != nil && isRejection(err) && current.hasOtherCA != isOtherCA(err)
+			if failures == maxVerifyFailures || failures < maxVerifyFailures && isRejection(err) || isOtherCause {
 				vf.submitResult(verifyResult{peer: p, boot: boot, identity: identityRejected, err: err})
 			}
 		}
@@ -155,6 +167,9 @@ func isRejection(err error) bool {
 		errors.Is(err, transport.ErrNoTLS) || errors.Is(err, transport.ErrTLSRequired)
 }
 
+// isOtherCA reports whether err means that one side of a handshake does not know the CA of the other.
+func isOtherCA(err error) bool { return errors.Is(err, transport.ErrUnknownCA) }
+
 // submitResult applies f to the view, or queues it if another goroutine is applying results.
 func (vf *Verifier) submitResult(f verifyResult) {
 	vf.mu.Lock()
@@ -183,6 +198,7 @@ func (vf *Verifier) applyResults(batch []verifyResult, peers map[string]*Peer) (
 			next := *p
 			next.identity = f.identity
 			next.chain = f.chain
+			next.hasOtherCA = isOtherCA(f.err)
 			next.verifyErr = ""
 			if f.err != nil {
 				next.verifyErr = f.err.Error()

@@ -31,6 +31,7 @@ type View struct {
 	deduplicated []uint64 // the ids of the services whose calls a member deduplicates
 	omitting     []uint64 // the ids of the services that omit exited members; empty if none has exited
 	ownCertErr   *error   // why this node's certificate is invalid; nil if it is valid
+	trustErr     error    // the result of checkTrust
 	// orphaned has the services whose last member is gone, and since when.
 	orphaned map[uint64]time.Time
 }
@@ -62,6 +63,10 @@ func (r *Router) replaceLocked(old *View, s *member.Snapshot, peers map[string]*
 	next := &View{
 		placements: old.placements, Members: s, Records: r.records, Peers: peers,
 		Joined: old.Joined, Changed: make(chan struct{}), deduplicated: deduplicatedServices(s), ownCertErr: r.Verifier.ownCertErr.Load(),
+	}
+	if r.Verifier.IsNeeded() {
+		next.trustErr = checkTrust(r.cfg.Boot, peers)
+		r.Verifier.logTrust(old, next)
 	}
 	next.Ready = next.Joined && r.mayServe(next)
 	if owners := next.servingMembers(); r.wantsTable(next, owners) {

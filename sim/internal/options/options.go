@@ -26,6 +26,12 @@ const PoolService = "pool"
 // BatchMemory is a choice of node.Limits.Memory of which a batch of large calls can fill the share for waiting calls, 1 MiB.
 const BatchMemory = 16 << 20
 
+// The choices of node.Config.Secret.
+const (
+	FixedSecret    = "fixed"
+	RotatingSecret = "rotating"
+)
+
 // Write gives a key a value. The values of a key grow.
 type Write struct {
 	Key   string
@@ -43,6 +49,7 @@ type Set struct {
 	Handoff    node.Handoff // only the settings, without Export, Import and Drop
 	HasHandoff bool
 	HasTLS     bool
+	Secret     string // empty, FixedSecret or RotatingSecret
 	// IsEven reports whether the pool's servers share its calls evenly. Otherwise one server may get all calls.
 	IsEven bool
 
@@ -79,9 +86,14 @@ func NameOf(choice string) string {
 	return name
 }
 
-// Draw returns random choices. It omits an option only by chance, or if package rpc refuses the combination.
-func Draw(rnd *rand.Rand) (choices []string) {
-	for _, o := range table() {
+// Draw returns random choices. It omits an option only by chance, or if the combination is refused. extra is the
+// source for extraOptions.
+func Draw(rnd, extra *rand.Rand) []string {
+	return drawMore(drawMore(nil, mainOptions(), rnd), extraOptions(), extra)
+}
+
+func drawMore(choices []string, from []option, rnd *rand.Rand) []string {
+	for _, o := range from {
 		if rnd.Float64() >= o.chance {
 			continue
 		}
@@ -116,6 +128,9 @@ func Parse(choices []string) (_ *Set, err error) {
 	s.Pool = rpc.NewMethod[Write, int](PoolService+".Work", s.method...)
 	if _, err := s.Call(context.Background(), noCluster{}, &Write{}, "peer"); rpc.CodeOf(err) == rpc.InvalidArgument {
 		return nil, err
+	}
+	if s.Secret != "" && (s.HasTLS || s.Node().Gossip.Key != nil) {
+		return nil, errors.New("a secret excludes TLS and a gossip key")
 	}
 	if s.hasQuorum && s.exceptsSelf {
 		return nil, errors.New("the pool's only server would have no quorum")

@@ -17,8 +17,9 @@ var notDrawn = map[string]string{
 	"it only groups other options": `node.Config.Join node.Config.Gossip node.Config.Table node.Config.Limits node.Config.Interceptors
 		node.Limits.Outliers node.Limits.Transport client.Config.Limits`,
 	"the simulator sets it": `node.Config.Name node.Config.Bind node.Config.Advertise node.Config.Seeds node.Config.FindSeeds node.Config.Network node.Config.Logger
-		node.Join.Bootstrap client.Config.Network client.Config.Logger`,
+		node.Config.Insecure node.Join.Bootstrap client.Config.Network client.Config.Logger`,
 	"node.Config.TLS sets it":           "client.Config.TLS node.Gossip.Insecure",
+	"node.Config.Secret sets it":        "client.Config.Secret",
 	"rpc.MethodTimeout has that effect": "rpc.CallPolicy.Timeout client.Config.Timeout",
 	"it needs entities or a rollout, which the search of the shop has": `rpc.After rpc.IdempotencyKey rpc.Independent rpc.MessageRetries
 		rpc.ReplyTo node.Interceptors.Step node.Config.AppVersion node.Config.RolloutFile`,
@@ -68,7 +69,7 @@ func TestEachPublicOptionIsDrawnOrExcluded(t *testing.T) {
 func TestSeedsDrawEveryChoice(t *testing.T) {
 	var drawn []string
 	for seed := range uint64(150) {
-		drawn = append(drawn, Draw(rand.New(rand.NewPCG(seed, 0)))...)
+		drawn = append(drawn, Draw(rand.New(rand.NewPCG(seed, 0)), rand.New(rand.NewPCG(seed, 1)))...)
 	}
 	for _, o := range table() {
 		for _, choice := range o.choices {

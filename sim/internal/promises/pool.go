@@ -146,7 +146,11 @@ func (c *caller) loadPoolAsNonMember() {
 		if contact == nil {
 			continue
 		}
-		if nonMember, err := client.Dial(c.ctx, contact.Addr().String(), c.clientConfig); err == nil {
+		cfg := c.clientConfig
+		round := c.secrets.presentRound()
+		cfg.Secret = c.secrets.in(round)
+		if nonMember, err := client.Dial(c.ctx, contact.Addr().String(), cfg); err == nil {
+			go c.secrets.follow(nonMember, round, c.id)
 			c.loadPool(nonMember)
 			nonMember.Close()
 		}

@@ -95,6 +95,7 @@ type Workload struct {
 	cfg        Config
 	options    *options.Set
 	authority  *certs.Authority // nil without TLS
+	secrets    secrets
 	conditions *conditions
 	pool       *pool
 	jobs       *jobs
@@ -121,6 +122,7 @@ func New(cfg Config) (*Workload, error) {
 	w.pool = newPool(w)
 	w.jobs = newJobs()
 	w.twins = newTwins(set)
+	w.secrets = secrets{mode: set.Secret, start: time.Now()}
 	if set.HasTLS {
 		w.authority, err = certs.NewAuthority(certs.AuthorityOptions{Valid: 2 * forever})
 	}
@@ -134,6 +136,8 @@ func (w *Workload) Configure(i int, cfg *node.Config) {
 	p.clientConfig.Network = cfg.Network
 	w.booting.Store(i, p)
 	cfg.Interceptors.Server = []rpc.ServerInterceptor{p.intercept}
+	p.firstRound = w.secrets.presentRound()
+	cfg.Secret = w.secrets.in(p.firstRound)
 	if w.authority != nil {
 		cfg.TLS = w.tlsOf(must(w.authority.IssueNode(cfg.Name, forever)))
 		cfg.Gossip.Insecure = true
@@ -170,6 +174,7 @@ func (w *Workload) Setup(i int, n *node.Node) {
 	w.conditions.booted(i)
 	p.serve()
 	go p.run()
+	go w.secrets.follow(n, p.firstRound, p.id)
 }
 
 // Start makes all nodes begin their calls, and returns once it has measured those without faults.
@@ -210,6 +215,7 @@ type process struct {
 	*Workload
 	index        int
 	id           int
+	firstRound   int // of the secrets
 	node         *node.Node
 	views        viewClock
 	clientConfig client.Config // of the non-members on its host, which share its faults

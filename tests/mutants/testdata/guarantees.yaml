@@ -1189,3 +1189,93 @@
     - file: entity/store/builtin/compare.go
       old: len(p.missing) == 0 || len(p.differences) > 0
       new: len(p.voters) > 0
+
+- name: rotation-drops-crossing-calls
+  why: An ordinary goaway seems graceful enough, but it drops the one-way calls that cross it.
+  package: node
+  test: TestRotationFailsNoCall
+  reports: every one-way call arrives
+  edits:
+    - file: transport/mux/secret.go
+      old: 'c.requestReplacement()'
+      new: 'c.sendGoAway(connerr.ErrSecretChanged)'
+
+- name: rotation-cuts-relayed-calls
+  why: Every goaway of a relay seems to mean that it stops.
+  package: node
+  test: TestRotationFailsNoCall
+  reports: slowly
+  edits:
+    - file: transport/mux/close.go
+      old: 'err.Err != connerr.ErrSecretChanged'
+      new: 'err.Err != nil'
+
+- name: removed-secret-keeps-its-connection
+  why: The next handshake seems to be soon enough.
+  package: node
+  test: TestRemovedSecretLosesItsOpenConnection
+  reports: a call with the removed secret
+  edits:
+    - file: transport/mtls/secret.go
+      old: 'return Revoked'
+      new: 'return Current'
+
+- name: smaller-side-of-a-ca-serves
+  why: A node whose own certificate is valid seems healthy.
+  package: node
+  test: TestOnlyTheLargerSideServesWhileTheCAIsReplaced
+  reports: is ready
+  edits:
+    - file: node/internal/routing/trust.go
+      old: 'rejected.add(p.boot)'
+      new: '_ = p'
+
+- name: new-ca-hides-behind-open-connections
+  why: A verified member seems to stay so until its certificate expires.
+  package: node
+  test: TestOnlyTheLargerSideServesWhileTheCAIsReplaced
+  reports: is ready|owners
+  edits:
+    - file: node/internal/routing/certificates.go
+      old: 'now != refusals'
+      new: 'now < refusals'
+
+- name: expired-peers-outvote-a-healthy-node
+  why: Every member that is not verified seems to be on the other side.
+  package: node
+  test: TestExpiredPeersStopNoHealthyNode
+  reports: is not ready
+  edits:
+    - file: node/internal/routing/trust.go
+      old: 'case p.hasOtherCA:'
+      new: 'case p.identity != identityPending:'
+
+- name: new-nodes-ignore-the-other-ca
+  why: Seeds that refuse a node seem to belong to another cluster.
+  package: node
+  test: TestNewNodesWithAnotherCAFormNoSecondCluster
+  reports: serves with the members
+  edits:
+    - file: membership/internal/discovery/discovery.go
+      old: 'if clusterExists || len(refused) < max(len(members), 1) {'
+      new: 'if clusterExists || len(refused) >= 0 {'
+
+- name: restarted-node-ignores-the-other-ca
+  why: A hint that refuses a node seems to be wrong.
+  package: node
+  test: TestFirstNodeThatRestartsWithAnotherCABootstrapsNoSecondCluster
+  reports: serves with the members
+  edits:
+    - file: membership/internal/discovery/errors.go
+      old: 'e.hint.IsValid() && errors.Is(e.err, transport.ErrUnknownCA)'
+      new: 'false'
+
+- name: stopping-relay-keeps-replaced-connections
+  why: The first goaway of a relay seems to be the only one.
+  package: node
+  test: TestRelayStopsDuringARotation
+  reports: stopping c
+  edits:
+    - file: transport/mux/relay.go
+      old: 'case <-c.carrier.peerLeaving:'
+      new: 'case <-c.carrier.closed:'

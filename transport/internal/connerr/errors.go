@@ -27,6 +27,7 @@ var (
 	ErrWindowOverflow   = errors.New("transport: flow control window overflow")
 	ErrTLSRequired      = errors.New("transport: plain stream where TLS is required")
 	ErrNoTLS            = errors.New("transport: TLS connection to a plaintext listener")
+	ErrSecretChanged    = errors.New("transport: the secrets have changed")
 )
 
 // Errors of the TLS handshake. Most reach the peer as a TLS alert, which for a rejected server
@@ -38,6 +39,7 @@ var (
 	ErrCertificate        = refine(ErrTLS, "transport: certificate refused")
 	ErrNoCertificate      = refine(ErrCertificate, "transport: no certificate given")
 	ErrUnknownCA          = refine(ErrCertificate, "transport: certificate signed by no CA that is trusted")
+	ErrSecret             = refine(ErrUnknownCA, "transport: the two sides do not have the same secret")
 	ErrCertificateExpired = refine(ErrCertificate, "transport: certificate expired or not valid yet")
 	ErrCertificateUse     = refine(ErrCertificate, "transport: certificate meant for another use")
 	ErrCertificateName    = refine(ErrCertificate, "transport: certificate of another name")

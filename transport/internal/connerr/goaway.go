@@ -31,6 +31,7 @@ var reasons = [...]error{
 	14: ErrCertificateName,
 	15: ErrCertificateUse,
 	16: ErrCertificateExpired,
+	17: ErrSecretChanged,
 }
 
 // Code returns the goaway code of the first known error that err wraps, or else that of

@@ -13,6 +13,7 @@ import (
 
 // secretFiles replace the files that a node's configuration names, because "config check" reads them.
 var secretFiles = map[string]string{
+	"secret":              "@secret",
 	"app-secret":          "@secret",
 	"gossip-key":          "@secret",
 	"http-token":          "@secret",

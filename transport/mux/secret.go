@@ -1,0 +1,54 @@
+package mux
+
+import (
+	"math"
+	"time"
+
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/mtls"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// RevocationGrace is how long the in-flight calls and streams of a peer may go on after its secret was removed.
+const RevocationGrace = 10 * time.Second
+
+// SetSecret replaces the secrets of Config.TLS, as mtls.SetSecret does, and applies them to the open connections.
+func (ep *Endpoint) SetSecret(text string) error {
+	if err := mtls.SetSecret(ep.cfg.TLS, text); err != nil {
+		return err
+	}
+	for _, c := range ep.openConns() {
+		c.applySecrets()
+	}
+	return nil
+}
+
+// applySecrets begins to close a connection whose handshake has used a secret that is superseded or removed. It must
+// also run after the connection is registered, because SetSecret does not see a handshake that is under way.
+func (c *Conn) applySecrets() {
+	secured, ok := c.nc.(*mtls.Conn)
+	if !ok {
+		return
+	}
+	switch secured.Standing() {
+	case mtls.Current:
+	case mtls.Superseded:
+		c.requestReplacement()
+	case mtls.Revoked:
+		c.sendGoAway(connerr.ErrSecretChanged)
+		time.AfterFunc(RevocationGrace, func() { c.fail(connerr.ErrSecretChanged) })
+	}
+}
+
+// requestReplacement makes both sides start their next calls on a new connection. Unlike sendGoAway, it still admits
+// the calls that cross its goaway, because one-way calls would otherwise be lost. The peer closes the connection after the
+// last call.
+func (c *Conn) requestReplacement() {
+	if c.goaway.Swap(true) {
+		return
+	}
+	c.out.forceControl(byFlusher, func(buf []byte) []byte {
+		buf = wire.AppendGoAway(buf, math.MaxUint64, connerr.Code(connerr.ErrSecretChanged))
+		return append(buf, connerr.ErrSecretChanged.Error()...)
+	})
+}
