@@ -55,7 +55,7 @@ run_deploy() {
   grep -q 'Mozilla Public License, version 2.0' <(dpkg-deb --fsys-tarfile "$artifact.deb" | tar -xO --wildcards '*/THIRD_PARTY_NOTICES.txt')
   jq -e '[.components[].name] | contains(["github.com/hashicorp/memberlist", "preact"])' "$artifact.cdx.json"
   check_packages
-  docker-compose -f deploy/docker/compose.yaml config --quiet
+  check_compose
   unpack_image
   create_network
   create_credentials
@@ -84,6 +84,16 @@ check_packages() (
   rpm --query --package --list "$artifact.rpm" | diff - <(dpkg --fsys-tarfile "$artifact.deb" | tar -t | sed '/\/$/d; s/^\.//')
   rpm --query --package --configfiles "$artifact.rpm" | grep -x /etc/meshnode/meshnode.yaml
 )
+
+# check_compose: the file demands its credentials, and with them, its variables are a valid configuration.
+check_compose() {
+  local variables compose=(docker-compose -f deploy/docker/compose.yaml config --format json)
+  { "${compose[@]}" 2>&1 || true; } | grep 'meshnode keygen'
+  MESHNODE_SECRET=$("$artifact" keygen) MESHNODE_HTTP_TOKEN=$("$artifact" keygen) "${compose[@]}" >"$dir/compose.json"
+  jq -e '.services.init.environment.MESHNODE_SECRET == .services.a.environment.MESHNODE_SECRET' "$dir/compose.json" >/dev/null
+  mapfile -t variables < <(jq -r '.services.a.environment | to_entries[] | "\(.key)=\(.value)"' "$dir/compose.json")
+  env "${variables[@]}" "$artifact" config check
+}
 
 unpack_image() {
   skopeo inspect --config "docker-archive:$artifact.docker.tar" | jq -e '.config.User == "65532:65532"' >/dev/null
@@ -215,19 +225,22 @@ check_postgres_pod() {
   jq -e '[.items[] | select(.kind == "Job").metadata.annotations["helm.sh/hook"]] == ["post-install"]' "$dir/postgres.json" >/dev/null
 }
 
-# create_tls_secret SECRET ARG...: lays out the certificate of "cert issue ARG..." like a Secret of cert-manager.
+# create_tls_secret SECRET ARG...: lays out the certificate of "cert issue ARG..." like a Secret of cert-manager. It omits
+# ca.crt, so that the pods work only if they use their trust bundle.
 create_tls_secret() {
   local end
   "$artifact" cert issue --dir "$dir/secret" --out "$dir/secret-$1" "${@:2}" >/dev/null
   for end in crt key; do mv "$dir/secret-$1/${*: -1}.$end" "$dir/secret-$1/tls.$end"; done
-  cp "$dir/secret/ca.crt" "$dir/secret-$1"
 }
+
+create_trust_bundle() { install -D "$dir/secret/ca.crt" "$dir/configmap-$1/ca.crt"; }
 
 check_shared_certificate() {
   local i
   echo 'the nodes share a certificate, and the init job uses its own'
   create_tls_secret shared shop.shared.svc
   create_tls_secret operator --client operator
+  create_trust_bundle trust
   for i in 1 2 3; do
     create_pod "shared-$i" shared StatefulSet/shop
     container "$i" "shared-$i" node background
@@ -244,6 +257,7 @@ check_embedded_example() {
   echo 'the pods of examples/kubernetes become ready, and one stops without a failed request'
   CGO_ENABLED=0 go build -o "$dir/rootfs/greeter" ./examples/kubernetes
   create_tls_secret greeter-tls greeter.example.com
+  create_trust_bundle greeter-trust
   on 9 kubectl create namespace greeter
   on 9 kubectl label namespace greeter pod-security.kubernetes.io/warn=restricted
   on 9 kubectl apply --server-side --dry-run=server --warnings-as-errors --namespace greeter -f examples/kubernetes/greeter.yaml -o json >"$dir/greeter.json"

@@ -1,5 +1,6 @@
-# Three nodes with the counter example and the built-in store. There is no authentication, so the
-# HTTP port is published only on loopback.
+# Three nodes with the counter example and the built-in store. Create their credentials first:
+#   printf 'MESHNODE_SECRET=%s\nMESHNODE_HTTP_TOKEN=%s\n' "$(meshnode keygen)" "$(meshnode keygen)" >deploy/docker/.env
+# The HTTP port has no TLS, so it is published only on loopback.
 name: meshnode
 
 x-node: &node
@@ -8,12 +9,13 @@ x-node: &node
     dockerfile: deploy/docker/Dockerfile
   environment:
     MESHNODE_BIND: 0.0.0.0:7101
+    MESHNODE_SECRET: &secret ${MESHNODE_SECRET:?set it to the output of meshnode keygen}
     MESHNODE_JOIN: a:7101,b:7101,c:7101
     MESHNODE_BOOTSTRAP_EXPECT: "2" # a majority, so that two survivors of an outage become ready
     MESHNODE_STORE: builtin
     MESHNODE_DATA_DIR: /var/lib/meshnode
     MESHNODE_HTTP: 0.0.0.0:7180
-    MESHNODE_INSECURE_HTTP: "true"
+    MESHNODE_HTTP_TOKEN: ${MESHNODE_HTTP_TOKEN:?set it to the output of meshnode keygen}
   healthcheck:
     test: [CMD, meshnode, health, --ready]
     interval: 2s
@@ -43,6 +45,8 @@ services:
   init:
     image: localhost/meshnode:local
     command: [store, init, "--addr=a:7101", --nodes=3]
+    environment:
+      MESHNODE_SECRET: *secret
     restart: on-failure
     depends_on:
       a: {condition: service_healthy}

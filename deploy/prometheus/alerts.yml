@@ -345,8 +345,12 @@ groups:
           description: 'Your change is not in effect, and a restart would fail.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodereloadfailing
       - alert: MeshnodeCertificateExpires
-        expr: meshnode_certificate_expiry_timestamp_seconds - time() < 7 * 86400
-        for: 1h
+        # Less than a tenth of the lifetime is left, and less than a week.
+        expr: >-
+          meshnode_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+          unless meshnode_certificate_expiry_timestamp_seconds - time()
+          >= (meshnode_certificate_expiry_timestamp_seconds - meshnode_certificate_start_timestamp_seconds) / 10
+        for: 1m
         labels:
           severity: warning
         annotations:

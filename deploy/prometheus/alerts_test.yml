@@ -126,6 +126,15 @@ tests:
         values: 10000000+0x70
       - series: 'meshnode_certificate_expiry_timestamp_seconds{job="meshnode", instance="b"}'
         values: 90000+0x70
+      # The certificates of c and d last a day. That of c has 20 hours left, and that of d has 2.
+      - series: 'meshnode_certificate_start_timestamp_seconds{job="meshnode", instance="c"}'
+        values: -10800+0x70
+      - series: 'meshnode_certificate_expiry_timestamp_seconds{job="meshnode", instance="c"}'
+        values: 75600+0x70
+      - series: 'meshnode_certificate_start_timestamp_seconds{job="meshnode", instance="d"}'
+        values: -75600+0x70
+      - series: 'meshnode_certificate_expiry_timestamp_seconds{job="meshnode", instance="d"}'
+        values: 10800+0x70
       - series: 'meshnode_workflow_executions{job="meshnode", instance="a", workflow="checkout"}'
         values: 0+0x70
       - series: 'meshnode_workflow_transitions_total{job="meshnode", instance="a", workflow="checkout", status="paused"}'
@@ -387,6 +396,11 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: warning}
             exp_annotations:
               summary: 'The certificate of b expires in 1d 0h 0m 0s.'
+              description: 'Once it expires, the other members reject the node.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodecertificateexpires
+          - exp_labels: {job: meshnode, instance: d, severity: warning}
+            exp_annotations:
+              summary: 'The certificate of d expires in 2h 0m 0s.'
               description: 'Once it expires, the other members reject the node.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodecertificateexpires
       - eval_time: 1h

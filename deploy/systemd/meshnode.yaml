@@ -8,14 +8,19 @@ data-dir: /var/lib/meshnode
 #cluster: shop
 #bind: 0.0.0.0:7101
 #join: [mesh.internal:7101]
-#gossip-key: "@/etc/meshnode/gossip.key"
-# The name defaults to the hostname, and must match the certificate.
+# The same file on all machines, from "meshnode keygen --out secret". Whoever has it is an admin.
+#secret: "@/etc/meshnode/secret"
+# The name defaults to the hostname.
 #name: node-1
+
+# If callers need different roles, replace the secret by these. The certificate must have the node's name.
+#gossip-key: "@/etc/meshnode/gossip.key"
 #tls-ca: /etc/meshnode/ca.crt
 #tls-cert: /etc/meshnode/node.crt
 #tls-key: /etc/meshnode/node.key
 
 #http: 0.0.0.0:7180
+#http-token: "@/etc/meshnode/tokens"
 # Durable kinds need a store. Once all nodes run, create it with "meshnode store init --nodes N".
 #store: builtin
 #command: [python3, /opt/shop/app.py]

@@ -74,8 +74,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: tls, mountPath: /tls, readOnly: true}
+            - {name: trust, mountPath: /trust, readOnly: true}
       volumes:
         - {name: tls, secret: {secretName: greeter-tls}}
+        - {name: trust, configMap: {name: greeter-trust}} # ca.crt, with the old and the new CA while one is replaced
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -55,7 +55,7 @@ func run() error {
 func newNode() (*node.Node, error) {
 	logger := zerolog.New(os.Stderr).Level(zerolog.InfoLevel)
 	credentials, err := transport.NewTLS(transport.TLSConfig{
-		Load:       transport.CredentialFiles("/tls/tls.crt", "/tls/tls.key", "/tls/ca.crt"),
+		Load:       transport.CredentialFiles("/tls/tls.crt", "/tls/tls.key", "/trust/ca.crt"),
 		Identities: map[string]string{"greeter.example.com": "node", "cn:operator": "admin"},
 		Logger:     logger,
 	})

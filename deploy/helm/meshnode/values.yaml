@@ -58,10 +58,13 @@ tls:
   csi:
     issuer: ""
     issuerKind: Issuer
-  # Or let all nodes share the certificate in this Secret, with tls.crt, tls.key and ca.crt. The chart's jobs use
+  # Or let all nodes share the certificate in this Secret, with tls.crt and tls.key. The chart's jobs use
   # the one in adminSecret. Both must be among the identities.
   secret: ""
   adminSecret: ""
+  # A ConfigMap whose ca.crt has the CAs to trust, such as a Bundle of trust-manager. Set it with tls.csi or tls.secret.
+  # Otherwise a pod trusts the ca.crt beside its certificate, and a new CA replaces both at once, which the other pods reject.
+  trustBundle: ""
   # The only certificates that are accepted, as NAME=ROLE: [shop.example.com=node, "cn:operator=admin"].
   identities: []
 

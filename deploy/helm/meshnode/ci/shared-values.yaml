@@ -3,4 +3,5 @@ secret: mesh
 tls:
   secret: shared
   adminSecret: operator
+  trustBundle: trust
   identities: [shop.shared.svc=node, "cn:operator=admin"]

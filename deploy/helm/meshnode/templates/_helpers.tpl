@@ -39,7 +39,7 @@ command: [/usr/bin/meshnode]
 {{ include "meshnode.restricted" . }}
 env:
   - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-  - {name: MESHNODE_TLS_CA, value: {{ if $mounted }}/tls{{ else }}/secret{{ end }}/ca.crt}
+  - {name: MESHNODE_TLS_CA, value: {{ if .Values.tls.trustBundle }}/trust{{ else if $mounted }}/tls{{ else }}/secret{{ end }}/ca.crt}
   - {name: MESHNODE_TLS_CERT, value: /tls/{{ if $mounted }}tls{{ else }}$(POD_NAME){{ end }}.crt}
   - {name: MESHNODE_TLS_KEY, value: /tls/{{ if $mounted }}tls{{ else }}$(POD_NAME){{ end }}.key}
   {{- with .Values.tls.identities }}
@@ -73,6 +73,9 @@ args:
 {{/* The volumes with credentials. It takes the root context, the Secret that may hold the certificate, and its CSI attributes. */}}
 {{- define "meshnode.credentials" -}}
 {{- $values := (first .).Values -}}
+{{- with $values.tls.trustBundle -}}
+- {name: trust, configMap: {name: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}}
+{{ end -}}
 - name: secret
   secret:
     secretName: {{ required "set secret" $values.secret | quote }}
@@ -124,6 +127,9 @@ containers:
     volumeMounts:
       - {name: secret, mountPath: /secret, readOnly: true}
       - {name: tls, mountPath: /tls, readOnly: true}
+      {{- if $root.Values.tls.trustBundle }}
+      - {name: trust, mountPath: /trust, readOnly: true}
+      {{- end }}
 volumes:
   {{- $cert := dict "common-name" (print "store-" (first (last .))) "uri-sans" "meshnode-role:admin" "key-usages" "digital signature,client auth" }}
   {{- include "meshnode.credentials" (list $root $root.Values.tls.adminSecret $cert) | nindent 2 }}

@@ -210,6 +210,9 @@ spec:
             - {name: config, mountPath: /config, readOnly: true}
             - {name: secret, mountPath: /secret, readOnly: true}
             - {name: tls, mountPath: /tls, readOnly: true}
+            {{- if .Values.tls.trustBundle }}
+            - {name: trust, mountPath: /trust, readOnly: true}
+            {{- end }}
             - {name: tmp, mountPath: /tmp}
             {{- if $builtin }}
             - {name: data, mountPath: /var/lib/meshnode}
