@@ -27,7 +27,7 @@ step runs               3     yes  node                                 'workflo
 step upgrade            3     yes  'node databases'                     'data and open runs of earlier releases; schema changes under load'
 step leader             3     yes  ''                                   'kills of the leader of the built-in store, and a rolling restart'
 step operate            3     yes  ''                                   'key rotation, drains, reloads and upgrades under load'
-step mixed              3     no   ''                                   'standard and full nodes in one cluster'
+step mixed              3     no   network                              'standard and full nodes in one cluster; its secret, strangers and a rotation'
 step test               last  yes  ''                                   'go test ./... in both modules, shuffled'
 step race               last  no   'gcc libc6-dev'                      'the transport, the node and the gateway, with the race detector'
 step race-faults        last  no   'gcc libc6-dev'                      'entities, workflows and the store under faults, with the race detector'
