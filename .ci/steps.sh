@@ -13,7 +13,7 @@ step console            idle  no   node                                 'the com
 step site               idle  yes  'node python3-sphinx furo'           'builds the documentation, and checks its links'
 step sdk                1     yes  'node python postgres nginx openssl curl' 'both SDKs, and their conformance suite'
 step harness            1     yes  'node python'                        'tests on the harness in Vitest and pytest, and the samples of the guide'
-step embedding          idle  no   ''                                   'an application keeps its old grpc, OpenTelemetry and pgx when it imports the mesh'
+step embedding          idle  no   ''                                   'an application keeps its old grpc, OpenTelemetry SDK and pgx when it imports the mesh'
 step sim                1     yes  ''                                   'shipped and random scenarios of the simulator'
 step sim-bugs           -     yes  ''                                   'sim test finds ten planted bugs, and replays them after an edit'
 step mesh               2     yes  wamerican                            'joins, leaves, crashes, data directories and TLS'
@@ -221,33 +221,34 @@ run_console() {
   diff -rq "$console/dist" "$work/$console/dist" || { echo "$console/dist is out of date; run make generate" && return 1; }
 }
 
-# .ci/checklist records each CAVEAT line: the version of Go that was scanned, the age of a copy of the database, and the findings
-# that only the root's minimum versions reach. Those versions are old on purpose.
+# run_vulnerabilities: scans the root with its minimum versions, which "go install" builds, and with the newest.
+# .ci/checklist records each CAVEAT line: the version of Go that was scanned, and the age of a copy of the database.
 run_vulnerabilities() {
-  local scan status=0
+  local scan
   scan=("$(go -C tools tool -n govulncheck)" ${VULNDB:+-db "file://$VULNDB"} ./...)
   echo "CAVEAT: scanned the standard library of $(go env GOVERSION)"
   [[ -z ${VULNDB:-} ]] ||
     echo "CAVEAT: used a copy of the database that ends with $(find "$VULNDB" -name 'GO-*.json' -printf '%f\n' | sort -V | tail -n 1 | cut -d . -f 1)"
+  "${scan[@]}"
   in_entity "${scan[@]}"
   copy_with_newest "$work/scanned"
   (cd "$work/scanned" && "${scan[@]}")
-  "${scan[@]}" | tee "$work/minimum.out" || status=$?
-  ((status == 3)) || return "$status" # 3: it has found some.
-  echo "CAVEAT: the root's minimum versions reach $(grep -oP '^Vulnerability #\d+: \K\S+' "$work/minimum.out" | paste -sd ' ')"
 }
 
 # run_embedding: every line of the root's go.mod raises that version in each application that imports the mesh.
+# OpenTelemetry's API rises only to its oldest version without a known vulnerability, and must work with the older SDK.
 run_embedding() {
-  local root=$PWD pinned=(google.golang.org/grpc go.opentelemetry.io/otel{,/metric,/sdk,/trace} github.com/jackc/pgx/v5)
+  local root=$PWD api=(go.opentelemetry.io/otel{,/metric,/trace})
+  local pinned=(google.golang.org/grpc go.opentelemetry.io/otel/sdk github.com/jackc/pgx/v5)
   mkdir "$work/embedding" && cd "$work/embedding" || return
   cp -r "$root"/tests/embedding/testdata/{go.mod,go.sum,service} .
   go mod tidy -diff
-  go list -m "${pinned[@]}" >before
+  go list -m "${pinned[@]}" >expected
+  printf '%s v1.44.0\n' "${api[@]}" >>expected
   cp "$root/tests/embedding/testdata/main.go" .
   go mod edit -require github.com/meshnode/meshnode@v0.0.0 -replace "github.com/meshnode/meshnode=$root"
   go mod tidy
-  go list -m "${pinned[@]}" | diff before - || { echo "importing the mesh has raised these versions; lower them in go.mod" && return 1; }
+  go list -m "${pinned[@]}" "${api[@]}" | diff expected - || { echo "importing the mesh has raised these versions; lower them in go.mod" && return 1; }
   go run -ldflags=-s .
 }
 

@@ -5,22 +5,16 @@ import (
 	"log"
 
 	"github.com/rs/zerolog"
-	sdktrace "go.opentelemetry.io/otel/sdk/trace"
-	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/telemetry"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// This example traces 1% of a node's calls.
+// This example traces 1% of a node's calls with the global tracer provider. To reach a collector, first pass
+// otel.SetTracerProvider a provider from OpenTelemetry's SDK, with an OTLP exporter such as otlptracehttp.
 func ExampleNew() {
-	ctx := context.Background()
-	exporter := tracetest.NewInMemoryExporter() // To reach a collector, use an OTLP exporter such as otlptracehttp.
-	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter))
-	defer provider.Shutdown(ctx) //nolint:errcheck // the last spans may be lost
-
-	tracer := telemetry.New(telemetry.Config{Provider: provider, Ratio: 0.01})
+	tracer := telemetry.New(telemetry.Config{Ratio: 0.01})
 	n, err := node.New(node.Config{Interceptors: node.Interceptors{
 		Client: []rpc.ClientInterceptor{tracer.Client},
 		Server: []rpc.ServerInterceptor{tracer.Server},
@@ -30,7 +24,7 @@ func ExampleNew() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	if err := n.Run(ctx); err != nil {
+	if err := n.Run(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 }

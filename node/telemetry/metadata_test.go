@@ -18,8 +18,6 @@ func spanContext(flags trace.TraceFlags) context.Context {
 	}))
 }
 
-const parent = "00-01000000000000000000000000000000-0200000000000000-01"
-
 // Log lines carry the trace and span ids only if the span is sampled.
 func TestLogger(t *testing.T) {
 	t.Parallel()

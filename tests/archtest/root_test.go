@@ -37,8 +37,8 @@ func TestRootModuleRequiresLittle(t *testing.T) {
 	}
 }
 
-// entityOnly matches our other modules, database drivers, Raft, S3 and the OTLP exporters.
-var entityOnly = regexp.MustCompile(`^` + module + `|jackc/|lib/pq|mongo|sql|redis|bolt|etcd|raft|minio|aws|otlp`)
+// entityOnly matches our other modules, database drivers, Raft, S3, and OpenTelemetry's SDK and OTLP exporters.
+var entityOnly = regexp.MustCompile(`^` + module + `|jackc/|lib/pq|mongo|sql|redis|bolt|etcd|raft|minio|aws|otlp|otel/sdk`)
 
 func TestRepositoryHasFewTopLevelFolders(t *testing.T) {
 	const maxFolders = 16

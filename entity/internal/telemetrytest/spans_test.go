@@ -1,4 +1,4 @@
-package telemetry
+package telemetrytest
 
 import (
 	"context"
@@ -16,13 +16,14 @@ import (
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/node/telemetry"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // recorded returns a tracer that samples every call, and the recorder of its spans.
-func recorded() (*Tracer, *tracetest.SpanRecorder) {
+func recorded() (*telemetry.Tracer, *tracetest.SpanRecorder) {
 	spans := tracetest.NewSpanRecorder()
-	return New(Config{Provider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))}), spans
+	return telemetry.New(telemetry.Config{Provider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))}), spans
 }
 
 // Each attempt has a span with its own times, unless the first one is answered.
@@ -40,11 +41,14 @@ func TestAttemptsAreSpans(t *testing.T) {
 	}{
 		"answered at once": {[]calltrace.Attempt{answered}, nil},
 		"redirected": {[]calltrace.Attempt{redirected, answered}, [][]attribute.KeyValue{
-			{outcomeKey.String("redirected"), nodeKey.String("b"), ownerKey.String("c"), reasonKey.String("not mine")},
-			{outcomeKey.String("answered"), nodeKey.String("c")},
+			{
+				attribute.String("mesh.outcome", "redirected"), attribute.String("mesh.node", "b"),
+				attribute.String("mesh.owner", "c"), attribute.String("mesh.reason", "not mine"),
+			},
+			{attribute.String("mesh.outcome", "answered"), attribute.String("mesh.node", "c")},
 		}},
-		"waited": {[]calltrace.Attempt{waited}, [][]attribute.KeyValue{{outcomeKey.String("waited")}}},
-		"hedged": {[]calltrace.Attempt{hedge}, [][]attribute.KeyValue{{outcomeKey.String("answered"), nodeKey.String("c"), hedgeKey.Bool(true)}}},
+		"waited": {[]calltrace.Attempt{waited}, [][]attribute.KeyValue{{attribute.String("mesh.outcome", "waited")}}},
+		"hedged": {[]calltrace.Attempt{hedge}, [][]attribute.KeyValue{{attribute.String("mesh.outcome", "answered"), attribute.String("mesh.node", "c"), attribute.Bool("mesh.hedge", true)}}},
 	} {
 		tracer, spans := recorded()
 		call := &rpc.Call{Spec: inner.Spec()}
@@ -119,16 +123,17 @@ func TestRejectionsAreSpans(t *testing.T) {
 // A server span records how the call was routed, and includes the wait for its partition.
 func TestServerSpans(t *testing.T) {
 	t.Parallel()
+	const parent = "00-01000000000000000000000000000000-0200000000000000-01"
 	for name, c := range map[string]struct {
 		info rpc.Info
 		want attribute.KeyValue
 	}{
-		"takeover":   {rpc.Info{Failover: true}, servedAsKey.String("takeover")},
-		"spill":      {rpc.Info{Spilled: true}, servedAsKey.String("spill")},
-		"repeated":   {rpc.Info{Attempt: 2}, attemptKey.Int(2)},
-		"of a key":   {rpc.Info{Keyed: true, Partition: 7}, partitionKey.Int(7)},
-		"of a peer":  {rpc.Info{Caller: rpc.Identity{Name: "b"}}, callerKey.String("b")},
-		"after wait": {rpc.Info{Keyed: true, Waited: time.Second}, partitionKey.Int(0)},
+		"takeover":   {rpc.Info{Failover: true}, attribute.String("mesh.served_as", "takeover")},
+		"spill":      {rpc.Info{Spilled: true}, attribute.String("mesh.served_as", "spill")},
+		"repeated":   {rpc.Info{Attempt: 2}, attribute.Int("mesh.attempt", 2)},
+		"of a key":   {rpc.Info{Keyed: true, Partition: 7}, attribute.Int("mesh.partition", 7)},
+		"of a peer":  {rpc.Info{Caller: rpc.Identity{Name: "b"}}, attribute.String("mesh.caller", "b")},
+		"after wait": {rpc.Info{Keyed: true, Waited: time.Second}, attribute.Int("mesh.partition", 0)},
 	} {
 		tracer, spans := recorded()
 		c.info.Method, c.info.Peer = inner.Name(), "b"

@@ -3,7 +3,7 @@
 // Under the race detector, sync.Pool drops values at random, which makes allocation counts too
 // noisy for these tests.
 
-package telemetry
+package telemetrytest
 
 import (
 	"context"
@@ -16,10 +16,12 @@ import (
 	"time"
 
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/telemetry"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -49,7 +51,7 @@ type variant struct {
 }
 
 // newVariant starts two nodes. A nil tracer disables tracing.
-func newVariant(b testing.TB, name string, t *Tracer) *variant {
+func newVariant(b testing.TB, name string, t *telemetry.Tracer) *variant {
 	b.Helper()
 	start := func(which string, seeds ...string) *node.Node {
 		cfg := node.Config{Name: which, Cluster: "bench-" + name, Seeds: seeds, Join: node.Join{MinMembers: len(seeds) + 1}, Profile: membership.Local}
@@ -116,8 +118,9 @@ func TestUnsampledCallsAllocateNothing(t *testing.T) {
 		return least
 	}
 	off := allocs(newVariant(t, "allocs-off", nil), t.Context())
-	on := newVariant(t, "allocs-on", New(Config{Ratio: 1e-9}))
-	for name, ctx := range map[string]context.Context{"outside of traces": t.Context(), "in a trace": spanContext(0)} {
+	on := newVariant(t, "allocs-on", telemetry.New(telemetry.Config{Ratio: 1e-9}))
+	unsampled := trace.ContextWithSpanContext(t.Context(), trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{2}}))
+	for name, ctx := range map[string]context.Context{"outside of traces": t.Context(), "in a trace": unsampled} {
 		if got := allocs(on, ctx); got > off+0.5 {
 			t.Errorf("%s, %.2f allocations for each call, and %.2f without tracing", name, got, off)
 		}
@@ -131,8 +134,8 @@ func BenchmarkTracing(b *testing.B) {
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(discard{}))
 	defer provider.Shutdown(context.Background()) //nolint:errcheck // it sends nothing
 	for _, other := range []*variant{
-		newVariant(b, "unsampled", New(Config{Provider: provider, Ratio: 1e-9})),
-		newVariant(b, "sampled", New(Config{Provider: provider})),
+		newVariant(b, "unsampled", telemetry.New(telemetry.Config{Provider: provider, Ratio: 1e-9})),
+		newVariant(b, "sampled", telemetry.New(telemetry.Config{Provider: provider})),
 	} {
 		b.Run(other.name, func(b *testing.B) {
 			const calls = 64 * 25
