@@ -80,7 +80,6 @@ func ExampleCluster_Endpoint() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer reply.Release()
 	fmt.Printf("%s\n", reply.Body)
 	// Output: hello, bob
 }

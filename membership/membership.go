@@ -221,7 +221,7 @@ type listener struct {
 func openListener(ctx context.Context, cfg *Config, boot uint64) (*listener, error) {
 	var handler mux.Handler
 	if serve := cfg.Handler; serve != nil {
-		handler = mux.HandlerFunc(func(in *mux.Incoming) { serve.ServeCall((*transport.Incoming)(in)) })
+		handler = mux.OwningFunc(func(in *mux.Incoming) { serve.ServeCall((*transport.Incoming)(in)) })
 	}
 	endpoint, err := mux.NewEndpoint(mux.Config{
 		Name:    cfg.Name,

@@ -30,15 +30,24 @@ func (r *Request) inner() *mux.Request {
 // CodeOK is the code of a successful reply.
 const CodeOK = 0
 
-// Reply is the response to a call. Its fields are valid until Release:
+// Reply is the response to a call. The caller owns its fields:
 //
 //	Code uint64 // CodeOK, or an error code
 //	Meta *wire.Meta
 //	Body []byte
 type Reply mux.Reply
 
-// Release returns the reply to the pool. It must not be used afterwards.
-func (r *Reply) Release() { (*mux.Reply)(r).Release() }
+// Release does nothing, because a Reply holds no pooled memory. You need not call it.
+func (r *Reply) Release() {}
+
+// takeReply exchanges a pooled reply, which may be nil, for one that the caller owns.
+func takeReply(pooled *mux.Reply) *Reply {
+	if pooled == nil {
+		return nil
+	}
+	defer pooled.Release()
+	return (*Reply)(pooled.Clone())
+}
 
 // Identity is the identity of a peer, from its hello and, with TLS, from its certificate.
 type Identity struct {
@@ -60,7 +69,7 @@ type Conn mux.Conn
 // or ctx.Err(). The last two are wrapped in an unsent *CallError if req was not fully queued.
 func (c *Conn) Call(ctx context.Context, req *Request) (*Reply, error) {
 	reply, err := (*mux.Conn)(c).Call(ctx, req.inner())
-	return (*Reply)(reply), err
+	return takeReply(reply), err
 }
 
 // Notify queues a one-way call, which is neither answered nor acknowledged. An error means that it
@@ -72,7 +81,7 @@ func (c *Conn) Notify(req *Request) error { return (*mux.Conn)(c).Notify(req.inn
 // lifetime. req.Body must fit into one frame. Errors are those of Call.
 func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) {
 	stream, refusal, err := (*mux.Conn)(c).Open(ctx, req.inner())
-	return (*Stream)(stream), (*Reply)(refusal), err
+	return (*Stream)(stream), takeReply(refusal), err
 }
 
 // Peer returns the identity of the other side.
@@ -106,22 +115,25 @@ func (s *Stream) Accept() { (*mux.Stream)(s).Accept() }
 // [ErrClosed] and context errors. After a partly sent message, every Send fails.
 func (s *Stream) Send(msg []byte) error { return (*mux.Stream)(s).Send(msg) }
 
-// Recv returns the next message, which is valid until the following call.
+// Recv returns the next message, which the receiver owns.
 //
 // io.EOF means that the peer has sent its last message. On the caller's side, Status then returns
 // the result. On the server's side, io.ErrUnexpectedEOF means that the caller stopped in the middle
 // of a message.
-func (s *Stream) Recv() ([]byte, error) { return (*mux.Stream)(s).Recv() }
+func (s *Stream) Recv() ([]byte, error) { return (*mux.Stream)(s).RecvOwned() }
 
 // CloseSend half-closes the caller's side of the stream. On the server's side it does nothing,
 // because the reply closes that direction.
 func (s *Stream) CloseSend() error { return (*mux.Stream)(s).CloseSend() }
 
-// Status returns the stream's final reply, which is valid until Close. It fails unless this is
+// Status returns the stream's final reply. It fails unless this is
 // the caller's side, and Recv has returned io.EOF.
 func (s *Stream) Status() (*Reply, error) {
 	reply, err := (*mux.Stream)(s).Status()
-	return (*Reply)(reply), err
+	if err != nil {
+		return nil, err
+	}
+	return (*Reply)(reply.Clone()), nil
 }
 
 // MaxMessage returns the largest size of a message to the peer, in bytes.

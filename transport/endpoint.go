@@ -63,7 +63,7 @@ const (
 func NewEndpoint(cfg Config) (*Endpoint, error) {
 	inner := mux.Config{Name: cfg.Name, Cluster: cfg.Cluster, TLS: cfg.TLS, Network: cfg.Network, Logger: cfg.Logger, Limits: mux.Limits(cfg.Limits)}
 	if cfg.Handler != nil {
-		inner.Handler = mux.HandlerFunc(func(in *mux.Incoming) { cfg.Handler.ServeCall((*Incoming)(in)) })
+		inner.Handler = mux.OwningFunc(func(in *mux.Incoming) { cfg.Handler.ServeCall((*Incoming)(in)) })
 	}
 	ep, err := mux.NewEndpoint(inner)
 	return (*Endpoint)(ep), err

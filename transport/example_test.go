@@ -49,7 +49,6 @@ func Example() {
 	reply, err := conn.Call(ctx, &transport.Request{Method: "greet", Body: []byte("alice")})
 	check(err)
 	fmt.Printf("%s\n", reply.Body)
-	reply.Release()
 
 	stream, rejection, err := conn.Open(ctx, &transport.Request{Method: "shout"})
 	check(err)

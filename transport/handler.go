@@ -11,7 +11,7 @@ import (
 // Handler serves inbound calls.
 type Handler interface {
 	// ServeCall answers in by calling in.Reply at most once. It runs on its own goroutine and may
-	// block. in and everything obtained from it are invalid once ServeCall returns.
+	// block. It owns the fields of in, and may keep them. The call and its stream end when ServeCall returns.
 	//
 	// If ServeCall panics, or returns without a reply, the caller gets the code 13 (rpc.Internal).
 	ServeCall(in *Incoming)

@@ -149,6 +149,8 @@ type pools struct {
 	replies sync.Pool // of *Reply
 	calls   sync.Pool // of *Incoming
 	buffers bufferPool
+
+	handlerOwnsCalls bool // the handler is an OwningFunc, so calls stays empty
 }
 
 type endpointState uint8
@@ -181,6 +183,7 @@ func NewEndpoint(cfg Config) (*Endpoint, error) {
 		start:       time.Now(),
 	}
 	ep.inliner, _ = cfg.Handler.(Inliner)
+	_, ep.handlerOwnsCalls = cfg.Handler.(OwningFunc)
 	ep.tick.Store(1)
 	ep.workers = new(workerpool.Pool)
 	cfg.Budget.Add(ep.handshaking, ep.inbound)

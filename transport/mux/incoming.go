@@ -15,7 +15,7 @@ import (
 type Handler interface {
 	// ServeCall answers in by calling in.Reply at most once. It runs on its own goroutine and may
 	// block, unless an Inliner has chosen to run it inline. in and everything obtained from it are
-	// invalid once ServeCall returns, unless it called in.Detach.
+	// invalid once ServeCall returns, unless it called in.Detach or is an OwningFunc.
 	//
 	// If ServeCall panics, or returns without a reply, the caller gets the code 13 (rpc.Internal).
 	ServeCall(in *Incoming)
@@ -26,6 +26,13 @@ type HandlerFunc func(in *Incoming)
 
 // ServeCall calls f.
 func (f HandlerFunc) ServeCall(in *Incoming) { f(in) }
+
+// OwningFunc is a Handler that owns the fields of each Incoming, and may keep them after it returns. Its endpoint reuses
+// neither the Incoming nor the frame. Applications get only this kind of Handler.
+type OwningFunc func(in *Incoming)
+
+// ServeCall calls f.
+func (f OwningFunc) ServeCall(in *Incoming) { f(in) }
 
 // Inliner is a Handler that knows which calls never block. Unless the write queue is congested,
 // such single-frame calls run on the connection's reader, which reads no other frame meanwhile.
@@ -181,6 +188,9 @@ func (ep *Endpoint) getIncoming(c *Conn) *Incoming {
 }
 
 func (ep *Endpoint) putIncoming(in *Incoming) {
+	if ep.handlerOwnsCalls {
+		return
+	}
 	if cap(in.frame) > maxPooledFrame {
 		ep.buffers.put(in.frame)
 		in.frame = nil
@@ -206,12 +216,12 @@ func (in *Incoming) describe(body []byte, arrived time.Time) {
 
 // keepFrame makes the call's frame outlive the next read. It takes the buffer of a large frame, and copies any other.
 func (in *Incoming) keepFrame(frame []byte, from *frameReader) {
-	if buffer := from.takeBuffer(frame); buffer != nil {
-		in.frame = buffer
-		return
-	}
-	if len(frame) > maxPooledFrame {
-		in.frame = in.conn.ep.buffers.get(len(frame))
+	ep := in.conn.ep
+	if len(frame) > maxPooledFrame && !ep.handlerOwnsCalls { // A kept body would pin a buffer that is much larger.
+		if in.frame = from.takeBuffer(frame); in.frame != nil {
+			return
+		}
+		in.frame = ep.buffers.get(len(frame))
 	}
 	in.frame = append(in.frame[:0], frame...)
 	in.Body, _ = wire.Parse(in.frame, &in.head)

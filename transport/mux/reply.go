@@ -1,6 +1,7 @@
 package mux
 
 import (
+	"bytes"
 	"errors"
 	"math"
 
@@ -45,6 +46,24 @@ func (r *Reply) Release() { r.conn.ep.putReply(r) }
 // Release.
 func (r *Reply) TakeBody() (body []byte, taken bool) {
 	return r.Body, r.parts != nil || r.into != nil
+}
+
+// Clone returns a reply with the same Code, Meta and Body that uses no pooled memory. Do not call its Release.
+func (r *Reply) Clone() *Reply {
+	clone := &Reply{Code: r.Code, Meta: r.Meta}
+	if r.Meta == &r.head.Meta { // otherwise this side has made the error, in new memory
+		clone.Meta = &clone.head.Meta
+	}
+	frame := r.frame
+	body, taken := r.TakeBody()
+	if taken && r.body == nil && r.parts == nil { // the frame still ends with the body
+		frame = frame[:len(frame)-len(body)]
+	}
+	clone.Body, _ = wire.Parse(bytes.Clone(frame), &clone.head)
+	if taken {
+		clone.Body = body
+	}
+	return clone
 }
 
 func (ep *Endpoint) getReply(c *Conn) *Reply {

@@ -1,6 +1,7 @@
 package mux
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -148,6 +149,15 @@ func (s *Stream) CloseSend() error {
 }
 
 func (s *Stream) Recv() ([]byte, error) { return s.recv(s.conn.ep.cfg.MaxBody) }
+
+// RecvOwned is Recv for a message that the caller may keep.
+func (s *Stream) RecvOwned() ([]byte, error) {
+	msg, err := s.Recv()
+	if len(msg) > maxMessageBuffer { // the stream has given up the buffer in which it joined the parts
+		return msg, err
+	}
+	return bytes.Clone(msg), err
+}
 
 // recv is Recv for a message of at most limit bytes.
 func (s *Stream) recv(limit int) ([]byte, error) {

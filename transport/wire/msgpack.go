@@ -118,7 +118,7 @@ func (c *cursor) next(n int) []byte {
 		c.fail(ErrTruncated)
 		return nil
 	}
-	b := c.buf[c.pos : c.pos+n]
+	b := c.buf[c.pos : c.pos+n : c.pos+n] // an append must not overwrite the next field
 	c.pos += n
 	return b
 }
