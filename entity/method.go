@@ -184,9 +184,6 @@ func (m *method) handle(h *Host, fn handler) {
 		if invalid != nil {
 			return nil, r.StateError(invalid)
 		}
-		if raw, borrowed := req.(*[]byte); borrowed { // the handler may cache it
-			*raw = slices.Clone(*raw)
-		}
 		reply, err := fn.run(&Context{r, r, hosted.Realtime}, state, req)
 		r.NoteReturn()
 		if err != nil || r.Deleted() {

@@ -52,7 +52,7 @@ func (n *core) Healthy() (ready bool, why string) {
 }
 
 // ServiceFunc serves the calls of a whole service. req and the reply are encoded: see [rpc.Encode].
-// req is valid until the function returns. The context has the [rpc.Info] of the call.
+// The function owns req. The context has the [rpc.Info] of the call.
 //
 // As with any handler, the call counts as executed whatever error the function returns, unless it
 // calls [rpc.Info.SetRefused].

@@ -113,6 +113,9 @@ func withDecoder(b []byte, decode func(*msgpack.Decoder) error) error {
 		// Do not reuse the decoder: it keeps the data that it was recording when it failed.
 		return err
 	}
+	if len(d.in.payloads) > 0 { // The unmarshaller of an extension gets the decoder's buffer, and may keep it.
+		*d.dec = msgpack.Decoder{}
+	}
 	if cap(d.in.payloads) <= maxPooledPayloads {
 		d.in.Reset(nil)
 		decoders.Put(d)

@@ -124,8 +124,7 @@ func (m Method[Req, Reply]) Spec() *Spec { return m.spec }
 // fn's ctx is canceled when the caller cancels, the deadline expires or the call is answered. It
 // does not carry the values of the caller's context.
 //
-// The handler owns req and everything it points to, even if the caller is local. The exception is a
-// []byte request, which is valid only until the handler returns; copy it to retain it.
+// The handler owns req and everything it points to, even if the caller is local.
 //
 // The reply is encoded after fn returns, so fn must copy data that other goroutines modify. A nil
 // reply means the zero Reply. If fn returns an error, its code, message, detail and RetryAfter

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"iter"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // RawStream carries the encoded messages of one stream. One goroutine may send while another
@@ -14,7 +16,7 @@ type RawStream interface {
 	// Send sends a message, and blocks while the flow-control window is full. It does not retain
 	// msg. io.EOF means that the other side has closed the stream; Recv then returns the cause.
 	Send(msg []byte) error
-	// Recv returns the next message, which is valid until the next call of Recv. io.EOF means that
+	// Recv returns the next message, which the receiver owns. io.EOF means that
 	// the other side has sent its last message. For a caller it also means that the stream
 	// succeeded.
 	Recv() ([]byte, error)
@@ -144,7 +146,7 @@ func (m *StreamSide[Send, Recv]) Recv() (*Recv, error) {
 }
 
 func (m *streamSide) recv() (any, error) {
-	b, err := m.raw.Recv()
+	b, err := rpcstate.BorrowMessage(m.raw)
 	if err != nil {
 		return nil, streamError(err)
 	}

@@ -63,7 +63,7 @@ func (c *Codec) EncodeValue(value any) (backend.State, *rpc.Error) {
 
 // DecodeValue decodes a value that has no schema, such as a row.
 func (c *Codec) DecodeValue(data []byte) (any, *rpc.Error) {
-	value, err := c.decode(data)
+	value, err := c.codec.Decode(data)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Internal, "does not fit its type: %v", err)
 	}
@@ -83,7 +83,7 @@ func (c *Codec) Decode(s *backend.State) (value any, invalid *rpc.Error) {
 			return nil, rpc.Errorf(rpc.Internal, "cannot be migrated from schema version %d: %v", s.Schema, rpc.AsError(err).Message)
 		}
 	default:
-		if value, err = c.decode(s.Data); err != nil {
+		if value, err = c.codec.Decode(s.Data); err != nil {
 			return nil, rpc.Errorf(rpc.Internal, "does not fit its type: %v; %s.DeleteState deletes it", err, c.kind)
 		}
 	}
@@ -123,7 +123,7 @@ func (c *Codec) Encode(value any, before backend.State) (after backend.State, ch
 
 // Check fails unless handlers can read and change a state that this codec has not encoded. It returns its own encoding.
 func (c *Codec) Check(data []byte) ([]byte, *rpc.Error) {
-	value, err := c.decode(data)
+	value, err := c.codec.Decode(data)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "does not fit its type: %v", err)
 	}
@@ -142,7 +142,7 @@ func (c *Codec) verify(value any, data []byte) *rpc.Error {
 	if c.exact && len(data) <= maxUnchecked {
 		return nil
 	}
-	decoded, err := c.decode(data)
+	decoded, err := c.codec.Decode(data)
 	if err != nil {
 		return errLossy("it cannot be decoded: " + err.Error())
 	}
@@ -150,13 +150,6 @@ func (c *Codec) verify(value any, data []byte) *rpc.Error {
 		return errLossy(c.kind + difference)
 	}
 	return nil
-}
-
-func (c *Codec) decode(data []byte) (any, error) {
-	if !c.exact { // an unmarshaller may keep its argument, and the handler may then modify it
-		data = bytes.Clone(data)
-	}
-	return c.codec.Decode(data)
 }
 
 // encode is deterministic. size estimates the result's.

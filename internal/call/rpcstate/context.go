@@ -41,7 +41,7 @@ func (c *ServerContext[I]) AfterFunc(f func()) (stop func() bool) {
 type RunsKey struct{}
 
 // Runs prevents a handler from outliving its call. An interceptor may run the handler on another
-// goroutine and return early, for example to enforce a timeout. But the request buffer, the key and
+// goroutine and return early, for example to enforce a timeout. But the key and
 // the partition's state are valid only during the call.
 //
 // Invariant: at most one run is in progress, and none after Close has returned. The zero value is

@@ -5,6 +5,7 @@ import (
 	"encoding"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 	"unsafe"
 
@@ -36,6 +37,7 @@ type Raw []byte
 type customCodec struct {
 	encode, decode mechanism
 	under          *node // the plan for its kind; nil if that kind cannot be encoded
+	mayKeepInput   bool  // a value has room for the argument of its UnmarshalBinary or UnmarshalText
 }
 
 // customCodecOf returns the custom marshalling of t, or nil if it has none. Methods for the msgpack
@@ -97,7 +99,31 @@ func (o *customCodec) addStdMethods(t reflect.Type) {
 		case text:
 			o.decode = byText
 		}
+		o.mayKeepInput = (binary || text) && canHoldBytes(t, map[reflect.Type]bool{})
 	}
+}
+
+// canHoldBytes reports whether a value of t can refer to a []byte. Identifiers, addresses and big numbers usually cannot.
+func canHoldBytes(t reflect.Type, visited map[reflect.Type]bool) bool {
+	if visited[t] {
+		return false
+	}
+	visited[t] = true
+	switch t.Kind() {
+	case reflect.Interface, reflect.Func, reflect.UnsafePointer:
+		return true
+	case reflect.Slice:
+		return t.Elem().Kind() == reflect.Uint8 || canHoldBytes(t.Elem(), visited)
+	case reflect.Pointer, reflect.Array, reflect.Chan, reflect.Map:
+		return canHoldBytes(t.Elem(), visited)
+	case reflect.Struct:
+		for field := range t.Fields() {
+			if canHoldBytes(field.Type, visited) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // nilValue reports whether p points to a nil map, channel, func or slice.
@@ -127,7 +153,7 @@ func (w *writer) methods(how mechanism, v any) error {
 
 // methods decodes into v with UnmarshalText or UnmarshalBinary. If v has both, strings go to
 // UnmarshalText and everything else to UnmarshalBinary.
-func (r *reader) methods(how mechanism, v any) error {
+func (r *reader) methods(codec *customCodec, v any) error {
 	str := false
 	if r.pos < len(r.buf) {
 		c := r.buf[r.pos]
@@ -137,7 +163,11 @@ func (r *reader) methods(how mechanism, v any) error {
 	if err != nil {
 		return err
 	}
-	if how == byText || how == byEither && str {
+	if codec.mayKeepInput && len(b) > 0 {
+		b = r.clone(b)
+	}
+	b = slices.Clip(b) // An append to an empty argument must not reach the input either.
+	if how := codec.decode; how == byText || how == byEither && str {
 		return v.(encoding.TextUnmarshaler).UnmarshalText(b)
 	}
 	return v.(encoding.BinaryUnmarshaler).UnmarshalBinary(b)
@@ -208,7 +238,7 @@ func (r *reader) decodeCustom(n *node, p unsafe.Pointer) error {
 		}
 		return protobridge.Linked.Decode(b, message)
 	case how != byKind:
-		return r.methods(how, reflect.NewAt(n.typ, p).Interface())
+		return r.methods(n.custom, reflect.NewAt(n.typ, p).Interface())
 	case n.custom.under != nil:
 		return r.decode(n.custom.under, p)
 	}

@@ -1,10 +1,12 @@
 package rpcwire
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/mux"
@@ -46,6 +48,12 @@ func brokenStream(spec *rpc.Spec, err error) error {
 }
 
 func (s *clientStream) Recv() ([]byte, error) {
+	msg, err := s.RecvBorrowed(rpcstate.Borrow{})
+	return bytes.Clone(msg), err
+}
+
+// RecvBorrowed serves rpcstate.BorrowMessage.
+func (s *clientStream) RecvBorrowed(rpcstate.Borrow) ([]byte, error) {
 	msg, err := s.rawStream.Recv()
 	if err != io.EOF {
 		return msg, brokenStream(s.spec, RecvError(err))

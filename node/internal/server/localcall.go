@@ -18,14 +18,12 @@ import (
 // localCall is a call whose caller and handler are on the same node. As with a remote call, the
 // handler's context has the caller's deadline and cancellation, but not its values.
 //
-// Invariant: the handler's request and reply share no memory with the caller. The handler owns
-// buffer until it returns.
+// Invariant: the handler's request and reply share no memory with the caller, or with buffer.
 type localCall struct {
 	callContext
 	h          *handler
 	req        any
-	raw        []byte  // the target of req, if the request type is []byte
-	buffer     *[]byte // pooled; backs raw or holds the undecoded request; may be nil
+	buffer     *[]byte // pooled; holds the undecoded request; may be nil
 	bytes      int32   // of the encoded request
 	server     *Server
 	inFlight   *inflight.Counter
@@ -39,15 +37,9 @@ type localCall struct {
 // decodes it, because application code may call runtime.Goexit. On failure, decode releases the
 // call's place.
 func (c *localCall) decode(body []byte) (refused *rpc.Error) {
-	raw := c.h.Spec.Request().Raw()
-	if raw || c.h.Spec.Request().Custom() {
+	if c.h.Spec.Request().Custom() {
 		c.buffer = c.server.codec.Buffer()
 		*c.buffer = append((*c.buffer)[:0], body...)
-		if !raw {
-			return nil
-		}
-		c.raw = *c.buffer // a separate slice header, because the handler may overwrite *req
-		c.req = &c.raw
 		return nil
 	}
 	c.server.guard.Protect(&c.Info, func() (any, error) { return c.h.Spec.Request().Decode(body) }, func(req any, e *rpc.Error) {
@@ -92,7 +84,7 @@ func (c *localCall) Run() {
 			s.stats.Add(stats.BadBodies)
 		}
 		releasePlace(&c.callContext)
-		if c.buffer != nil { // only now, because the reply may have aliased the request
+		if c.buffer != nil {
 			s.codec.Recycle(c.buffer)
 		}
 		switch {

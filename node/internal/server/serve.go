@@ -82,14 +82,10 @@ func describeKind(spec *rpc.Spec) string {
 	return "a unary method; call it instead of opening a stream"
 }
 
-// decodeRequest decodes a call's request. A raw request is not copied: it aliases
-// the call's buffer, which the handler owns until it returns.
+// decodeRequest decodes a call's request. The result shares no memory with a buffer that the transport reuses.
 func (s *Server) decodeRequest(spec *rpc.Spec, in *mux.Incoming) (any, error) {
 	if in.Meta.Encoding != 0 {
 		return nil, rpcwire.UnsupportedEncoding(in.Meta.Encoding)
-	}
-	if spec.Request().Raw() {
-		return &in.Body, nil
 	}
 	var req any
 	var err error

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"sync/atomic"
@@ -42,6 +43,12 @@ func (s *serverStream) MaxMessage() int { return s.raw.MaxMessage() }
 func (s *serverStream) Send(msg []byte) error { return rpcwire.SendError(s.raw.Send(msg)) }
 
 func (s *serverStream) Recv() ([]byte, error) {
+	msg, err := s.RecvBorrowed(rpcstate.Borrow{})
+	return bytes.Clone(msg), err
+}
+
+// RecvBorrowed serves rpcstate.BorrowMessage.
+func (s *serverStream) RecvBorrowed(rpcstate.Borrow) ([]byte, error) {
 	msg, err := s.raw.Recv()
 	return msg, rpcwire.RecvError(err)
 }
