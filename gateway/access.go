@@ -15,9 +15,15 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Access configures who may make requests, and with which role. With no Tokens, no Certificates
-// and no issuer, every client that can reach the port is an admin.
+// Access configures who may make requests, and with which role.
+//
+// With no Tokens, no Certificates and no issuer, a gateway serves only its own machine: a client on loopback or on a Unix
+// socket is an admin. The gateway refuses any other peer with the status 403, and also a request with a forwarding header
+// such as X-Forwarded-For. /livez and /readyz answer everyone.
 type Access struct {
+	// Insecure makes every client an admin if the gateway has no credentials, wherever the client is. Set it only if your
+	// own middleware or proxy decides who reaches the gateway. It has no effect once the gateway requires credentials.
+	Insecure bool
 	// Tokens are the accepted bearer tokens. Gateway.SetTokens replaces them.
 	Tokens []Token
 	// Certificates accepts clients with a TLS certificate that the server has verified. Their role
@@ -39,7 +45,7 @@ type Access struct {
 	TrustedProxies []netip.Prefix
 }
 
-// RequiresCredentials reports whether a client without any is refused, except where a rule allows anonymous callers.
+// RequiresCredentials reports whether even a local client without any is refused, except where a rule allows anonymous callers.
 func (a Access) RequiresCredentials() bool {
 	hasIssuer := a.JWT.Issuer != "" || len(a.MoreIssuers) > 0
 	return len(a.Tokens) > 0 || a.Certificates || hasIssuer && !a.JWT.Dev

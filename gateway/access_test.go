@@ -24,7 +24,7 @@ func TestAccess(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	open, token := Access{Origins: []string{"https://app.example.com"}}, Access{Tokens: []Token{{Role: rpc.RoleAdmin, Secret: "secret"}}}
+	open, token := Access{Insecure: true, Origins: []string{"https://app.example.com"}}, Access{Tokens: []Token{{Role: rpc.RoleAdmin, Secret: "secret"}}}
 	loopback, lan := "127.0.0.1:7180", "10.0.0.7:7180"
 	gateways := map[string]*Gateway{} // by Access; each one compresses the console anew
 	for name, c := range map[string]struct {

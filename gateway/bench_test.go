@@ -39,7 +39,7 @@ func BenchmarkCall(b *testing.B) {
 		b.Run("handler/"+c.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				r := httptest.NewRequest(http.MethodPost, path, bytes.NewReader([]byte(body)))
+				r := testgateway.LocalRequest(http.MethodPost, path, bytes.NewReader([]byte(body)))
 				w := httptest.NewRecorder()
 				if c.handler.ServeHTTP(w, r); w.Code != http.StatusOK {
 					b.Fatalf("%d %s", w.Code, w.Body)

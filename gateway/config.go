@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/transport/connlimit"
 )
 
-// Config configures a Gateway. The zero value serves everything, without authentication.
+// Config configures a Gateway. The zero value serves only clients on the same machine, each as an admin.
 type Config struct {
 	// Access configures authentication and allowed origins.
 	Access Access

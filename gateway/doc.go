@@ -13,8 +13,8 @@
 //
 // # Access control
 //
-// Config.Access configures authentication. Without it, any client that can reach the port is
-// allowed, except for cross-origin browser requests. Handlers see the name and role of the client's
+// Config.Access configures authentication. Without it, the gateway serves only clients on its own machine, and
+// refuses proxied and cross-origin requests. Handlers see the name and role of the client's
 // token or certificate; an HTTP client is never treated as a cluster member. The node that serves a
 // call enforces the role. End users present a JWT, and can do only what the access policy allows them.
 // ServePublic serves them alone.
@@ -31,7 +31,8 @@
 //
 //   - httpserver limits connections.
 //   - route finds the endpoint, and runs the checks of auth and quota. The public listener has only the users' routes.
-//   - auth refuses the pages of other origins, and missing or invalid credentials. route then checks the endpoint's audience.
+//   - auth refuses the pages of other origins, missing or invalid credentials, and other machines if the gateway has
+//     no credentials. route then checks the endpoint's audience.
 //   - quota refuses a client over its share of connections, memory, streams or calls,
 //     and a call whose service is over its share.
 //   - rest and socket parse a call into an invoke.Request. operator and openapi serve the other endpoints.

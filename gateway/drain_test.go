@@ -26,7 +26,7 @@ func TestDrainCompletesPOSTStreams(t *testing.T) {
 			}
 			return ctx.Err()
 		})
-		at := l.Listen("gateway")
+		at := testgateway.OnLoopback(l.Listen("gateway"))
 		ctx, drain := context.WithCancel(t.Context())
 		served := make(chan error, 1)
 		go func() { served <- gateway.New(l.Members[0], gateway.Config{}).Serve(ctx, at, nil, nil) }()

@@ -84,8 +84,10 @@ func (g *Gateway) ServePublic(ctx context.Context, l net.Listener, tlsConfig *tl
 func (g *Gateway) Protect(next http.Handler) http.Handler { return g.private.router.Protect(next) }
 
 // SetTokens replaces Access.Tokens. If a token is removed or changed, its open
-// streams are closed. It has no effect on a gateway that was created without any
-// credentials.
+// streams are closed.
+//
+// From the first call on, every client needs a credential, even if tokens is empty or Access.Insecure is set. The
+// streams and sockets of clients that were admins without a credential are closed.
 func (g *Gateway) SetTokens(tokens []Token) { g.private.auth.SetTokens(convertTokens(tokens)) }
 
 // metricsSource lets prom.Collector export the gateway's metrics. They are not added to the node's

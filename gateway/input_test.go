@@ -92,7 +92,7 @@ func TestOpenAPI(t *testing.T) {
 	t.Parallel()
 	g := testgateway.Idle(t)
 	w := httptest.NewRecorder()
-	g.ServeHTTP(w, httptest.NewRequest("GET", "/v1/openapi.json", nil))
+	g.ServeHTTP(w, testgateway.LocalRequest("GET", "/v1/openapi.json", nil))
 	type operation struct {
 		Summary    string
 		Parameters []struct {
@@ -125,7 +125,7 @@ func TestOpenAPI(t *testing.T) {
 			if strings.HasSuffix(path, "events") {
 				continue
 			}
-			r := httptest.NewRequest(strings.ToUpper(method), target+"?"+q.Encode(), nil)
+			r := testgateway.LocalRequest(strings.ToUpper(method), target+"?"+q.Encode(), nil)
 			w := httptest.NewRecorder()
 			if g.ServeHTTP(w, r); w.Code == http.StatusNotFound || w.Code == http.StatusMethodNotAllowed ||
 				strings.Contains(w.Body.String(), "no query parameter is called") {

@@ -81,15 +81,15 @@ func (w wiring) publicListener(access Access, users usertoken.Issuers) *listener
 func (w wiring) privateListener(access Access, users usertoken.Issuers, scraper http.Handler) *listener {
 	l := w.newListener(auth.Config{
 		Required:        access.RequiresCredentials(),
+		Insecure:        access.Insecure,
 		Tokens:          convertTokens(access.Tokens),
 		Certificates:    access.Certificates,
 		Identify:        w.inside.identify,
 		Users:           users,
-		RefuseProxies:   access.JWT.Issuer != "",
 		Origins:         access.Origins,
 		TrustedProxies:  access.TrustedProxies,
 		LoopbackOrigins: access.JWT.Dev,
-		TrustOrigins:    access.JWT.issuesTokens(),
+		DevTokens:       access.JWT.issuesTokens(),
 	}, connlimit.MaxFiles()/4)
 
 	var documented []route.Route
@@ -109,7 +109,7 @@ func (w wiring) privateListener(access Access, users usertoken.Issuers, scraper 
 	)
 	routes := slices.Clone(documented)
 	if access.JWT.issuesTokens() {
-		routes = append(routes, rest.DevTokenRoute())
+		routes = append(routes, rest.DevTokenRoute(l.auth))
 	}
 	l.router = w.newRouter(l, routes, operator.Console())
 	return l

@@ -127,6 +127,8 @@ func TestProxyToAnOpenPortMakesNoAdmins(t *testing.T) {
 		l.WantStatus(401, "POST", l.URLs[0]+"/v1/call/cart.Add?key=alice")
 		dev := l.Serve(gateway.New(l.Members[0], gateway.Config{Access: gateway.Access{JWT: gateway.JWT{Issuer: "i", Audience: "a", KeyFile: "missing", Dev: true}}}))
 		l.WantStatus(200, "GET", dev+"/v1/members")
-		l.WantStatus(401, "GET", dev+"/v1/members", "X-Forwarded-For", "192.0.2.1")
+		l.WantStatus(403, "GET", dev+"/v1/members", "X-Forwarded-For", "192.0.2.1")
+		// A user's token gets as far as its verification, which lacks the issuer's keys.
+		l.WantStatus(503, "POST", dev+"/v1/call/cart.Add?key=alice", testgateway.SignedIn("alice", "X-Forwarded-For", "192.0.2.1")...)
 	})
 }

@@ -61,7 +61,9 @@ func TestStreamClosesWhenCertificateExpires(t *testing.T) {
 
 func TestOpenListenerRejectsPublicHosts(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := testgateway.New(t, 1, gateway.Config{Access: gateway.Access{Origins: []string{"http://mesh.example.com"}}})
+		l := testgateway.New(t, 1, gateway.Config{})
+		access := gateway.Access{Insecure: true, Origins: []string{"http://mesh.example.com"}}
+		l.URLs[0] = l.ServeRemote(gateway.New(l.Members[0], gateway.Config{Access: access}))
 		for host, want := range map[string]int{"example.org:7180": 421, "a:7180": 200, "shop.default.svc": 200, "10.0.0.1": 200, "mesh.example.com": 200} {
 			r, _ := http.NewRequestWithContext(t.Context(), "GET", l.URLs[0]+"/v1/members", nil)
 			r.Host = host

@@ -67,7 +67,7 @@ func samplesConfig(t *testing.T) samples.Config {
 	return samples.Config{
 		Root:    root,
 		Project: project,
-		Gateway: gateway.New(clitest.StartCluster(t, 1)[0], gateway.Config{}),
+		Gateway: gateway.New(clitest.StartCluster(t, 1)[0], gateway.Config{Access: gateway.Access{Insecure: true}}),
 		Parse:   parseCommandLine,
 		Run: func(args ...string) error {
 			if result := meshnode.Run(t, "", args...); result.Status != 0 {

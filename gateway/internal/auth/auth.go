@@ -35,21 +35,21 @@ type Policy interface {
 
 // Config configures an Authenticator.
 type Config struct {
-	// Required means that every client needs a credential. Otherwise a client that is not a user is an admin.
+	// Required means that every client needs a credential. Otherwise the listener is open until SetTokens: a client on
+	// this machine is an admin, unless it is a user.
 	Required     bool
+	Insecure     bool // an open listener treats all clients as those on this machine
 	Tokens       []Token
 	Certificates bool // a verified TLS certificate is a credential
 	// Identify is mtls.Identify for such a certificate. It is nil on a listener that ignores certificates.
-	Identify func(*x509.Certificate) (name, role string, err error)
-	Users    usertoken.Issuers // nil if no users are accepted
-	// RefuseProxies rejects a proxied request without a token, even if Required is false.
-	RefuseProxies  bool
+	Identify       func(*x509.Certificate) (name, role string, err error)
+	Users          usertoken.Issuers // nil if no users are accepted
 	TrustedProxies clientaddr.Proxies
 
 	Origins         []string // of the pages that may make cross-origin requests
 	LoopbackOrigins bool     // also allows every page on localhost
-	// TrustOrigins lets the pages of Origins do without a user's token, for development without sign-in.
-	TrustOrigins bool
+	// DevTokens means that anybody can get any user's token. The pages of Origins may then also do without one.
+	DevTokens bool
 
 	Policy   Policy
 	Logger   zerolog.Logger
@@ -58,11 +58,14 @@ type Config struct {
 
 // Authenticator identifies the clients of one listener. It is safe for concurrent use.
 //
-// Invariant: cfg never changes, so removing the last token does not disable authentication.
+// Invariant: a listener that requires credentials never opens again, so removing the last token admits nobody.
 type Authenticator struct {
 	cfg    Config
 	log    zerolog.Logger
 	tokens tokenSet
+
+	whileOpen          context.Context // done once the listener requires credentials
+	requireCredentials context.CancelFunc
 }
 
 const loggedDenialsPerSecond = 10
@@ -70,11 +73,19 @@ const loggedDenialsPerSecond = 10
 func New(cfg Config) *Authenticator {
 	a := &Authenticator{cfg: cfg, log: ratelog.Limit(cfg.Logger, loggedDenialsPerSecond)}
 	a.tokens.replace(cfg.Tokens)
+	a.whileOpen, a.requireCredentials = context.WithCancel(context.Background())
+	if cfg.Required {
+		a.requireCredentials()
+	}
 	return a
 }
 
-// SetTokens replaces the accepted tokens, and revokes those that are removed or changed.
-func (a *Authenticator) SetTokens(tokens []Token) { a.tokens.replace(tokens) }
+// SetTokens replaces the accepted tokens, and revokes those that are removed or changed. If the listener is open, it
+// requires credentials from now on, and revokes the clients that it has admitted without any.
+func (a *Authenticator) SetTokens(tokens []Token) {
+	a.tokens.replace(tokens)
+	a.requireCredentials()
+}
 
 // Credentials are the parts of an HTTP request that identify its sender. A socket keeps those of its handshake.
 type Credentials struct {
@@ -82,27 +93,29 @@ type Credentials struct {
 	// TokenOnly means that the sender acts for someone else. Neither an open port nor its certificate then gives any right.
 	TokenOnly bool
 
-	tls          *tls.ConnectionState
-	origin       string
-	host         string
-	viaProxy     bool // not all proxies leave a mark
-	remoteAddr   string
-	forwardedFor []string
-	path         string
+	tls              *tls.ConnectionState
+	origin           string
+	host             string
+	isLocal          bool   // the peer is on this machine; it may be a proxy
+	forwardingHeader string // the name of one, or ""
+	remoteAddr       string
+	forwardedFor     []string
+	path             string
 }
 
 func CredentialsOf(r *http.Request) Credentials {
 	h := r.Header
 	return Credentials{
-		Token:        bearerToken(h),
-		TokenOnly:    h.Get("Token-Only") != "",
-		tls:          r.TLS,
-		origin:       h.Get("Origin"),
-		host:         r.Host,
-		viaProxy:     h.Get("Forwarded") != "" || h.Get("X-Forwarded-For") != "" || h.Get("X-Real-Ip") != "",
-		remoteAddr:   r.RemoteAddr,
-		forwardedFor: h["X-Forwarded-For"],
-		path:         r.URL.Path,
+		Token:            bearerToken(h),
+		TokenOnly:        h.Get("Token-Only") != "",
+		tls:              r.TLS,
+		origin:           h.Get("Origin"),
+		host:             r.Host,
+		isLocal:          isLocal(r),
+		forwardingHeader: forwardingHeader(h),
+		remoteAddr:       r.RemoteAddr,
+		forwardedFor:     h["X-Forwarded-For"],
+		path:             r.URL.Path,
 	}
 }
 
@@ -123,7 +136,13 @@ const maxLoggedPath = 256 // bytes
 
 // Authenticate identifies the sender of a request, and logs a wrong token.
 func (a *Authenticator) Authenticate(ctx context.Context, c Credentials) (Principal, error) {
-	who, err := a.identify(ctx, &c)
+	isOpen := a.isOpen() // read once, because SetTokens may run meanwhile
+	if isOpen {
+		if err := a.checkLocal(&c); err != nil {
+			return Principal{}, err
+		}
+	}
+	who, err := a.identify(ctx, &c, isOpen)
 	if err != nil && c.Token != "" {
 		a.cfg.Rejected.Add(1)
 		a.log.Warn().Err(err).Str("client", c.remoteAddr).Str("path", c.path[:min(len(c.path), maxLoggedPath)]).
@@ -137,7 +156,7 @@ func (a *Authenticator) Authenticate(ctx context.Context, c Credentials) (Princi
 
 // identify returns the sender. A user's JWT takes precedence over a certificate. If there is both an API token and
 // a certificate, the one with the higher role applies, and on a tie the certificate.
-func (a *Authenticator) identify(ctx context.Context, c *Credentials) (Principal, error) {
+func (a *Authenticator) identify(ctx context.Context, c *Credentials, isOpen bool) (Principal, error) {
 	token := a.tokens.find(c.Token)
 	fromUsersPage := a.isUsersPage(c)
 	switch {
@@ -153,18 +172,17 @@ func (a *Authenticator) identify(ctx context.Context, c *Credentials) (Principal
 		return Principal{}, Unauthorized("the token is missing or unknown")
 	case fromUsersPage:
 		return a.anonymousOr(c, Unauthorized("a page of another origin needs a user's token"))
-	case c.viaProxy && a.cfg.RefuseProxies && !a.cfg.Required: // a user would become an admin by omitting the token
-		return Principal{}, Unauthorized("a request through a proxy needs a token; point the proxy at the listener for users, --http-public")
 	}
 
 	var who Principal
 	expires := certificateExpiry(c.tls)
-	readsCertificate := (a.cfg.Certificates || !a.cfg.Required) && !fromUsersPage
+	readsCertificate := (a.cfg.Certificates || isOpen) && !fromUsersPage
 	if readsCertificate && time.Now().Before(expires) {
 		who.Identity = a.certificateIdentity(c.tls.PeerCertificates[0])
 	}
-	if !a.cfg.Required {
+	if isOpen {
 		who.Role = rpc.RoleAdmin
+		who.whileOpen = a.whileOpen
 		return who, nil
 	}
 	who.Expires = expires

@@ -31,7 +31,7 @@ func (a *Authenticator) CheckOrigin(r *http.Request) error {
 	if otherOrigin || otherSite {
 		return problem.New(http.StatusForbidden, "web pages of other sites may not make requests here; the gateway must name their origin")
 	}
-	if isOpenPort := !a.cfg.Required && r.TLS == nil; isOpenPort && a.mayBeRebound(r) {
+	if isOpenPort := a.isOpen() && r.TLS == nil; isOpenPort && a.mayBeRebound(r) {
 		return problem.New(http.StatusMisdirectedRequest, fmt.Sprintf(
 			"another site could have pointed the host %.64q at this port; use an IP address or localhost, "+
 				"allow that host's origin (--http-origin), or require a token (--http-token)", r.Host))
@@ -67,7 +67,7 @@ func (a *Authenticator) isUsersPage(c *Credentials) bool {
 	if a.cfg.Users == nil || c.origin == "" || sameOrigin(c.origin, c.host) {
 		return false
 	}
-	trusted := a.cfg.TrustOrigins && slices.Contains(a.cfg.Origins, c.origin)
+	trusted := a.cfg.DevTokens && slices.Contains(a.cfg.Origins, c.origin)
 	return !trusted
 }
 
@@ -92,6 +92,9 @@ func (a *Authenticator) mayBeRebound(r *http.Request) bool {
 }
 
 func isLoopback(addr net.Addr) bool {
+	if tcp, ok := addr.(*net.TCPAddr); ok { // String would allocate for each request.
+		return tcp.IP.IsLoopback()
+	}
 	at, err := netip.ParseAddrPort(addr.String())
 	return err == nil && at.Addr().Unmap().IsLoopback()
 }

@@ -18,8 +18,9 @@ type Principal struct {
 	Owner   quota.Owner
 	Expires time.Time // of the certificate or JWT that has authenticated it, or zero
 
-	token  *activeToken // nil if no token has authenticated it
-	policy Policy       // nil unless it is a user
+	token     *activeToken    // nil if no token has authenticated it
+	policy    Policy          // nil unless it is a user
+	whileOpen context.Context // nil unless it has its role from an open listener
 }
 
 func (p *Principal) IsUser() bool { return p.Role == rpc.RoleUser }
@@ -77,6 +78,8 @@ func (p *Principal) afterExpiry(f func()) (stop func() bool) {
 	switch {
 	case p.token != nil:
 		return context.AfterFunc(p.token.ctx, f)
+	case p.whileOpen != nil:
+		return context.AfterFunc(p.whileOpen, f)
 	case !p.Expires.IsZero():
 		return time.AfterFunc(time.Until(p.Expires), f).Stop
 	}

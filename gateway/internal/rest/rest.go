@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/invoke"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/quota"
@@ -121,8 +122,14 @@ func HealthRoutes(ready func() (ready bool, why string)) []route.Route {
 }
 
 // DevTokenRoute returns the route that lets anybody be any user, for development.
-func DevTokenRoute() route.Route {
-	return route.Route{Path: "/v1/dev/token", Methods: []string{http.MethodPost}, Audience: route.Anyone, Serve: issueDevToken}
+func DevTokenRoute(a *auth.Authenticator) route.Route {
+	serve := func(w http.ResponseWriter, r *route.Request) error {
+		if err := a.CheckLocal(r.Request); err != nil {
+			return err
+		}
+		return issueDevToken(w, r)
+	}
+	return route.Route{Path: "/v1/dev/token", Methods: []string{http.MethodPost}, Audience: route.Anyone, Serve: serve}
 }
 
 const maxDevClaims = 4 << 10 // bytes

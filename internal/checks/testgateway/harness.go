@@ -141,10 +141,20 @@ func (l *Harness) ServeWith(g *gateway.Gateway, handler http.Handler) string {
 	return l.ServeOn(func(ctx context.Context, at net.Listener) error { return g.Serve(ctx, at, handler, nil) })
 }
 
-// ServeOn runs serve on a free port until the test ends, and returns its URL.
+// ServeOn runs serve on a free port until the test ends, and returns its URL. Its clients seem to be on its machine.
 func (l *Harness) ServeOn(serve func(context.Context, net.Listener) error) string {
 	l.T.Helper()
-	at := l.Listen("gateway")
+	return l.serveAt(OnLoopback(l.Listen("gateway")), serve)
+}
+
+// ServeRemote is like Serve, but in virtual time the gateway sees that its clients are on another machine.
+func (l *Harness) ServeRemote(g *gateway.Gateway) string {
+	l.T.Helper()
+	return l.serveAt(l.Listen("gateway"), func(ctx context.Context, at net.Listener) error { return g.Serve(ctx, at, nil, nil) })
+}
+
+func (l *Harness) serveAt(at net.Listener, serve func(context.Context, net.Listener) error) string {
+	l.T.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- serve(ctx, at) }()

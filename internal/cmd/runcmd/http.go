@@ -16,9 +16,11 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/internal/base/clientaddr"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/nodeinfo"
@@ -51,7 +53,7 @@ func (f *httpFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.key, "http-key", "", "PEM private key `file` for --http-cert")
 	flags.Var(&cli.List{Items: &f.origins, Check: CheckOrigin, Commas: true}, "http-origin",
 		"allow cross-origin requests from this `origin`, such as https://app.example.com, and requests to its host without a token; repeatable or comma-separated")
-	flags.BoolVar(&f.insecure, "insecure-http", false, "allow unauthenticated access to --http on non-loopback addresses")
+	flags.BoolVar(&f.insecure, "insecure-http", false, "without credentials, treat every client of --http as an admin, also from another machine or through a proxy")
 	cli.Flag(cmd, &f.public, "http-public", "", "", "serve only end users on `ip:port`, which may face the internet; HTTPS with --http-cert; requires --jwt-issuer", parseBind)
 	flags.Var(&cli.List{Items: &f.trusted, Check: func(text string) error { _, err := parseNetwork(text); return err }, Commas: true}, "trusted-proxies",
 		"trust X-Forwarded-* headers from this `network`, such as 10.0.0.0/8, for visitors' addresses and for --proxy; repeatable or comma-separated")
@@ -142,7 +144,7 @@ func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, cfg *no
 		s.appURL = "http://" + plain.Addr().String()
 		listeners[plain] = nil
 	}
-	cfg.Logger.Info().Str("url", scheme+"://"+l.Addr().String()).Str("for", describeAccess(access, l.Addr())).Msg("serving HTTP")
+	cfg.Logger.Info().Str("url", scheme+"://"+l.Addr().String()).Str("for", describeAccess(access)).Msg("serving HTTP")
 	var appTokens []gateway.Token
 	if f.child && access.RequiresCredentials() {
 		appTokens = []gateway.Token{{Name: dispatch.AppPrefix + n.Name(), Role: rpc.RoleCall, Secret: s.appToken}}
@@ -165,7 +167,19 @@ func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, cfg *no
 		s.close()
 		return nil, err
 	}
+	warnOfPlaintextTokens(cfg.Logger, f.listeners)
 	return s, nil
+}
+
+// warnOfPlaintextTokens names the listeners that other machines reach with tokens, but without TLS. That is no error,
+// because a load balancer may terminate TLS.
+func warnOfPlaintextTokens(log zerolog.Logger, listeners []nodeinfo.Listener) {
+	for _, l := range listeners {
+		if l.Authenticated && !l.Encrypted && !clientaddr.Parse(l.Addr).IsLoopback() {
+			log.Warn().Str("setting", l.Setting).Str("address", l.Addr).
+				Msg("accepting tokens over plain HTTP beyond loopback; set --http-cert and --http-key, unless only a proxy with TLS can reach this port")
+		}
+	}
 }
 
 func (f *httpFlags) addListener(setting string, l net.Listener, tlsConfig *tls.Config, authenticated bool) {
@@ -216,6 +230,7 @@ func (f *httpFlags) rejectUnused() error {
 func (f *httpFlags) access(tokens []gateway.Token, at net.Addr, mesh *transport.TLS) (gateway.Access, *tls.Config, error) {
 	access := f.users.access()
 	access.Tokens = tokens
+	access.Insecure = f.insecure
 	access.Origins = f.origins
 	access.TrustedProxies = f.trustedProxies()
 	if err := f.checkUsers(at); err != nil {
@@ -284,7 +299,7 @@ func isLoopback(at net.Addr) bool {
 	return err == nil && addr.Addr().Unmap().IsLoopback()
 }
 
-func describeAccess(access gateway.Access, at net.Addr) string {
+func describeAccess(access gateway.Access) string {
 	switch {
 	case len(access.Tokens) > 0 && access.Certificates:
 		return "clients with a token or a certificate"
@@ -294,10 +309,10 @@ func describeAccess(access gateway.Access, at net.Addr) string {
 		return "clients with a certificate"
 	case access.RequiresCredentials():
 		return "users and the app; backends, the console and metrics need --http-token"
-	case isLoopback(at):
-		return "all local clients"
+	case access.Insecure:
+		return "all clients"
 	}
-	return "all clients"
+	return "all local clients"
 }
 
 // withProfiles adds the pprof endpoints to the gateway. They require the admin role. The command line is not

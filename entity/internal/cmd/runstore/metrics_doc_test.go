@@ -133,7 +133,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	_ = resp.Body.Close()
 	requests.Drain(t.Context()) // the response is counted by then
 
-	g := gateway.New(a, gateway.Config{})
+	g := gateway.New(a, gateway.Config{Access: gateway.Access{Insecure: true}})
 	useSocket(t, g)
 	for range 2 { // the second response counts the first
 		w := httptest.NewRecorder()
