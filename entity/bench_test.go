@@ -88,7 +88,7 @@ func BenchmarkAuthorize(b *testing.B) {
 		entity.NewQuery[entity.Access, bool](guarded, "Authorize").Handle(host, func(ctx *entity.Context, w *Wallet, a *entity.Access) (*bool, error) {
 			return new(!a.Exists || w.Roles[ctx.Caller().Name] == "member"), nil
 		})
-		_ = n.SetPolicy(node.Rule{Users: true, Methods: []string{"open.Add", "guarded.Add"}}) // Otherwise the calls fail.
+		_ = n.SetPolicy(node.Rule{Users: true, Methods: []string{"open.Add", "guarded.Add"}, Keys: []string{"*"}}) // Otherwise the calls fail.
 	}
 	n := h.Start("a")
 	h.Start("b")

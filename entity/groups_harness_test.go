@@ -47,7 +47,7 @@ func runDrive(t *testing.T, key string, test func(*testing.T, *drive)) {
 		d := &drive{harness: h, between: func() {}}
 		d.declare()
 		h.extra = d.serveFiles
-		rule := node.Rule{Users: true, Send: true, Methods: []string{"file.Read", "file.Edit", "file.ListStates", "file.FindStates", "file.WatchEvents"}}
+		rule := node.Rule{Users: true, Send: true, Methods: []string{"file.Read", "file.Edit", "file.ListStates", "file.FindStates", "file.WatchEvents"}, Keys: []string{"*"}}
 		for _, name := range []string{"a", "b", "c"} {
 			d.must(h.start(name).SetPolicy(rule))
 		}

@@ -36,7 +36,7 @@ func asUser(n *node.Node, name, connection string) asCaller {
 func allowUsers(nodes ...*node.Node) {
 	for _, n := range nodes {
 		extension.Of(n).Policy.Set(&policy.Policy{Rules: []policy.Rule{
-			{Users: true, Methods: []string{"account.WatchEvents"}}, {Callers: []string{"*"}, Methods: []string{"*"}},
+			{Users: true, Methods: []string{"account.WatchEvents"}, Keys: []string{"*"}}, {Callers: []string{"*"}, Methods: []string{"*"}},
 		}})
 	}
 }

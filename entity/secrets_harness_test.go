@@ -55,7 +55,7 @@ func runBlog(t *testing.T, seed uint64, test func(*testing.T, *blog)) {
 		b.delay = func() time.Duration { return b.upTo(20 * time.Millisecond) }
 		b.declare()
 		h.extra = b.servePosts
-		rule := node.Rule{Users: true, Methods: []string{"post.ListStates", "post.FindStates", "post.WatchEvents", "post.Pair", "post.Attached", "post.ReadInTurn"}}
+		rule := node.Rule{Users: true, Methods: []string{"post.ListStates", "post.FindStates", "post.WatchEvents", "post.Pair", "post.Attached", "post.ReadInTurn"}, Keys: []string{"*"}}
 		for _, q := range b.queries {
 			rule.Methods = append(rule.Methods, q.Name())
 		}

@@ -37,7 +37,7 @@ func runChats(t *testing.T, test func(*testing.T, *chats)) {
 	forBothKinds(t, func(t *testing.T, h *harness) {
 		c := &chats{harness: h}
 		h.extra = c.serveChats
-		c.must(h.start("a").SetPolicy(node.Rule{Users: true, Methods: []string{"chat.Members", "chat.WatchEvents"}}))
+		c.must(h.start("a").SetPolicy(node.Rule{Users: true, Methods: []string{"chat.Members", "chat.WatchEvents"}, Keys: []string{"*"}}))
 		test(t, c)
 	})
 }

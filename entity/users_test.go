@@ -33,7 +33,7 @@ func (u endUser) Invoke(ctx context.Context, call *rpc.Call) error {
 // admitUsers also defines the action "whoami", which replies with the caller and the call's id.
 func (h *teller) admitUsers() {
 	for _, n := range h.Nodes() {
-		if err := n.SetPolicy(node.Rule{Users: true, Send: true, Methods: []string{"account.Do", "account.Add", "account.Pay"}, Claims: map[string]string{"plan": "pro"}}); err != nil {
+		if err := n.SetPolicy(node.Rule{Users: true, Send: true, Methods: []string{"account.Do", "account.Add", "account.Pay"}, Claims: map[string]string{"plan": "pro"}, Keys: []string{"*"}}); err != nil {
 			h.t.Fatal(err)
 		}
 	}

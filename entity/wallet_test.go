@@ -81,7 +81,7 @@ func TestUsersOpenJoinAndPayWallets(t *testing.T) {
 		pay := func(user, from, to string, amount int) error {
 			return errOf(walletPay.Call(ctx, n, from, &WalletPayment{to, amount}, as(user)))
 		}
-		rule := node.Rule{Users: true, Methods: []string{"wallet.Open", "wallet.Invite", "wallet.Join", "wallet.Pay", "wallet.Deposit"}}
+		rule := node.Rule{Users: true, Methods: []string{"wallet.Open", "wallet.Invite", "wallet.Join", "wallet.Pay", "wallet.Deposit"}, Keys: []string{"*"}}
 		for i, step := range []struct {
 			got  error
 			want rpc.Code

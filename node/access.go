@@ -15,8 +15,9 @@ type Rule struct {
 	Callers []string
 	// Methods must not have wildcards in a rule for users.
 	Methods []string
-	// Keys restricts the rule to these keys, unless it is nil. For users, a key can name claims, each
-	// followed by "/" or the end: "{sub}", "{org}/*", "{app_metadata.org}/*".
+	// Keys restricts the rule to these keys, and "*" stands for all. A rule with Users or Anonymous must have keys. In any
+	// other rule, nil means all. For users, a key can name claims, each followed by "/" or the end: "{sub}", "{org}/*",
+	// "{app_metadata.org}/*".
 	// Only a key with a wildcard allows a listing or a find.
 	Keys []string
 	// Claims restricts the rule to users whose claims equal these values, or are arrays that contain them.

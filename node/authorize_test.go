@@ -185,12 +185,15 @@ func TestRuleForUsersAtEveryEntryPoint(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		for _, need := range []rpc.Role{rpc.RoleRead, rpc.RoleCall, rpc.RoleAdmin} {
 			m := l.serveGuarded(need)
-			rule := Rule{Users: true, Methods: []string{m.plain.Name(), m.inline.Name(), m.stream.Spec().Name()}}
+			rule := Rule{Users: true, Methods: []string{m.plain.Name(), m.inline.Name(), m.stream.Spec().Name()}, Keys: []string{"*"}}
 			if err := errors.Join(l.a.SetPolicy(rule), l.b.SetPolicy(rule)); err != nil {
 				t.Fatal(err)
 			}
-			if l.a.SetPolicy(Rule{Users: true, Methods: []string{"*"}}) == nil {
+			if l.a.SetPolicy(Rule{Users: true, Methods: []string{"*"}, Keys: []string{"*"}}) == nil {
 				t.Error("a wildcard for users was accepted")
+			}
+			if l.a.SetPolicy(Rule{Users: true, Methods: rule.Methods}) == nil {
+				t.Error("a rule for users without keys was accepted")
 			}
 			for entry, call := range l.entryPoints(t, rpc.RoleUser) {
 				id := fmt.Sprintf("%s: %s", entry, need)

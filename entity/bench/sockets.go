@@ -37,6 +37,7 @@ const userPolicy = `rules:
     methods: [room.Add, guarded.Add, room.Say, guarded.Say, room.WatchEvents, guarded.WatchEvents,
               room.Get, room.Edit, room.FindStates,
               doc.Get, doc.Edit, doc.Export, doc.FindStates, doc.WatchEvents, job.Start, job.Signal]
+    keys: ["*"]
     send: true
     signals: [note]
 `

@@ -36,7 +36,7 @@ func TestFunctionSeesItsCallersAlsoAfterContinuingAsNew(t *testing.T) {
 		as := func(name, job string) rpc.CallOption {
 			return rpc.OnBehalf(rpc.Identity{Name: name, Role: rpc.RoleUser, Claims: `{"job":"` + job + `"}`})
 		}
-		h.must(h.n.SetPolicy(node.Rule{Users: true, Methods: []string{h.methods.Start.Name(), h.methods.Signal.Name()}, Signals: []string{"approved"}}))
+		h.must(h.n.SetPolicy(node.Rule{Users: true, Methods: []string{h.methods.Start.Name(), h.methods.Signal.Name()}, Signals: []string{"approved"}, Keys: []string{"*"}}))
 		_, err := h.methods.Start.Call(h.t.Context(), h.n, new([]byte{0}), rpc.Key("x"), as("alice", "manager"))
 		h.must(err)
 		for _, sender := range []rpc.CallOption{as("alice", "manager"), as("bob", "clerk"), as("carol", "manager")} {
@@ -50,7 +50,7 @@ func TestFunctionSeesItsCallersAlsoAfterContinuingAsNew(t *testing.T) {
 func TestUsersCannotCrowdOutTheSignalThatARunAwaits(t *testing.T) {
 	runHarness(t, func(h *harness) {
 		h.deploy(func(run *workflow.Run, _ int) (string, error) { return awaitManager(run) }, "x")
-		h.must(h.n.SetPolicy(node.Rule{Users: true, Methods: []string{h.methods.Signal.Name()}, Signals: []string{"note", "approved"}}))
+		h.must(h.n.SetPolicy(node.Rule{Users: true, Methods: []string{h.methods.Signal.Name()}, Signals: []string{"note", "approved"}, Keys: []string{"*"}}))
 		signal := func(user, name string) error {
 			as := rpc.OnBehalf(rpc.Identity{Name: user, Role: rpc.RoleUser, Claims: `{"job":"manager"}`})
 			_, err := h.methods.Signal.Call(h.t.Context(), h.n, &workflowrpc.Signal{Name: name}, rpc.Key("x"), as)

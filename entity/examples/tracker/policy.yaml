@@ -4,7 +4,9 @@ rules:
     methods: [team.Join, team.Leave, team.Members, team.WatchEvents]
     keys: [web, mobile, platform]
   - role: user
-    methods: [issue.FindStates, issue.Summary, issue.Comments, issue.Review]
+    methods: [issue.FindStates]
+    keys: ["*"] # "My issues" searches all teams
   - role: user
-    methods: [issue.Create, issue.Edit, issue.Comment, issue.RequestReview, issue.Approve]
+    methods: [issue.Summary, issue.Comments, issue.Review,
+              issue.Create, issue.Edit, issue.Comment, issue.RequestReview, issue.Approve]
     keys: [web/*, mobile/*, platform/*]

@@ -165,7 +165,7 @@ func TestAnonymousCallersOnlyReadAndAreLimitedPerAddress(t *testing.T) {
 }
 
 func TestMisspelledRuleIsLogged(t *testing.T) {
-	cfg := filesConfig{rules: []node.Rule{{Users: true, Methods: []string{"file.Get", "file.WatchEvents", "cart.Add", "file.Gte", "flie.Get"}}}}
+	cfg := filesConfig{rules: []node.Rule{{Users: true, Methods: []string{"file.Get", "file.WatchEvents", "cart.Add", "file.Gte", "flie.Get"}, Keys: []string{"*"}}}}
 	runFiles(t, cfg, func(t *testing.T, f *files) {
 		testkit.Eventually(t, time.Minute, "the warnings", func() bool { return strings.Contains(f.Log("a").String(), "no member serves flie") })
 		time.Sleep(10 * time.Second)
@@ -195,7 +195,7 @@ func TestHandlerCannotActForANode(t *testing.T) {
 }
 
 func TestAnonymousQueryIsUnavailableWhileNobodyServesIt(t *testing.T) {
-	runFiles(t, filesConfig{rules: []node.Rule{{Anonymous: true, Methods: []string{"absent.Get"}}}}, func(_ *testing.T, f *files) {
+	runFiles(t, filesConfig{rules: []node.Rule{{Anonymous: true, Methods: []string{"absent.Get"}, Keys: []string{"*"}}}}, func(_ *testing.T, f *files) {
 		nobody := visitor{files: f}
 		nobody.want(503, "", nobody.post("absent.Get", "k", ""))
 	})

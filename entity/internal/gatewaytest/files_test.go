@@ -64,9 +64,9 @@ type filesConfig struct {
 // openToUsers leaves all decisions to Authorize.
 func openToUsers() filesConfig {
 	return filesConfig{authorize: true, rules: []node.Rule{
-		{Users: true, Send: true, Methods: append(fileReads, fileWrites...)},
-		{Users: true, Send: true, Methods: []string{"review.Start", "review.Signal", "review.Cancel"}, Signals: []string{"comment"}},
-		{Anonymous: true, Methods: append(fileReads, "file.Say", "cart.Add")},
+		{Users: true, Send: true, Methods: append(fileReads, fileWrites...), Keys: []string{"*"}},
+		{Users: true, Send: true, Methods: []string{"review.Start", "review.Signal", "review.Cancel"}, Signals: []string{"comment"}, Keys: []string{"*"}},
+		{Anonymous: true, Methods: append(fileReads, "file.Say", "cart.Add"), Keys: []string{"*"}},
 	}}
 }
 

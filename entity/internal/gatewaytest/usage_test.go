@@ -14,7 +14,7 @@ import (
 )
 
 func TestPermissionToReadStoresNothing(t *testing.T) {
-	rules := []node.Rule{{Users: true, Methods: []string{"file.Get", "file.Edit"}}, {Users: true, Callers: []string{"ann"}, Send: true, Methods: fileReads}}
+	rules := []node.Rule{{Users: true, Methods: []string{"file.Get", "file.Edit"}, Keys: []string{"*"}}, {Users: true, Callers: []string{"ann"}, Send: true, Methods: fileReads, Keys: []string{"*"}}}
 	runFiles(t, filesConfig{rules: rules}, func(t *testing.T, f *files) {
 		eve, ann := f.signIn("eve", ""), f.signIn("ann", "")
 		eve.want(403, "send: true", eve.post("file.Get", "k&durable", ""))
@@ -156,7 +156,7 @@ func TestRetriesOfAMessageCountOnce(t *testing.T) {
 
 func TestMessageWhoseHandlerExceedsTheQuotaDoesNotWait(t *testing.T) {
 	cfg := openToUsers()
-	cfg.rules = append(cfg.rules, node.Rule{Users: true, Send: true, Methods: []string{"file.Tell"}})
+	cfg.rules = append(cfg.rules, node.Rule{Users: true, Send: true, Methods: []string{"file.Tell"}, Keys: []string{"*"}})
 	runFiles(t, cfg, func(t *testing.T, f *files) {
 		f.put("k", "", "*")
 		eve := f.signIn("eve", "")

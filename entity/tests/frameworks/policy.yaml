@@ -1,3 +1,4 @@
 rules:
   - role: user
     methods: [profile.Who]
+    keys: [k]

@@ -17,8 +17,10 @@ import (
 const userRules = `rules:
   - role: user
     methods: [score.Add, score.Get, score.WatchEvents]
+    keys: [team, game]
   - role: user
     methods: [score.Add]
+    keys: [team, game]
     send: true
 `
 

@@ -14,6 +14,7 @@ import (
 const sdkUserPolicy = `rules:
   - role: user
     methods: [room.Caller, room.Publish, room.Emit, room.Here, room.WatchEvents]
+    keys: ["*"]
   - callers: ["app@*"]
     methods: [room.Publish]
 `

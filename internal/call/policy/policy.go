@@ -38,8 +38,10 @@ func (r *Rule) Validate() error {
 	switch allUsers := r.forUsers() && r.Callers == nil; {
 	case len(r.Callers) == 0 && !allUsers, len(r.Methods) == 0:
 		return errors.New(`want callers and methods; "*" stands for all, and a rule for users may omit callers`)
+	case r.forUsers() && len(r.Keys) == 0:
+		return r.errNoKeys()
 	case r.Keys != nil && len(r.Keys) == 0, slices.Contains(r.Keys, ""), slices.Contains(r.Participants, ""):
-		return errors.New("an empty key prefix or pattern; to allow all keys, omit the list")
+		return errors.New(`an empty key prefix or pattern; to allow all keys, write keys: ["*"]`)
 	case r.Anonymous && (r.Users || r.Callers != nil || r.Send || r.Signals != nil):
 		return errors.New("a rule for the role anonymous allows only queries and subscriptions, so it has no callers, send or signals")
 	case r.Send && !r.Users:
@@ -129,9 +131,10 @@ func (r *Rule) allows(c *claims, use *Use) bool {
 	return !slices.ContainsFunc(use.Participants, func(key string) bool { return !r.matchKey(participants, c, key, false) })
 }
 
-// matchKey reports whether one of the patterns matches a key, or all keys with that prefix. nil matches all.
+// matchKey reports whether one of the patterns matches a key, or all keys with that prefix. nil matches all, but
+// never for users.
 func (r *Rule) matchKey(patterns []string, c *claims, key string, isPrefix bool) bool {
-	return patterns == nil || slices.ContainsFunc(patterns, func(pattern string) bool {
+	return patterns == nil && !r.forUsers() || slices.ContainsFunc(patterns, func(pattern string) bool {
 		switch {
 		case isPrefix && !strings.HasSuffix(pattern, "*"): // the prefix "alice" also selects "alice2"
 			return false

@@ -2,6 +2,7 @@ package policy
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -63,7 +64,7 @@ func TestListingsNeedAPrefixPattern(t *testing.T) {
 }
 
 func TestRequiredClaims(t *testing.T) {
-	rule := Rule{Claims: map[string]string{"ok": "true", "id": "9007199254740993"}}
+	rule := Rule{Keys: []string{"*"}, Claims: map[string]string{"ok": "true", "id": "9007199254740993"}}
 	for claims, want := range map[string]bool{
 		`{"ok":true,"id":9007199254740993}`:          true,
 		`{"ok":"true","id":[{},"9007199254740993"]}`: true,
@@ -88,7 +89,7 @@ func TestRuleAppliesToOneRole(t *testing.T) {
 }
 
 func TestRulesForOthersDoNotLimitApps(t *testing.T) {
-	users, shop := Rule{Users: true, Methods: []string{"doc.Edit"}}, Rule{Callers: []string{"shop"}, Methods: []string{"doc.Edit"}}
+	users, shop := Rule{Users: true, Methods: []string{"doc.Edit"}, Keys: []string{"*"}}, Rule{Callers: []string{"shop"}, Methods: []string{"doc.Edit"}}
 	app := rpc.Identity{Name: "app@a", Role: rpc.RoleCall}
 	for _, c := range []struct {
 		rules  []Rule
@@ -111,9 +112,9 @@ func TestRulesForOthersDoNotLimitApps(t *testing.T) {
 
 func TestUnsafeRulesAreInvalid(t *testing.T) {
 	edit := []string{"doc.Edit"}
-	rules := []Rule{{Methods: edit}, {Users: true, Callers: []string{}, Methods: edit}, {Callers: edit, Methods: edit, Claims: map[string]string{"a": "b"}}}
+	rules := []Rule{{Methods: edit}, {Users: true, Callers: []string{}, Methods: edit, Keys: edit}, {Callers: edit, Methods: edit, Claims: map[string]string{"a": "b"}}}
 	for _, method := range []string{"*", "doc.*", "mesh.queue.Add"} {
-		rules = append(rules, Rule{Users: true, Methods: []string{method}})
+		rules = append(rules, Rule{Users: true, Methods: []string{method}, Keys: edit})
 	}
 	for _, key := range []string{"", "{sub}*", "{a}{b}", "{org}-*", "{org}-{sub}", "*/{sub}", "{}", "{sub", "sub}", "{{sub}}"} {
 		rules = append(rules, Rule{Users: true, Methods: edit, Keys: []string{key}})
@@ -145,6 +146,51 @@ func TestParticipantsDefaultToKeys(t *testing.T) {
 		p := &Policy{[]Rule{{Users: true, Methods: []string{"a.Pay"}, Keys: []string{"{sub}/*"}, Participants: c.participants}}}
 		if allowed := p.Match(ann, Use{Method: "a.Pay", Key: "ann/a", Participants: []string{c.key}}) == 0; allowed != c.allowed {
 			t.Errorf("%+v: allowed is %v", c, allowed)
+		}
+	}
+}
+
+func TestRulesForUsersNeedKeys(t *testing.T) {
+	alice := rpc.Identity{Name: "alice", Role: rpc.RoleUser}
+	for _, rule := range []Rule{{Users: true}, {Anonymous: true}, {Users: true, Callers: []string{"*"}}, {Users: true, Participants: []string{"*"}}} {
+		rule.Methods = []string{"cart.Get"}
+		allows := func(use Use) bool {
+			use.Method = "cart.Get"
+			return (&Policy{[]Rule{rule}}).Match(alice, use) == 0
+		}
+		for _, rule.Keys = range [][]string{nil, {}} {
+			if err := rule.Validate(); err == nil || !strings.Contains(err.Error(), `keys: ["*"]`) {
+				t.Errorf("%+v: got %v; want an error that shows how to allow all keys", rule, err)
+			}
+			if allows(Use{Key: "bob"}) {
+				t.Errorf("%+v allows a key", rule)
+			}
+		}
+
+		rule.Keys = []string{"*"}
+		if err := rule.Validate(); err != nil {
+			t.Errorf("%+v: %v", rule, err)
+		}
+		for _, use := range []Use{{Key: "bob"}, {}, {Prefix: true}, {Key: "a/b", Participants: []string{"bob"}}} {
+			if !allows(use) {
+				t.Errorf("%+v denies %+v", rule, use)
+			}
+		}
+	}
+}
+
+func TestRuleForAllBackendsNeedsNoKeysAndAllowsNoUser(t *testing.T) {
+	p := &Policy{[]Rule{{Callers: []string{"*"}, Methods: []string{"*"}}}}
+	if err := p.Rules[0].Validate(); err != nil {
+		t.Fatal(err)
+	}
+	for caller, want := range map[rpc.Identity]bool{
+		{Name: "alice", Role: rpc.RoleCall}:       true,
+		{Name: "alice", Role: rpc.RoleUser}:       false,
+		{Name: rpc.Anonymous, Role: rpc.RoleUser}: false,
+	} {
+		if allowed := p.Match(caller, Use{Method: "cart.Get", Key: "bob"}) == 0; allowed != want {
+			t.Errorf("%s: allowed is %v", caller, allowed)
 		}
 	}
 }

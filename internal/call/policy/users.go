@@ -13,6 +13,14 @@ import (
 // determines the values that match it.
 var keyPattern = regexp.MustCompile(`^([^{}*]|\{[^{}*]+\}/)*(\{[^{}*]+\}|\*)?$`)
 
+func (r *Rule) errNoKeys() error {
+	role, example := "user", `keys: ["{sub}"] allows each user their own key`
+	if r.Anonymous {
+		role, example = "anonymous", `keys: ["public/*"] allows those with that prefix`
+	}
+	return fmt.Errorf(`a rule for the role %s needs keys; %s, and keys: ["*"] allows all, such as for a kind with Authorize`, role, example)
+}
+
 func (r *Rule) validateForUsers() error {
 	for _, method := range r.Methods {
 		if strings.HasSuffix(method, "*") || strings.HasPrefix(method, "mesh.") {

@@ -31,7 +31,7 @@ func NewSockets(t *testing.T, setup func(*node.Node), limits gateway.Limits) *So
 		setup(n)
 	}
 	extension.Of(n).Policy.Set(&policy.Policy{Rules: []policy.Rule{
-		{Users: true, Methods: []string{"room.Say", "room.Plan", "room.Left", "room.Text", "room.WatchEvents", "cart.Fail"}},
+		{Users: true, Methods: []string{"room.Say", "room.Plan", "room.Left", "room.Text", "room.WatchEvents", "cart.Fail"}, Keys: []string{"*"}},
 		{Callers: []string{"*"}, Methods: []string{"room.*", "cart.*"}},
 	}})
 	g := gateway.New(n, gateway.Config{Limits: limits, Access: gateway.Access{JWT: gateway.JWT{Dev: true}, Tokens: []gateway.Token{{Name: "backend", Secret: "secret"}, {Secret: "metrics", MetricsOnly: true}}}})

@@ -181,6 +181,7 @@ func ruleOf(n ast.Node) (rule policy.Rule, err error) {
 	if rule.Claims, err = cutClaims(n); err != nil {
 		return rule, err
 	}
+	replaceNullKeys(n)
 	settings, err := settingsOf(n)
 	if err != nil {
 		return rule, err
@@ -222,6 +223,19 @@ func ruleOf(n ast.Node) (rule policy.Rule, err error) {
 		return rule, fmt.Errorf("line %d: %w", lineOf(n), err)
 	}
 	return rule, nil
+}
+
+// replaceNullKeys makes a rule's "keys:" without a value an empty list, for which the error shows how to allow all keys.
+func replaceNullKeys(rule ast.Node) {
+	mapping, ok := rule.(*ast.MappingNode)
+	if !ok {
+		return
+	}
+	for _, entry := range mapping.Values {
+		if entry.Key.GetToken().Value == "keys" && entry.Value.Type() == ast.NullType {
+			entry.Value = ast.Sequence(entry.Value.GetToken(), true)
+		}
+	}
 }
 
 func flagOf(s *Setting) (bool, error) {

@@ -152,7 +152,7 @@ func TestUserCannotPoseAsAClient(t *testing.T) {
 	t.Parallel()
 	got := make(chan http.Header, 1)
 	n, _, _ := startWithApp(t, func(_ http.ResponseWriter, r *http.Request) { got <- r.Header })
-	if err := n.SetPolicy(node.Rule{Users: true, Methods: []string{add.Name()}}); err != nil {
+	if err := n.SetPolicy(node.Rule{Users: true, Methods: []string{add.Name()}, Keys: []string{"*"}}); err != nil {
 		t.Fatal(err)
 	}
 	user := rpc.Identity{Name: "cli", Role: rpc.RoleUser, Claims: `{"sub":"cli"}`}

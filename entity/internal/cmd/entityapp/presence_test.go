@@ -14,7 +14,7 @@ import (
 
 // subscribe subscribes as alice, and returns a function that describes the next notice.
 func (n *sdkNode) subscribe(claims string) func() string {
-	extension.Of(n.Node).Policy.Set(&policy.Policy{Rules: []policy.Rule{{Users: true, Methods: []string{"counter.WatchEvents"}}}})
+	extension.Of(n.Node).Policy.Set(&policy.Policy{Rules: []policy.Rule{{Users: true, Methods: []string{"counter.WatchEvents"}, Keys: []string{"*"}}}})
 	user := rpc.OnBehalf(rpc.Identity{Name: "alice", Role: rpc.RoleUser, Connection: "tab", Claims: claims})
 	next, stop := iter.Pull2(entityrpc.Subscribe(n.test.Context(), n.Node, entityrpc.Watch("counter"), "k", nil, entityrpc.NewPresence([]byte{7}), user))
 	n.test.Cleanup(stop)

@@ -30,7 +30,7 @@ func storeForUsers(t *testing.T, users ...string) *node.Node {
 			t.Fatal(err)
 		}
 	}
-	must(nil, n.SetPolicy(node.Rule{Users: true, Methods: []string{"job.Start"}, Send: true}))
+	must(nil, n.SetPolicy(node.Rule{Users: true, Methods: []string{"job.Start"}, Send: true, Keys: []string{"*"}}))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	start := wf.Of("job").Start

@@ -28,7 +28,7 @@ async function startOpen(t: TestContext, ...kinds: Entity[]) {
     `${dir}/policy.yaml`,
     JSON.stringify({
       rules: [
-        { role: "user", methods, claims: { scope: "docs:read" } },
+        { role: "user", methods, keys: ["*"], claims: { scope: "docs:read" } },
         { callers: ["app@*"], methods },
       ],
     }),

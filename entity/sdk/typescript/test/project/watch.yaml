@@ -1,5 +1,6 @@
 rules:
   - role: user
     methods: [list.Count, list.Mine]
+    keys: ["*"]
   - callers: ["app@*"]
     methods: ["list.*"]
