@@ -9,7 +9,8 @@ import (
 // Rule is a rule of the access policy. It allows each of its callers to call each of its methods.
 // A caller, method or key that ends in "*" matches everything with that prefix.
 type Rule struct {
-	// Users makes the rule apply to callers with rpc.RoleUser, instead of those with rpc.RoleCall.
+	// Users makes the rule apply to callers with rpc.RoleUser, instead of those with rpc.RoleCall or rpc.RoleRead.
+	// A caller with rpc.RoleRead cannot call what a rule allows, but sees the messages to those methods and keys.
 	Users bool
 	// Callers are names, as in rpc.Identity. For users, nil means all.
 	Callers []string

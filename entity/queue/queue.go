@@ -28,13 +28,14 @@ type Queue struct{ client *queuerpc.Client }
 // store uses its own. Otherwise the queue calls any node that has one.
 func New(c rpc.Caller) *Queue { return &Queue{queuerpc.New(c)} }
 
-// Show returns a message with its request and reply. It needs rpc.RoleRead.
+// Show returns a message with its request and reply. It needs rpc.RoleRead. Under an access policy, a caller below
+// rpc.RoleAdmin also needs a rule for the message's method and key.
 func (q *Queue) Show(ctx context.Context, id string) (*Message, error) {
 	message, err := q.client.Show(ctx, id)
 	return messageOf(message), err
 }
 
-// List returns a page of messages and timers. It needs rpc.RoleRead.
+// List returns a page of messages and timers. It needs rpc.RoleRead, and omits those that Show would refuse.
 func (q *Queue) List(ctx context.Context, query Query) (*Page, error) {
 	page, err := q.client.List(ctx, query.toWire())
 	return pageOf(page), err

@@ -237,7 +237,14 @@ func (s *Store) savedWarnings(ctx context.Context) []admin.Warning {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.ElectionTimeout)
 	defer cancel()
 	c, _ := s.loadComparison(ctx)
-	return c.warnings(2 * s.scrubInterval)
+	warnings := c.warnings(2 * s.scrubInterval)
+	info, isCall := rpc.InfoFrom(ctx)
+	for i, w := range warnings {
+		if w.Type == admin.ReplicasDiverged && isCall && info.Caller.Role < rpc.RoleAdmin { // it names keys
+			warnings[i].Text = "the copies differ; the details require the role admin"
+		}
+	}
+	return warnings
 }
 
 // compareNow makes a pass at full speed, and returns its warnings.

@@ -159,6 +159,12 @@ func TestComparisonNamesADivergedReplicaUntilItIsReplaced(t *testing.T) {
 		time.Sleep(2 * c.day)
 		const divergence = `the copies differ in the entity cart "alice" (a, b against c)}`
 		wantText(t, fmt.Sprint(c.status("x").Warnings), divergence)
+		viewer := rpc.OnBehalf(rpc.Identity{Name: "viewer", Role: rpc.RoleRead})
+		status, err := admin.StoreStatus.Call(t.Context(), c.Node("x"), nil, rpc.Peer("x"), viewer)
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantText(t, fmt.Sprint(status.Warnings), "the copies differ; the details require the role admin")
 
 		c.stop("c")
 		wantText(t, fmt.Sprint(c.scrub("x").Warnings), divergence, "not all copies were compared: c:")

@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Enforcer applies a node's current policy to the callers with rpc.RoleCall or rpc.RoleUser, and writes the audit
+// Enforcer applies a node's current policy to all callers below rpc.RoleAdmin, and writes the audit
 // log. Until Set is called, it denies only users. It is safe for concurrent use.
 type Enforcer struct {
 	policy  atomic.Pointer[Policy]
@@ -73,9 +73,11 @@ func (e *Enforcer) CheckStreams() {
 
 func (e *Enforcer) Enabled() bool { return e.policy.Load() != nil }
 
-// Restricts reports whether a policy applies to the caller.
+// Restricts reports whether a policy applies to the caller. It applies to rpc.RoleRead as to rpc.RoleCall, so that
+// the lower role never sees more. A rule only selects what such a caller sees, and never raises its role.
 func (e *Enforcer) Restricts(caller rpc.Identity) bool {
-	return caller.Role == rpc.RoleUser || caller.Role == rpc.RoleCall && e.Enabled()
+	isBackend := caller.Role == rpc.RoleCall || caller.Role == rpc.RoleRead
+	return caller.Role == rpc.RoleUser || isBackend && e.Enabled()
 }
 
 // Allows is Check without the audit log, for filtering a list.

@@ -1,4 +1,4 @@
-// Package policy restricts each caller with rpc.RoleCall or rpc.RoleUser to certain methods and keys.
+// Package policy restricts each caller below rpc.RoleAdmin to certain methods and keys.
 package policy
 
 import (

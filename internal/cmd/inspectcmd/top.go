@@ -40,7 +40,8 @@ A table of shard groups counts their keys on all members (docs/how-to/shard-work
 
 --keys shows the ten busiest keys of each service instead, by calls or by time. They are
 estimated from a sample of the last 5 to 10 s. TIME/S is the time that a key's calls spend
-in handlers per second, including the wait in an entity's mailbox.
+in handlers per second, including the wait in an entity's mailbox. Under an access policy,
+only the role admin sees keys.
 
 Press Ctrl-C to exit. With --once, or if stdout is not a terminal, it prints one snapshot
 after a second and exits. With -o json it prints one line per poll, in the format of /v1/mesh.`

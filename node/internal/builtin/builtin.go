@@ -192,6 +192,7 @@ func (s *service) activity(ctx context.Context, req *adminrpc.ActivityRequest) (
 	reply.Loads = s.Server.LoadActivity()
 	reply.Warnings = s.Warnings()
 	s.Stats.AddShards(reply)
+	s.redactWarnings(ctx, reply.Warnings)
 	reply.HasStore = s.Stats.HasStore()
 	reply.HasUsers = s.Stats.HasUsers()
 	if req.Backlog { // last, so that its wait does not skew the rates

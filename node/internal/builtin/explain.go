@@ -45,7 +45,7 @@ func (s *service) explain(_ context.Context, req *adminrpc.ExplainRequest) (*adm
 	return reply, nil
 }
 
-func (s *service) ring(_ context.Context, req *adminrpc.RingRequest) (*adminrpc.RingReply, error) {
+func (s *service) ring(ctx context.Context, req *adminrpc.RingRequest) (*adminrpc.RingReply, error) {
 	v := s.Router.View()
 	service, named, err := v.Named(req.Service)
 	if err != nil {
@@ -61,6 +61,7 @@ func (s *service) ring(_ context.Context, req *adminrpc.RingRequest) (*adminrpc.
 		Plan:    v.Records.Get(placement.KindPlan, service).Plan, Rollout: v.Records.Get(placement.KindRollout, service).Rollout,
 		Adjusted: adjusted(v, service),
 	}
+	s.redactWaits(ctx, reply.Waiting)
 	canaries, _ := v.Canaries(service)
 	for _, share := range table.Shares() {
 		reply.Shares = append(reply.Shares, adminrpc.ShareInfo{

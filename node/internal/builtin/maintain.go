@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -104,13 +103,4 @@ func (s *service) forget(_ context.Context, name *string) (*bool, error) {
 		s.Log.Info().Str("member", *name).Msg("evicted a dead member")
 	}
 	return new(departed || saved), nil
-}
-
-// hotKeys returns the node's busiest keys. A caller under the access policy gets none, because they
-// may be those of other callers.
-func (s *service) hotKeys(ctx context.Context) []adminrpc.HotKey {
-	if info, ok := rpc.InfoFrom(ctx); ok && s.Server.Policy.Restricts(info.Caller) {
-		return nil
-	}
-	return s.Stats.HotKeys.Report(s.Router.Now(), s.Name)
 }

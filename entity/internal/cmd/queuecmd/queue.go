@@ -33,6 +33,9 @@ Undelayed messages to one key are delivered in order, so a failing message block
 ones. To find it, list the pending messages of that key: it is the first, and REASON has
 its latest error.
 
+Under an access policy, 'list' and 'show' reveal to the roles read and call only the messages
+whose method and key a rule allows them. 'status' counts all.
+
 Documentation: docs/how-to/send-messages.md`
 
 const statusLong = `Counts the messages and timers. Due ones wait for a node to deliver them. Blocked ones wait

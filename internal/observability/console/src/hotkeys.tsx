@@ -58,7 +58,9 @@ export function HotKeys({ keys }: { keys: HotKey[] }) {
           ))}
         </tbody>
       </table>
-      {rows.length === 0 && <p class="empty">No keyed calls in the last seconds.</p>}
+      {rows.length === 0 && (
+        <p class="empty">No keyed calls in the last seconds, or the access policy hides them.</p>
+      )}
     </section>
   );
 }

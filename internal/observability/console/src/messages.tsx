@@ -111,6 +111,11 @@ export function Messages() {
     dead: capped(status.dead),
     pending: `${capped(status.due)} due, ${capped(status.blocked)} blocked, ${capped(status.scheduled, 1000)} scheduled`,
   };
+  const exist =
+    status && (tab === "dead" ? status.dead : status.due + status.blocked + status.scheduled) > 0;
+  const whyEmpty = exist
+    ? "None to show. An access policy hides the messages that no rule allows you."
+    : tabs.find((t) => t.name === tab)!.none;
   return (
     <section class="panel">
       <header>
@@ -151,7 +156,7 @@ export function Messages() {
         </button>
       )}
       {!page && !error && <p class="empty">Loading.</p>}
-      {page?.calls.length === 0 && <p class="empty">{tabs.find((t) => t.name === tab)!.none}</p>}
+      {page?.calls.length === 0 && <p class="empty">{whyEmpty}</p>}
       {action && (
         <Confirm
           {...verbs[action.verb]}
