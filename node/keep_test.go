@@ -265,3 +265,29 @@ func streamKeepers(method string, atServer, atClient *keeper) node.Interceptors 
 		}},
 	}
 }
+
+func TestInlineHandlerKeepsItsContext(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		inline := rpc.NewMethod[int, int]("keep.Inline", rpc.Inline())
+		kept := make(chan context.Context, keptBodies)
+		cluster := startKeepers(t, node.Interceptors{}, func(n *node.Node) {
+			if n.Name() == "b" {
+				inline.Handle(n, func(ctx context.Context, _ *int) (*int, error) {
+					kept <- ctx
+					return nil, nil
+				})
+			}
+		})
+		for i := range keptBodies {
+			if _, err := inline.Call(t.Context(), cluster.Node("a"), nil, rpc.Key(fmt.Sprint("user-", i))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i := range keptBodies {
+			ctx := <-kept
+			if info, _ := rpc.InfoFrom(ctx); info.Key() != fmt.Sprint("user-", i) || ctx.Err() == nil {
+				t.Errorf("the context of call %d has the key %q, and the error %v", i, info.Key(), ctx.Err())
+			}
+		}
+	})
+}

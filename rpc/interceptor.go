@@ -64,7 +64,7 @@ type Info struct {
 }
 
 // Key returns the key that the call was sent with, from which Partition was computed. It is empty
-// unless the call is Keyed or went to Owners. Key may allocate, so store the result if you need it repeatedly.
+// unless the call is Keyed or went to Owners.
 func (i *Info) Key() string { return rpcstate.OfInfo(i).Key() }
 
 // SetRefused declares that the handler did nothing because this node does not currently own the

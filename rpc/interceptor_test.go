@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 func TestInfo(t *testing.T) {
@@ -31,30 +30,6 @@ func TestInfo(t *testing.T) {
 	inner, its := WithInfo(ctx, Info{Method: "inner"}, "")
 	if got, _ := InfoFrom(inner); got != its {
 		t.Errorf("a call within a call has the info %+v", got)
-	}
-}
-
-// Key copies a borrowed key, so that the copy outlives the key's memory.
-func TestInfoKey(t *testing.T) {
-	t.Parallel()
-	var info Info
-	if info.Key() != "" {
-		t.Errorf("without a key: %q", info.Key())
-	}
-	memory := []byte("alice")
-	rpcstate.OfInfo(&info).BorrowKey(memory)
-	got := info.Key()
-	copy(memory, "xxxxx")
-	if got != "alice" {
-		t.Errorf("the key became %q", got)
-	}
-	rpcstate.OfInfo(&info).SetKey("bob")
-	if got := info.Key(); got != "bob" {
-		t.Errorf("%q, want bob", got)
-	}
-	rpcstate.OfInfo(&info).BorrowKey(nil)
-	if info.Key() != "" {
-		t.Errorf("no key is %q", info.Key())
 	}
 }
 

@@ -27,7 +27,7 @@ func Idempotent() MethodOption { return func(s *Spec) { s.idempotent = true } }
 // Inline declares that the method's handlers never block, whether on a contended lock, a channel, a
 // file or another call. A remote call then runs on the connection's read goroutine, which saves two
 // goroutine switches, unless this node serves it as a fallback owner. Nothing else is read from the
-// connection until the handler returns, and its context is valid only until then.
+// connection until the handler returns.
 func Inline() MethodOption { return func(s *Spec) { s.inline = true } }
 
 // Auto is the argument of Concurrency for a limit that follows the latency.

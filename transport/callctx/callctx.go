@@ -95,19 +95,6 @@ func (c *Context) AfterFunc(f func()) (stop func() bool) {
 	}
 }
 
-// Reset releases the context after its call has completed. If Done and AfterFunc were never called,
-// it clears the context for reuse and returns true. Otherwise it cancels the context and returns
-// false, because other goroutines may still call Err.
-func (c *Context) Reset() (reusable bool) {
-	if c.done != nil || c.after != nil {
-		c.End(context.Canceled)
-		return false
-	}
-	c.deadline = time.Time{}
-	c.err = nil
-	return true
-}
-
 func (c *Context) startTimerLocked() {
 	if c.timer == nil && c.err == nil && !c.deadline.IsZero() {
 		c.timer = time.AfterFunc(time.Until(c.deadline), func() { c.End(context.DeadlineExceeded) })

@@ -188,27 +188,6 @@ func same[T comparable](t testing.TB, what string, got, want T) {
 	}
 }
 
-// TestReusedContext checks that a context is not reused if anything has ever waited for it. A
-// waiter may ask for its error at any time after its end.
-func TestReusedContext(t *testing.T) {
-	for range 300 {
-		ctx := &Context{deadline: time.Now().Add(20 * time.Microsecond)}
-		_ = ctx.Err()
-		same(t, "reusable", ctx.Reset(), true)
-		same(t, "error of a reused one", ctx.Err(), nil)
-		ctx.deadline = time.Now().Add(20 * time.Microsecond)
-		child, cancel := context.WithCancel(ctx)
-		if time.Now().UnixNano()%2 == 0 {
-			<-child.Done()
-		}
-		cancel()
-		same(t, "reusable", ctx.Reset(), false)
-		if ctx.Err() == nil {
-			t.Fatal("no error after the end")
-		}
-	}
-}
-
 func TestShortenMovesARunningTimer(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		began := time.Now()

@@ -53,13 +53,10 @@ type Incoming struct {
 	// Arrived is when the call's first frame was read.
 	Arrived time.Time
 
-	// Unstable: the next two fields serve an Inliner.
+	// Unstable: the next field serves an Inliner.
 
 	// Found caches its method lookup, and may be left over from an earlier call.
 	Found any
-	// Scratch lets it reuse a value across the inline calls of a connection. It may be reset to nil
-	// between calls.
-	Scratch any
 
 	conn    *Conn
 	id      uint64
@@ -83,7 +80,6 @@ type callState struct {
 	inline  bool
 	replied bool
 	started bool         // the body is complete; guarded by inCalls.mu
-	ownsCtx bool         // ctx was created by Context, not bound by the Handler
 	refs    atomic.Int32 // after Detach: how many of ServeCall and Finish are outstanding
 	// answered is a copy of the field replied that other goroutines may read. It is set only if a large body may delay the reply.
 	answered atomic.Bool
@@ -94,13 +90,12 @@ type callState struct {
 func (in *Incoming) Context() context.Context {
 	if in.ctx == nil {
 		in.Bind(new(callctx.Context))
-		in.ownsCtx = true
 	}
 	return in.ctx
 }
 
 // Bind sets the call's context to ctx, which must be new. It lets a Handler embed the context in a
-// larger allocation. For an inline call, the Handler must call ctx.Reset afterwards.
+// larger allocation.
 func (in *Incoming) Bind(ctx *callctx.Context) {
 	ctx.SetDeadline(in.Deadline)
 	if in.replied { // the call is unregistered, so nothing else would cancel ctx
@@ -197,7 +192,6 @@ func (ep *Endpoint) putIncoming(in *Incoming) {
 	}
 	in.reset()
 	in.conn = nil
-	in.Scratch = nil
 	ep.calls.Put(in)
 }
 
@@ -256,5 +250,4 @@ func (in *Incoming) reset() {
 		in.answered.Store(false)
 	}
 	in.started = false
-	in.ownsCtx = false
 }

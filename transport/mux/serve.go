@@ -268,7 +268,7 @@ func (s *server) finishCall(in *Incoming) {
 		s.unreserve(in.declared())
 	}
 	if in.inline {
-		if in.ownsCtx {
+		if in.ctx != nil {
 			in.ctx.End(context.Canceled)
 		}
 		in.reset() // the reader reuses it

@@ -41,8 +41,8 @@ func (c *ServerContext[I]) AfterFunc(f func()) (stop func() bool) {
 type RunsKey struct{}
 
 // Runs prevents a handler from outliving its call. An interceptor may run the handler on another
-// goroutine and return early, for example to enforce a timeout. But the key and
-// the partition's state are valid only during the call.
+// goroutine and return early, for example to enforce a timeout. But the partition's
+// state is valid only during the call.
 //
 // Invariant: at most one run is in progress, and none after Close has returned. The zero value is
 // open. It is one word in size, because every call has one.
@@ -54,9 +54,6 @@ type Runs struct {
 type runState struct{ done chan struct{} }
 
 var running, returned, closed, abandoned = &runState{}, &runState{}, &runState{}, &runState{}
-
-// Open resets a closed Runs for another call.
-func (r *Runs) Open() { r.state.Store(nil) }
 
 // Begin starts a run, or returns false if r is closed or already running. End must follow a
 // successful Begin.
@@ -85,5 +82,5 @@ func (r *Runs) Close(cancel func()) {
 }
 
 // Abandoned reports whether Close was called before a run had completed. A goroutine may then still
-// call Begin, so r must not be reused.
+// call Begin.
 func (r *Runs) Abandoned() bool { return r.state.Load() == abandoned }

@@ -3,10 +3,8 @@ package rpcstate
 import (
 	"context"
 	"errors"
-	"strings"
 	"sync/atomic"
 	"time"
-	"unsafe"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/calltrace"
@@ -136,10 +134,9 @@ type InfoState struct {
 	// HoldsSlot means that the call has a slot of an admission queue, or runs on behalf of one that has.
 	HoldsSlot bool
 
-	failure     failureFlags
-	refused     bool
-	keyBorrowed bool // key points into a buffer that is reused after the call
-	key         string
+	failure failureFlags
+	refused bool
+	key     string
 }
 
 // failureFlags share a byte, because one more would put each call into a larger size class.
@@ -160,21 +157,9 @@ func (s *InfoState) Crashed() bool { return s.failure&crashed != 0 }
 
 func (s *InfoState) MarkCrashed() { s.failure |= crashed }
 
-// Key returns the call's key. It copies a borrowed key.
-func (s *InfoState) Key() string {
-	if s.keyBorrowed {
-		return strings.Clone(s.key)
-	}
-	return s.key
-}
+func (s *InfoState) Key() string { return s.key }
 
-func (s *InfoState) SetKey(key string) { s.key, s.keyBorrowed = key, false }
-
-// BorrowKey sets the call's key without copying it. key must not change until the handler returns.
-func (s *InfoState) BorrowKey(key []byte) {
-	s.key = unsafe.String(unsafe.SliceData(key), len(key))
-	s.keyBorrowed = true
-}
+func (s *InfoState) SetKey(key string) { s.key = key }
 
 func (s *InfoState) SetRefused() { s.refused = true }
 

@@ -33,17 +33,10 @@ type callContext struct {
 	rpcstate.ServerContext[rpc.Info]
 }
 
-// contextFor returns the handler's context for a call. The inline calls of one connection reuse a
-// single context.
+// contextFor returns the handler's context for a call. The handler may keep it, so no other call uses it.
 func (s *Server) contextFor(in *mux.Incoming, h *handler, key *Key) *callContext {
-	ctx, reused := in.Scratch.(*callContext)
-	if !reused {
-		ctx = new(callContext)
-		ctx.Context = &ctx.call
-		if in.Inline() {
-			in.Scratch = ctx
-		}
-	}
+	ctx := new(callContext)
+	ctx.Context = &ctx.call
 	in.Bind(&ctx.call)
 	ctx.Info = rpc.Info{
 		Method: h.Spec.Name(), Peer: in.PeerName(), Metadata: rpcwire.MetadataOf(in.Meta.User),
@@ -60,11 +53,7 @@ func (s *Server) contextFor(in *mux.Incoming, h *handler, key *Key) *callContext
 	if in.Meta.Origin != wire.Ordinary && s.router.Vouches(in.Peer()) {
 		rpcstate.OfInfo(&ctx.Info).Origin = in.Meta.Origin
 	}
-	if in.Inline() { // the read buffer is valid as long as the context
-		rpcstate.OfInfo(&ctx.Info).BorrowKey(in.Meta.Key)
-	} else {
-		rpcstate.OfInfo(&ctx.Info).SetKey(string(in.Meta.Key))
-	}
+	rpcstate.OfInfo(&ctx.Info).SetKey(string(in.Meta.Key))
 	return ctx
 }
 

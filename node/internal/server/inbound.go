@@ -52,7 +52,6 @@ func (s *Server) handle(ctx *callContext, h *handler, req any) (reply any, err e
 	}
 	if h.intercepted {
 		runs := ctx.Value(rpcstate.RunsKey{}).(*rpcstate.Runs)
-		runs.Open() // inline calls share their context
 		defer runs.Close(func() { rpcstate.CancelCall(ctx) })
 	}
 	if h.batch != nil {
@@ -204,15 +203,6 @@ func (c *inboundCall) finish(_ any, e *rpc.Error) {
 	if c.buffer != nil {
 		s.codec.Recycle(c.buffer)
 	}
-	if in.Inline() { // reset the context for the connection's next inline call
-		late := c.h.intercepted && (e != nil || c.ctx.Runs.Abandoned()) // an interceptor may still call next
-		if c.ctx.call.Reset() && !late {
-			c.ctx.Info.Metadata = nil
-			rpcstate.OfInfo(&c.ctx.Info).SetKey("")
-		} else { // another goroutine may still use the context
-			in.Scratch = nil
-		}
-	}
 }
 
 // handlerTimer records the latency and status code of one handler run. It skips the latency of
@@ -266,6 +256,6 @@ func (t *handlerTimer) stop(e *rpc.Error) {
 		if code == rpc.ResourceExhausted {
 			call.Load = rebalance.Shed
 		}
-		t.h.hotKeys.Add(t.server.router.Now(), rpcstate.OfInfo(t.info).Key(), call) // inlined, unlike Info.Key, so it does not allocate
+		t.h.hotKeys.Add(t.server.router.Now(), t.info.Key(), call)
 	}
 }
