@@ -49,7 +49,7 @@ func TestStrangerCannotUseTheMeshPort(t *testing.T) {
 		}
 
 		for _, member := range c.Nodes() {
-			for _, command := range []string{"members", "call mesh.Ping", "leave"} {
+			for _, command := range []string{"members", "call mesh.Ping --any", "leave"} {
 				member.Await(command, 1, "give --secret")
 				member.Await(command+" --secret "+other, 1, "do not have the same secret")
 			}
