@@ -174,7 +174,7 @@ func (n *core) openLocked(ctx context.Context) error {
 	}
 	handlers := n.router.Endpoint.PortHandlers()
 	handlers.Gossip = cluster.ServeStream
-	if !n.cfg.NoMsgpackRPC && !mtls.HasSecret(n.cfg.TLS) {
+	if !n.cfg.NoMsgpackRPC && !mtls.HasSecret(n.cfg.TLS) { // A rotation could neither replace nor cut those connections.
 		handlers.MsgpackRPC = n.server.ServeMsgpackRPC
 	}
 	n.life.tasks.Go(func() {

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/control/keyring"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/simnet"
@@ -52,12 +54,12 @@ func TestNodeBeyondLoopbackNeedsProtection(t *testing.T) {
 		"only a gossip key":        {Config{Bind: ":1", Cluster: "shop", Gossip: Gossip{Key: key}}, "even with a gossip key"},
 		"a secret":                 {Config{Bind: ":1", Secret: secret + "\r\n"}, ""},
 		"certificates":             {Config{Bind: ":1", Cluster: "shop", TLS: certificates, Gossip: Gossip{Key: key}}, ""},
-		"certificates, no name":    {Config{Bind: ":1", TLS: certificates, Gossip: Gossip{Key: key}}, "Cluster is empty"},
+		"certificates, no name":    {Config{Bind: ":1", TLS: certificates, Gossip: Gossip{Key: key}}, "set Cluster"},
 		"insecure":                 {Config{Bind: ":1", Cluster: "shop", Insecure: true}, ""},
 		"insecure without a name":  {Config{Bind: ":1", Insecure: true}, "set Cluster"},
-		"secret and certificates":  {Config{Secret: secret, TLS: certificates}, "all that a cluster needs"},
-		"secret and a gossip key":  {Config{Secret: secret, Gossip: Gossip{Key: key}}, "all that a cluster needs"},
-		"secret and Insecure":      {Config{Secret: secret, Insecure: true}, "all that a cluster needs"},
+		"secret and certificates":  {Config{Secret: secret, TLS: certificates}, "cannot be combined"},
+		"secret and a gossip key":  {Config{Secret: secret, Gossip: Gossip{Key: key}}, "cannot be combined"},
+		"secret and Insecure":      {Config{Secret: secret, Insecure: true}, "cannot be combined"},
 		"a passphrase as a secret": {Config{Secret: "swordfish"}, "invalid secret"},
 	} {
 		c.cfg.Name = "a"
@@ -72,6 +74,11 @@ func TestNodeBeyondLoopbackNeedsProtection(t *testing.T) {
 }
 
 func TestOnlyAnInsecureNodeBeyondLoopbackWarns(t *testing.T) {
+	var log strings.Builder
+	(&gossip.Protection{Bind: "127.0.0.1:7101", Insecure: true}).WarnIfOpen(zerolog.New(&log))
+	if log.Len() > 0 {
+		t.Errorf("a node on loopback logs %s", &log)
+	}
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		for name, want := range map[string]int{"insecure": 1, "secret": 0} {
@@ -180,8 +187,10 @@ func TestRotationFailsNoCall(t *testing.T) {
 				time.Sleep(7 * time.Second)
 				return &report{}, nil
 			},
-			"count": func(context.Context, *Node, *job) (*report, error) {
-				notified.Add(1)
+			"count": func(ctx context.Context, _ *Node, _ *job) (*report, error) {
+				if time.Sleep(2 * time.Millisecond); ctx.Err() == nil {
+					notified.Add(1)
+				}
 				return &report{}, nil
 			},
 		}
@@ -245,6 +254,54 @@ func TestRotationFailsNoCall(t *testing.T) {
 		l.Heal()
 		l.edit = func(cfg *Config) { cfg.Secret, cfg.Insecure = next, false }
 		agree(t, append(nodes, l.start("d"))...)
+	})
+}
+
+// The sender does not track one-way calls, so its connection is idle while they run or wait for their turn.
+func TestRotationCancelsNoOneWayCall(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		old, next := newSecret(), newSecret()
+		nodes := newSecretHarness(t, old+" "+next).cluster("a", "b")
+		var completed atomic.Int64
+		slow := rpc.NewMethod[struct{}, struct{}]("secret.Slow", rpc.Concurrency(1))
+		slow.Handle(nodes[1], func(ctx context.Context, _ *struct{}) (*struct{}, error) {
+			if time.Sleep(time.Second); ctx.Err() == nil {
+				completed.Add(1)
+			}
+			return nil, nil
+		})
+		agree(t, nodes...)
+		for range 3 {
+			if err := slow.Notify(t.Context(), nodes[0], nil, rpc.Peer("b"), rpc.Timeout(time.Minute)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(100 * time.Millisecond)
+		if err := nodes[1].SetSecret(next + " " + old); err != nil {
+			t.Fatal(err)
+		}
+		if time.Sleep(4 * time.Second); completed.Load() != 3 {
+			t.Errorf("%d of 3 one-way calls have completed", completed.Load())
+		}
+	})
+}
+
+func TestMeshPortWithASecretServesNoMsgpackRPC(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newSecretHarness(t, newSecret())
+		a := l.cluster("a")[0]
+		raw, err := l.Network("client").Dial(t.Context(), a.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer raw.Close()
+		nc := tls.Client(raw, &tls.Config{Certificates: []tls.Certificate{coreOf(a).cfg.TLS.Own().Certificate}, InsecureSkipVerify: true})
+		if _, err := nc.Write([]byte("\x94\x00\x01\xa9mesh.Ping\x90")); err != nil {
+			t.Fatal(err)
+		}
+		if n, _ := nc.Read(make([]byte, 1)); n > 0 {
+			t.Error("the port answers")
+		}
 	})
 }
 

@@ -16,8 +16,10 @@ import (
 type closeState struct {
 	goaway      atomic.Bool                          // no new calls are sent, because one side has sent a goaway
 	peerGoAway  atomic.Pointer[connerr.RefusedError] // the peer's goaway; nil: none has arrived
-	peerRetired chan struct{}                        // closed when peerGoAway is set
+	gotGoAway   chan struct{}                        // closed when peerGoAway is set
 	peerLeaving chan struct{}                        // closed at the peer's first goaway that is not about its secrets
+	peerStopped atomic.Bool                          // a goaway of the peer has said that it admits no more calls
+	stopped     atomic.Bool                          // this side has said so, in reply to a goaway of the peer
 	failOnce    sync.Once
 	cause       error          // set before closed is closed
 	closed      chan struct{}  // closed by fail
@@ -105,10 +107,13 @@ func (c *Conn) sendGoAway(reason error) {
 	c.goaway.Store(true)
 	c.out.mu.Lock()
 	last := c.server.calls.stop()
-	c.out.controlLocked(byFlusher, func(buf []byte) []byte {
-		buf = wire.AppendGoAway(buf, last, connerr.Code(reason))
-		return append(buf, reason.Error()...)
-	})
+	c.out.controlLocked(byFlusher, goAwayFrame(last, reason))
+}
+
+func goAwayFrame(last uint64, reason error) func([]byte) []byte {
+	return func(buf []byte) []byte {
+		return append(wire.AppendGoAway(buf, last, connerr.Code(reason)), reason.Error()...)
+	}
 }
 
 // drain sends a goaway, so that no new calls start, and waits until the peer closes the connection
@@ -169,14 +174,17 @@ func (c *Conn) finishSending() {
 // handleGoAway fails the pending calls with IDs above last as unsent, because the peer never
 // executed them. It closes the connection if no call remains in flight.
 func (c *Conn) handleGoAway(last uint64, err *connerr.RefusedError) {
+	if last != admitsAll {
+		c.peerStopped.Store(true)
+	}
 	if c.peerGoAway.Swap(err) == nil {
-		close(c.peerRetired)
+		close(c.gotGoAway)
 	}
 	if err.Err != connerr.ErrSecretChanged {
 		select {
 		case <-c.peerLeaving:
 		default:
-			close(c.peerLeaving) // Only the reader does.
+			close(c.peerLeaving) // Only the reader goroutine closes it, so this check cannot race.
 		}
 	}
 	c.goaway.Store(true)
@@ -187,9 +195,14 @@ func (c *Conn) handleGoAway(last uint64, err *connerr.RefusedError) {
 	c.closeIfDrained()
 }
 
-// closeIfDrained flushes and closes the connection if the peer sent a goaway and no call is left.
+// closeIfDrained flushes and closes the connection if the peer sent a goaway and no call is left. A peer that still
+// admits calls may be running one-way calls, which closing would cancel. It gets a goaway instead, and closes after them.
 func (c *Conn) closeIfDrained() {
-	if c.peerGoAway.Load() != nil && c.isIdle() {
+	switch {
+	case c.peerGoAway.Load() == nil || !c.isIdle():
+	case c.peerStopped.Load():
 		c.out.closeWhenFlushed()
+	case !c.stopped.Swap(true):
+		c.sendGoAway(connerr.ErrSecretChanged)
 	}
 }

@@ -65,7 +65,7 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 		dialled:    dialled,
 		peerLimits: negotiateLimits(h, cfg),
 		carrier:    carrierOf(nc),
-		closeState: closeState{closed: make(chan struct{}), peerRetired: make(chan struct{}), peerLeaving: make(chan struct{})},
+		closeState: closeState{closed: make(chan struct{}), gotGoAway: make(chan struct{}), peerLeaving: make(chan struct{})},
 	}
 	if !dialled {
 		c.expires = CertificateExpiry(nc)

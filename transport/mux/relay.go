@@ -292,7 +292,7 @@ func (c *Conn) retireWithCarrier() {
 	select {
 	case <-c.closed:
 		return
-	case <-c.carrier.peerRetired:
+	case <-c.carrier.gotGoAway:
 	}
 	if c.carrier.peerGoAway.Load().Err == connerr.ErrSecretChanged {
 		c.requestReplacement()

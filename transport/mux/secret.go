@@ -6,11 +6,13 @@ import (
 
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/mtls"
-	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // RevocationGrace is how long the in-flight calls and streams of a peer may go on after its secret was removed.
 const RevocationGrace = 10 * time.Second
+
+// admitsAll is the last call in a goaway whose sender goes on admitting calls.
+const admitsAll = math.MaxUint64
 
 // SetSecret replaces the secrets of Config.TLS, as mtls.SetSecret does, and applies them to the open connections.
 func (ep *Endpoint) SetSecret(text string) error {
@@ -41,14 +43,10 @@ func (c *Conn) applySecrets() {
 }
 
 // requestReplacement makes both sides start their next calls on a new connection. Unlike sendGoAway, it still admits
-// the calls that cross its goaway, because one-way calls would otherwise be lost. The peer closes the connection after the
-// last call.
+// the calls that cross its goaway, because one-way calls would otherwise be lost. See closeIfDrained for the end.
 func (c *Conn) requestReplacement() {
 	if c.goaway.Swap(true) {
 		return
 	}
-	c.out.forceControl(byFlusher, func(buf []byte) []byte {
-		buf = wire.AppendGoAway(buf, math.MaxUint64, connerr.Code(connerr.ErrSecretChanged))
-		return append(buf, connerr.ErrSecretChanged.Error()...)
-	})
+	c.out.forceControl(byFlusher, goAwayFrame(admitsAll, connerr.ErrSecretChanged))
 }
