@@ -167,7 +167,9 @@ func clusterOf(v *routing.View, service uint64) handoff.Cluster {
 		m := &v.Members.Members[i]
 		if serves, _ := m.Services.Has(service); serves && !v.Omits(service, m.Name) {
 			c.Members = append(c.Members, handoff.Process{Name: m.Name, Boot: m.Boot})
-			c.Successor = c.Successor || m.Name != v.Members.Self && (m.State == membership.StateJoining || m.State == membership.StateStandby || m.State == membership.StateCordoned)
+			isWaiting := m.State == membership.StateJoining || m.State == membership.StateStandby || m.State == membership.StateCordoned
+			isUnverified := m.State == membership.StateServing && !v.IsVerified(m.Name)
+			c.Successor = c.Successor || m.Name != v.Members.Self && (isWaiting || isUnverified)
 		}
 	}
 	return c

@@ -35,6 +35,7 @@ func newTrustHarness(t *testing.T) *trustHarness {
 			t.Fatal(err)
 		}
 		cfg.Gossip.Key = make([]byte, 32)
+		cfg.Observer = strings.HasPrefix(name, "observer")
 	}
 	return l
 }
@@ -79,15 +80,88 @@ func TestOnlyTheLargerSideServesWhileTheCAIsReplaced(t *testing.T) {
 	}
 }
 
-func TestNodeThatTheOthersRejectStopsServing(t *testing.T) {
+func TestNodeThatTheOthersRejectServesUntilItsConnectionsEnd(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newTrustHarness(t)
 		l.cluster("a", "b", "c")
 		l.replaceFiles("c", l.next, l.old, l.next)
-		time.Sleep(time.Minute) // Only a new connection shows the new certificate.
+		time.Sleep(time.Minute)
+		l.wantServing("abc") // The open connections go on, in case the others get the CA soon.
+		for _, n := range l.Nodes() {
+			for _, p := range coreOf(n).router.View().Peers {
+				if conn := p.Current(); conn != nil {
+					conn.Close()
+				}
+			}
+		}
+		time.Sleep(time.Minute)
 		l.wantServing("ab")
 	})
 }
+
+func TestObserversWithAnotherCAStopNoServer(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newTrustHarness(t)
+		l.cluster("a", "b")
+		for _, name := range []string{"observer1", "observer2", "observer3"} {
+			l.start(name)
+		}
+		for _, name := range []string{"observer1", "observer2", "observer3"} {
+			l.replaceFiles(name, l.next)
+		}
+		l.wantServing("ab")
+	})
+}
+
+// A node sends no state to members whose CA it does not trust, and they do not open its partitions without it.
+func TestStateSurvivesACASplit(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newTrustHarness(t)
+		a, _ := l.startCounterNode("a")
+		b, _ := l.startCounterNode("b")
+		c, _ := l.startCounterNode("c")
+		agree(t, a, b, c)
+		wantCounts(t, a, 1)
+		l.replaceFiles("c", l.next)
+		time.Sleep(time.Minute)
+		l.replaceFiles("c", l.old)
+		time.Sleep(time.Minute)
+		wantCounts(t, a, 2)
+
+		l.replaceFiles("c", l.next)
+		time.Sleep(time.Minute)
+		if err := c.Stop(t.Context()); err == nil {
+			t.Error("Stop does not report that the state is lost")
+		}
+	})
+}
+
+// Pods' addresses are reused, so those of former members may now lead to a cluster with another CA.
+func TestKnownPeersWithAnotherCADelayNoColdStart(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newTrustHarness(t)
+		var former fixedPeers
+		for _, name := range []string{"x", "y"} {
+			l.replaceFiles(name, l.next)
+			cfg := l.config(name)
+			cfg.Cluster = "other"
+			former = append(former, KnownPeer{Name: "former-" + name, Addr: l.launch(cfg).Addr()})
+		}
+		var nodes []*Node
+		for _, name := range []string{"a", "b"} {
+			cfg := l.config(name)
+			cfg.Bind, cfg.Seeds, cfg.Join.PeerStore = l.addr(name), []string{l.addr("a"), l.addr("b")}, former
+			nodes = append(nodes, l.runInBackground(cfg))
+		}
+		agree(t, nodes...)
+	})
+}
+
+type fixedPeers []KnownPeer
+
+func (p fixedPeers) Load() []KnownPeer    { return p }
+func (fixedPeers) Save([]KnownPeer) error { return nil }
+func (fixedPeers) String() string         { return "a fixed list" }
 
 func TestReplacingTheCAWithABundleStopsNoNode(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
@@ -179,8 +253,9 @@ func (l *trustHarness) wantWaiting(nodes ...*Node) {
 		}
 	}
 	for _, n := range nodes {
-		testkit.Eventually(l.t, waitTimeout, n.Name()+" logs the cause", func() bool {
-			return strings.Contains(l.Log(n.Name()).String(), transport.ErrUnknownCA.Error())
+		testkit.Eventually(l.t, waitTimeout, n.Name()+" names the cause", func() bool {
+			_, why := n.Ready()
+			return strings.Contains(why, "do not share a CA")
 		})
 	}
 }

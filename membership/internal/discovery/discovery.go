@@ -123,7 +123,10 @@ func (d *search) findCluster(ctx context.Context) time.Duration {
 	began := time.Now()
 	err := d.round(ctx)
 	if err == nil {
-		err = d.checkOtherCAs(d.joinRemaining(ctx, time.Since(began)))
+		failed := d.joinRemaining(ctx, time.Since(began))
+		if err = d.checkOtherCAs(failed); err != nil {
+			d.found = time.Time{} // What it has found is not the cluster.
+		}
 	}
 	if err == nil {
 		d.succeed(ctx)
@@ -170,15 +173,15 @@ func (d *search) succeed(ctx context.Context) {
 }
 
 // checkOtherCAs fails if the members found are all still joining, and at least as many seeds have another CA or secret.
-// Those seeds are most likely the running cluster, so the members found would form a second one.
+// Those seeds are most likely the running cluster, so the members found would form a second one. Known peers do not count,
+// because their addresses may have been reassigned.
 func (d *search) checkOtherCAs(refused seedErrors) error {
 	members := d.c.roster.Members()
 	clusterExists := slices.ContainsFunc(members, func(m member.Info) bool { return m.State != member.StateJoining })
-	refused = slices.DeleteFunc(refused, func(se *seedError) bool { return !errors.Is(se.err, transport.ErrUnknownCA) })
+	refused = slices.DeleteFunc(refused, func(se *seedError) bool { return se.known || !errors.Is(se.err, transport.ErrUnknownCA) })
 	if clusterExists || len(refused) < max(len(members), 1) {
 		return nil
 	}
-	d.found = time.Time{}
 	return refused
 }
 

@@ -52,8 +52,9 @@ type seedError struct {
 
 // inCluster reports whether the error shows that the target is a process of this cluster.
 func (e *seedError) inCluster() bool {
+	// A hint comes from a gossip packet with this cluster's name and key, so its sender is a member, whatever its CA.
 	return e.rejected || isAny(e.err, member.ErrNameTaken, member.ErrNameNotReleased, member.ErrParamsMismatch, member.ErrProtocolMismatch) ||
-		e.hint.IsValid() && errors.Is(e.err, transport.ErrUnknownCA) // Its gossip has had this cluster's name and key.
+		e.hint.IsValid() && errors.Is(e.err, transport.ErrUnknownCA)
 }
 
 func (e *seedError) Error() string {

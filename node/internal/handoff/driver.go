@@ -39,7 +39,7 @@ type Cluster struct {
 	Members []Process
 	Table   *router.Table   // of the service; empty while the node has not joined
 	Changed <-chan struct{} // closed when there is a newer Cluster
-	// Successor says that another member may own partitions soon: it is joining or standing by.
+	// Successor says that another member may own partitions soon: it is joining, standing by, or not verified.
 	Successor bool
 }
 

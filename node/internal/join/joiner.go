@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/announce"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/portmux"
 )
 
@@ -115,8 +116,11 @@ func (j *Joiner) WhyWaiting() string {
 	if c.Listening() {
 		return "it is listening for existing members before it bootstraps a cluster"
 	}
-	if errors.Is(c.JoinError(), membership.ErrUnreachable) || errors.Is(c.JoinError(), member.ErrNameNotReleased) {
-		return fmt.Sprintf("its cluster has not admitted it: %v", c.JoinError())
+	switch err := c.JoinError(); {
+	case errors.Is(err, membership.ErrUnreachable), errors.Is(err, member.ErrNameNotReleased):
+		return fmt.Sprintf("its cluster has not admitted it: %v", err)
+	case errors.Is(err, transport.ErrUnknownCA) && !errors.Is(err, transport.ErrSecret):
+		return fmt.Sprintf("it and the running members do not share a CA: %v", err)
 	}
 	var options []string
 	if j.hasSeeds {

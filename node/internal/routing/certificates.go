@@ -58,8 +58,8 @@ func (vf *Verifier) Watch() {
 		latest := make(map[*mux.Peer]time.Time, len(attempted))
 		v := vf.router.View()
 		var rechecks []*Peer
-		if now := mtls.CertificatesRefused(vf.cfg.TLS); now != refusals {
-			refusals = now
+		if count := mtls.CertificatesRefused(vf.cfg.TLS); count != refusals {
+			refusals = count
 			rechecks = recheckCandidates(v, attempted)
 		}
 		for _, p := range v.Peers {
@@ -99,7 +99,7 @@ func (vf *Verifier) checkPeerCert(p *Peer, newTrust bool) (due time.Time, needed
 	margin := min(maxRenewMargin, end.Sub(p.chain[0].NotBefore)/10)
 	switch {
 	case now.After(end):
-		vf.markExpired(p, vf.cfg.TLS.Verify(p.chain))
+		vf.withdraw(p, vf.cfg.TLS.Verify(p.chain))
 		return due, true
 	case newTrust && vf.cfg.TLS.Verify(p.chain) != nil, !now.Before(end.Add(-margin)):
 		return end.Add(time.Millisecond), true
@@ -140,21 +140,22 @@ func (vf *Verifier) reverify(p *Peer) {
 func (vf *Verifier) noteFailedReverification(p *Peer, dialErr error) {
 	knownErr := vf.cfg.TLS.Verify(p.chain)
 	switch {
+	case isOtherCA(dialErr) && knownErr == nil && p.identity == identityVerified && vf.isStillAcceptedBy(p):
 	case isOtherCA(dialErr), isRejection(dialErr) && (knownErr != nil || p.hasOtherCA):
-		vf.markExpired(p, dialErr)
+		vf.withdraw(p, dialErr)
 	case knownErr != nil && p.identity == identityVerified:
-		vf.markExpired(p, errors.Join(knownErr, dialErr))
+		vf.withdraw(p, errors.Join(knownErr, dialErr))
 	}
 }
 
-// markExpired records that a member's certificate chain has expired or is no longer trusted.
-func (vf *Verifier) markExpired(p *Peer, why error) {
+// withdraw records that a member's certificate chain has expired, or that one of the two no longer trusts the other's CA.
+func (vf *Verifier) withdraw(p *Peer, why error) {
 	vf.submitResult(verifyResult{peer: p.Peer, boot: p.boot, identity: identityExpired, chain: p.chain, err: fmt.Errorf("%w: certificate no longer valid: %w", errIdentity, why)})
 }
 
-// acceptExpiry reports whether the expiry f applies to p, that is, whether p is still verified by
-// the chain in f, or has expired for another cause. It logs and counts a new expiry.
-func (vf *Verifier) acceptExpiry(p *Peer, f verifyResult) bool {
+// acceptWithdrawal reports whether the withdrawal f applies to p, that is, whether p is still verified by
+// the chain in f, or was withdrawn for another cause. It logs and counts a new one.
+func (vf *Verifier) acceptWithdrawal(p *Peer, f verifyResult) bool {
 	if len(p.chain) == 0 || p.chain[0] != f.chain[0] {
 		return false // verified by a newer certificate
 	}

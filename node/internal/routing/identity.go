@@ -70,7 +70,7 @@ const (
 	identityPending  identityState = iota // no result yet
 	identityRejected                      // verification has failed so far, and is retried
 	identityVerified                      // while its certificate is valid; a restart creates a new Peer
-	identityExpired                       // its certificate is no longer valid; verification is retried
+	identityExpired                       // its certificate has expired, or Peer.hasOtherCA; verification is retried
 )
 
 // String returns the state as the members command prints it.
@@ -99,7 +99,7 @@ func (v *View) VerifiedNames() []string {
 }
 
 // IsVerified reports whether the identity of a member of v, which may be this node, is verified.
-// Without TLS every member counts as verified.
+// Without certificates every member counts as verified.
 func (v *View) IsVerified(name string) bool {
 	if p := v.Peers[name]; p != nil {
 		return p.identity == identityVerified

@@ -1,10 +1,12 @@
 package routing
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/transport/mux"
 )
 
@@ -12,25 +14,26 @@ import (
 // that reject each other. Gossip over UDP still joins them, so each side would list all members, and serve all keys. This
 // file lets only the larger side serve.
 
-// checkTrust returns an error if this node is on the smaller side: more members have an unknown CA, or do not know its CA, than
-// it has verified, itself included. Of two equal sides, the one with the oldest process serves. A member that is pending,
-// unreachable or expired is on neither side. boot is this node's boot id.
-func checkTrust(boot uint64, peers map[string]*Peer) error {
-	accepted := side{size: 1, oldest: boot}
-	var rejected side
-	for _, p := range peers {
-		switch {
-		case p.identity == identityVerified:
-			accepted.add(p.boot)
+// checkTrust returns an error if this node is on the smaller side: more serving members have an unknown CA, or do not know
+// its CA, than it has verified, itself included. Of two equal sides, the one with the oldest process serves. A member that
+// is pending, unreachable or expired is on neither side. Nor is an observer or any other that owns no keys, or its side could
+// win with nobody to serve.
+func checkTrust(v *View) error {
+	var accepted, rejected side
+	for _, m := range v.Members.Members {
+		switch p := v.Peers[m.Name]; {
+		case m.State != membership.StateServing:
+		case p == nil || p.identity == identityVerified: // nil is this node
+			accepted.add(m.Boot)
 		case p.hasOtherCA:
-			rejected.add(p.boot)
+			rejected.add(m.Boot)
 		}
 	}
 	if rejected.size < accepted.size || rejected.size == accepted.size && accepted.oldest <= rejected.oldest {
 		return nil
 	}
-	return fmt.Errorf("%d members do not share a CA with this node, and only %d do, itself included; "+
-		"give all nodes a bundle with both the old and the new CA", rejected.size, accepted.size)
+	return fmt.Errorf("the members do not share a CA, and this node is on the side that yields (%d serving members against %d); "+
+		"give all nodes a bundle with both the old and the new CA", accepted.size, rejected.size)
 }
 
 type side struct {
@@ -49,10 +52,27 @@ func (s *side) add(boot uint64) {
 func (vf *Verifier) logTrust(old, next *View) {
 	switch {
 	case old.trustErr == nil && next.trustErr != nil:
-		vf.cfg.Log.Error().Err(next.trustErr).Msg("most members have another CA: the node is not ready and owns no keys")
+		vf.cfg.Log.Error().Err(next.trustErr).Msg("the other side of a CA split serves: the node is not ready and owns no keys")
 	case old.trustErr != nil && next.trustErr == nil:
-		vf.cfg.Log.Info().Msg("most members share a CA with this node again")
+		vf.cfg.Log.Info().Msg("this node is no longer on the yielding side of a CA split")
 	}
+}
+
+// isStillAcceptedBy reports whether p treats this node as a member on their open connection. A certificate that arrives
+// shortly before its CA fails only new handshakes, and must not split the members that are already connected.
+func (vf *Verifier) isStillAcceptedBy(p *Peer) bool {
+	conn := p.Current()
+	if conn == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(vf.ctx, maxVerifyBackoff)
+	defer cancel()
+	reply, err := CallWithoutRequest(ctx, conn, pingBack.Name())
+	if err != nil {
+		return false
+	}
+	defer reply.Release()
+	return reply.Code == mux.CodeOK
 }
 
 // maxRechecks limits the handshakes of one round of recheckCandidates, because a stranger can cause such a round.

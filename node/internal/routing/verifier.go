@@ -62,9 +62,6 @@ func (vf *Verifier) Settled(v *View) bool {
 // Describe returns the Identity and Doubt of admin.MemberInfo, and whether they keep m from owning keys.
 func (vf *Verifier) Describe(v *View, m *member.Info) (identity, verificationError string, excluded bool) {
 	if p := v.Peers[m.Name]; p != nil && vf.IsNeeded() && p.boot == m.Boot {
-		if p.hasOtherCA {
-			return identityRejected.String(), p.verifyErr, true
-		}
 		return p.identity.String(), p.verifyErr, p.identity != identityVerified
 	}
 	if v.ownCertErr != nil && m.Name == vf.cfg.Name {
@@ -118,8 +115,9 @@ func (vf *Verifier) verify(p *mux.Peer, boot uint64) {
 				vf.cfg.Log.Warn().Err(fmt.Errorf("%w: %w", errIdentity, err)).Str("member", p.Name()).Str("addr", p.Addr()).
 					Int("tries", failures).Msg("not routing to member")
 			}
-			isOtherCause := current != nil && isRejection(err) && current.hasOtherCA != isOtherCA(err)
-			if failures == maxVerifyFailures || failures < maxVerifyFailures && isRejection(err) || isOtherCause {
+			isEarlyRejection := failures < maxVerifyFailures && isRejection(err)
+			causeChanged := current != nil && isRejection(err) && current.hasOtherCA != isOtherCA(err)
+			if failures == maxVerifyFailures || isEarlyRejection || causeChanged {
 				vf.submitResult(verifyResult{peer: p, boot: boot, identity: identityRejected, err: err})
 			}
 		}
@@ -192,7 +190,7 @@ func (vf *Verifier) submitResult(f verifyResult) {
 func (vf *Verifier) applyResults(batch []verifyResult, peers map[string]*Peer) (changed bool) {
 	for _, f := range batch {
 		if p := peers[f.peer.Name()]; p != nil && p.Peer == f.peer && p.boot == f.boot {
-			if f.identity == identityExpired && !vf.acceptExpiry(p, f) {
+			if f.identity == identityExpired && !vf.acceptWithdrawal(p, f) {
 				continue
 			}
 			next := *p

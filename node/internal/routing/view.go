@@ -65,7 +65,7 @@ func (r *Router) replaceLocked(old *View, s *member.Snapshot, peers map[string]*
 		Joined: old.Joined, Changed: make(chan struct{}), deduplicated: deduplicatedServices(s), ownCertErr: r.Verifier.ownCertErr.Load(),
 	}
 	if r.Verifier.IsNeeded() {
-		next.trustErr = checkTrust(r.cfg.Boot, peers)
+		next.trustErr = checkTrust(next)
 		r.Verifier.logTrust(old, next)
 	}
 	next.Ready = next.Joined && r.mayServe(next)

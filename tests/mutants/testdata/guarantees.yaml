@@ -1200,6 +1200,16 @@
       old: 'c.requestReplacement()'
       new: 'c.sendGoAway(connerr.ErrSecretChanged)'
 
+- name: rotation-cancels-one-way-calls
+  why: A connection without a pending call seems safe to close.
+  package: node
+  test: TestRotationCancelsNoOneWayCall
+  reports: have completed
+  edits:
+    - file: transport/mux/close.go
+      old: 'if last != admitsAll {'
+      new: 'if last <= admitsAll {'
+
 - name: rotation-cuts-relayed-calls
   why: Every goaway of a relay seems to mean that it stops.
   package: node
@@ -1227,7 +1237,7 @@
   reports: is ready
   edits:
     - file: node/internal/routing/trust.go
-      old: 'rejected.add(p.boot)'
+      old: 'rejected.add(m.Boot)'
       new: '_ = p'
 
 - name: new-ca-hides-behind-open-connections
@@ -1237,8 +1247,18 @@
   reports: is ready|owners
   edits:
     - file: node/internal/routing/certificates.go
-      old: 'now != refusals'
-      new: 'now < refusals'
+      old: 'count != refusals'
+      new: 'count < refusals'
+
+- name: observers-outvote-the-servers
+  why: Every member seems to deserve a vote.
+  package: node
+  test: TestObserversWithAnotherCAStopNoServer
+  reports: is ready
+  edits:
+    - file: node/internal/routing/trust.go
+      old: 'case m.State != membership.StateServing:'
+      new: 'case m.State == membership.StateJoining:'
 
 - name: expired-peers-outvote-a-healthy-node
   why: Every member that is not verified seems to be on the other side.
