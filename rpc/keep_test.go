@@ -13,6 +13,7 @@ import (
 // The unmarshallers of these types keep their input.
 type (
 	keptBinary    struct{ data []byte }
+	keptArray     struct{ data *[1]byte }
 	keptText      struct{ inner *struct{ parts [][]byte } }
 	keptMsgpack   struct{ data []byte }
 	keptExtension struct{ data []byte }
@@ -22,6 +23,13 @@ func (k keptBinary) MarshalBinary() ([]byte, error) { return k.data, nil }
 
 func (k *keptBinary) UnmarshalBinary(data []byte) error {
 	k.data = data
+	return nil
+}
+
+func (k keptArray) MarshalBinary() ([]byte, error) { return k.data[:], nil }
+
+func (k *keptArray) UnmarshalBinary(data []byte) error {
+	k.data = (*[1]byte)(data)
 	return nil
 }
 
@@ -50,6 +58,7 @@ func TestUnmarshallersMayKeepTheirInput(t *testing.T) {
 	msgpack.RegisterExt(23, (*keptExtension)(nil))
 	type message struct {
 		Binary    keptBinary
+		Array     keptArray
 		Text      keptText
 		Msgpack   keptMsgpack
 		Extension *keptExtension
@@ -59,7 +68,7 @@ func TestUnmarshallersMayKeepTheirInput(t *testing.T) {
 	decoded := make([]message, 8)
 	for i := range decoded {
 		data := []byte{byte(i)}
-		sent := message{keptBinary{data}, keptText{&struct{ parts [][]byte }{[][]byte{data}}}, keptMsgpack{data}, &keptExtension{data}, &keptExtension{data}}
+		sent := message{keptBinary{data}, keptArray{(*[1]byte)(data)}, keptText{&struct{ parts [][]byte }{[][]byte{data}}}, keptMsgpack{data}, &keptExtension{data}, &keptExtension{data}}
 		var err error
 		if buffer, err = rpc.Encode(buffer[:0], &sent); err != nil {
 			t.Fatal(err)
@@ -71,6 +80,7 @@ func TestUnmarshallersMayKeepTheirInput(t *testing.T) {
 	for i, m := range decoded {
 		for name, got := range map[string][]byte{
 			"UnmarshalBinary":        m.Binary.data,
+			"a pointer to an array":  m.Array.data[:],
 			"UnmarshalText":          m.Text.inner.parts[0],
 			"UnmarshalMsgpack":       m.Msgpack.data,
 			"an extension":           m.Extension.data,

@@ -113,8 +113,10 @@ func canHoldBytes(t reflect.Type, visited map[reflect.Type]bool) bool {
 	case reflect.Interface, reflect.Func, reflect.UnsafePointer:
 		return true
 	case reflect.Slice:
-		return t.Elem().Kind() == reflect.Uint8 || canHoldBytes(t.Elem(), visited)
-	case reflect.Pointer, reflect.Array, reflect.Chan, reflect.Map:
+		return isBytes(t.Elem()) || canHoldBytes(t.Elem(), visited)
+	case reflect.Pointer:
+		return isBytes(t.Elem()) || canHoldBytes(t.Elem(), visited)
+	case reflect.Array, reflect.Chan, reflect.Map:
 		return canHoldBytes(t.Elem(), visited)
 	case reflect.Struct:
 		for field := range t.Fields() {
@@ -124,6 +126,11 @@ func canHoldBytes(t reflect.Type, visited map[reflect.Type]bool) bool {
 		}
 	}
 	return false
+}
+
+// isBytes reports whether t is a byte or an array of bytes, so that a pointer to it can point into a []byte.
+func isBytes(t reflect.Type) bool {
+	return t.Kind() == reflect.Uint8 || t.Kind() == reflect.Array && isBytes(t.Elem())
 }
 
 // nilValue reports whether p points to a nil map, channel, func or slice.
