@@ -41,7 +41,7 @@ func TestAllocationsPerCall(t *testing.T) {
 		allocs, bytes uint64
 		call          func() (any, error)
 	}{
-		{"raw", 0, 0, func() (any, error) { return raw.Call(ctx, client, &small.Body, key, rpc.Into(into)) }},
+		{"raw", 3, 390, func() (any, error) { return raw.Call(ctx, client, &small.Body, key, rpc.Into(into)) }}, // The handler owns its request and context.
 		{"typed", 4, 486, func() (any, error) { return typed.Call(ctx, client, small, key) }},
 		{"typed, local", 3, 608, func() (any, error) { return typed.Call(ctx, server, small, key) }},
 		{"typed, 64 KiB", 10, 131_750, func() (any, error) { return typed.Call(ctx, client, large, key) }},

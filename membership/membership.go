@@ -173,9 +173,10 @@ func newCluster(l *listener, cfg *Config, boot, seed uint64) (*Cluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	gossipKey := cfg.GossipKey
-	if mtls.HasSecret(cfg.TLS) {
-		gossipKey = mtls.GossipKeys(cfg.TLS)[0]
+	var gossipKey []byte
+	keys := cfg.gossipKeys()
+	if len(keys) > 0 {
+		gossipKey = keys[0]
 	}
 	inner, err := gossip.New(gossip.Config{
 		Name:      cfg.Name,
@@ -192,8 +193,8 @@ func newCluster(l *listener, cfg *Config, boot, seed uint64) (*Cluster, error) {
 		Logger:    cfg.Logger,
 		RandSeed:  seed,
 	})
-	if err == nil && mtls.HasSecret(cfg.TLS) {
-		err = inner.SetKeys(mtls.GossipKeys(cfg.TLS))
+	if err == nil && len(keys) > 1 {
+		err = inner.SetKeys(keys)
 	}
 	if errors.Is(err, ErrConfig) {
 		return nil, err

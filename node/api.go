@@ -174,6 +174,7 @@ func (n *Node) ServeMsgpackRPC(l net.Listener) error { return n.core.ServeMsgpac
 
 // SetPolicy replaces the node's access policy, and closes the streams that it no longer allows. From then on,
 // callers with [rpc.RoleCall] may only make the calls that a rule allows; for [rpc.RoleUser] that always holds.
+// Callers with [rpc.RoleRead] see only the messages that a rule allows, and no hot keys.
 // The members' apps are limited only if a rule names them, as "app@*" does.
 // Give all nodes the same rules, and do not modify them afterwards. An invalid rule leaves the policy unchanged.
 func (n *Node) SetPolicy(rules ...Rule) error { return n.core.SetPolicy(rules...) }

@@ -294,8 +294,7 @@ func (c *Config) setCredentials() error {
 		return bad("TLS without a gossip key, which leaves gossip over UDP open to anyone; " +
 			"set Gossip.Key (--gossip-key), or in Go, Gossip.Insecure to allow unauthenticated gossip")
 	case c.TLS != nil && c.Cluster == "" && protection.ExposedAddr() != "":
-		return bad("Cluster is empty, and %q is not on loopback; set it to your application's name, so that no other application merges with yours; "+
-			"a running cluster that was given no name has the name %s", protection.ExposedAddr(), DefaultCluster)
+		return bad("%w", protection.UnnamedError())
 	}
 	c.TLS = credentials
 	c.Secret = ""

@@ -64,7 +64,7 @@ type core struct {
 	boot uint64 // identifies this run of the process
 	life lifecycle
 
-	isSimulated  bool       // No stranger can reach its network.
+	isSimulated  bool       // Only the simulator reaches its port, so that needs no protection.
 	gossipKeysMu sync.Mutex // held by applyGossipKeys
 
 	ctx    context.Context // of all background work; canceled when the node closes

@@ -5,7 +5,6 @@ import (
 	"runtime"
 	"testing"
 	"time"
-
 )
 
 func TestInfo(t *testing.T) {

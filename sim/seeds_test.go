@@ -116,7 +116,7 @@ func TestFindSeedsStartsNoClusterUntilItWorks(t *testing.T) {
 func TestStartNamesTheCauseIfASeedListsOnlyReadyNodes(t *testing.T) {
 	var network transport.Network
 	testsim.Test(t, sim.Config{Nodes: 1, Node: func(_ int, cfg *node.Config) { network = cfg.Network }}, func(t *testing.T, c *sim.Cluster) {
-		n, _ := node.New(node.Config{Cluster: "shop", Bind: c.Node(0).Addr().Addr().String() + ":7102", Seeds: []string{"peers.shop.svc:7102"}, Network: network})
+		n, _ := node.New(node.Config{Cluster: "shop", Bind: c.Node(0).Addr().Addr().String() + ":7102", Seeds: []string{"peers.shop.svc:7102"}, Network: network, Insecure: true})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := n.Start(ctx); err == nil || !strings.Contains(err.Error(), "publishNotReadyAddresses") {

@@ -46,7 +46,7 @@ func takeReply(pooled *mux.Reply) *Reply {
 		return nil
 	}
 	defer pooled.Release()
-	return (*Reply)(pooled.Clone())
+	return (*Reply)(pooled.Detach())
 }
 
 // Identity is the identity of a peer, from its hello and, with TLS, from its certificate.
@@ -133,7 +133,7 @@ func (s *Stream) Status() (*Reply, error) {
 	if err != nil {
 		return nil, err
 	}
-	return (*Reply)(reply.Clone()), nil
+	return (*Reply)(reply.Detach()), nil
 }
 
 // MaxMessage returns the largest size of a message to the peer, in bytes.

@@ -21,9 +21,12 @@ func TestRunRefusesAnUnprotectedOrContradictoryPort(t *testing.T) {
 		"--bind :0 --gossip-key " + secret:                            "even with a gossip key",
 		"--advertise 192.0.2.1:7101 --cluster shop":                   "--insecure-mesh",
 		"--bind :0 --insecure-mesh":                                   "set Cluster (--cluster)",
-		"--secret " + secret + " --insecure-mesh":                     "all that a cluster needs",
-		"--secret " + secret + " --gossip-key " + secret:              "all that a cluster needs",
+		"--secret " + secret + " --insecure-mesh":                     "cannot be combined",
+		"--secret " + secret + " --gossip-key " + secret:              "cannot be combined",
 		"--secret s3cret":                                             "--secret: invalid secret",
+		"--secret @" + secret:                                         "leave out the @",
+		"--secret " + keygen(t) + " " + secret:                        "unexpected argument",
+		"--secret " + secret + secret:                                 "without a line break",
 		"--secret=":                                                   "--secret is empty",
 		"--secret @" + clitest.WriteFile(t, dir+"/empty", ""):         "it is empty",
 		"--secret " + clitest.WriteFile(t, dir+"/without-at", secret): "put @ before it",
@@ -38,6 +41,7 @@ func TestRunRefusesAnUnprotectedOrContradictoryPort(t *testing.T) {
 	if _, err := os.Stat(data); err == nil {
 		t.Error("a refused node has created its data directory, which fixes the name of its cluster")
 	}
+	meshnode.MustFail(t, "config check --http 127.0.0.1:0 --secret "+secret+" --http-token "+secret, "is the cluster's secret")
 	meshnode.MustRun(t, "config", "check", "--bind", ":0", "--secret", secret)
 	meshnode.MustRun(t, "config", "check", "--bind", ":0", "--insecure-mesh", "--cluster", "meshnode")
 	if shown := meshnode.MustRun(t, "config", "show", "--secret", secret); strings.Contains(shown, secret) {

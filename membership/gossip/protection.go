@@ -29,21 +29,26 @@ type Protection struct {
 func (p *Protection) Credentials() (*mtls.TLS, error) {
 	switch {
 	case p.Secret != "" && (p.TLS != nil || p.HasGossipKey || p.Insecure):
-		return nil, errors.New("a secret is all that a cluster needs; set no TLS (--tls-cert), gossip key (--gossip-key) or Insecure (--insecure-mesh) beside it")
+		return nil, errors.New("a secret (--secret) cannot be combined with TLS (--tls-cert), a gossip key (--gossip-key) or Insecure (--insecure-mesh); remove those")
 	case p.Secret != "":
 		return mtls.NewFromSecret(p.Secret)
 	case !p.isOpen():
 		return p.TLS, nil
 	case !p.Insecure:
 		return nil, fmt.Errorf("%s is not on loopback, so anyone who reaches it would be an administrator, even with a gossip key. "+
-			"Run 'meshnode keygen --out secret' once, and start each node with 'meshnode run --secret @secret' (in Go, set Secret), or with TLS. "+
+			"Run 'meshnode keygen --out secret' once, copy that file to each machine, and start each node with 'meshnode run --secret @secret' (in Go, set Secret), or with TLS. "+
 			"To join a running plaintext cluster, give --insecure-mesh (Insecure), and --cluster meshnode if it had no name; "+
 			"it moves to a secret only with a stop of all its nodes", p.ExposedAddr())
 	case p.Cluster == "":
-		return nil, fmt.Errorf("%s is not on loopback and has no protection, so set Cluster (--cluster) to your application's name, "+
-			"or another application could merge with yours; a running cluster that was given no name has the name meshnode", p.ExposedAddr())
+		return nil, p.UnnamedError()
 	}
 	return nil, nil
+}
+
+// UnnamedError is the error for a cluster beyond loopback that has neither a secret nor a name.
+func (p *Protection) UnnamedError() error {
+	return fmt.Errorf("the cluster has no name, and %s is not on loopback; set Cluster (--cluster) to your application's name, "+
+		"so that no other application merges with yours; a running cluster that was given no name has the name meshnode", p.ExposedAddr())
 }
 
 // isOpen reports whether other machines can use the port without credentials.

@@ -73,7 +73,8 @@ func oneOf[T any](rnd *rand.Rand, values ...T) T { return values[rnd.IntN(len(va
 
 // configure draws all but the faults.
 func (g meshGenerator) configure() {
-	g.Options = options.Draw(g.rnd, rand.New(rand.NewPCG(g.Seed, 0x6578747261)))
+	const optionStream = 0x6578747261 // any number that no other stream of this seed has
+	g.Options = options.Draw(g.rnd, rand.New(rand.NewPCG(g.Seed, optionStream)))
 	g.Workload = Workload{Mesh: true, Load: oneOf(g.rnd, 0.2, 0.6, 0.6), Clients: oneOf(g.rnd, 0, 1, 2), Callers: oneOf(g.rnd, 0, 2, 10)}
 	if roundTrip := oneOf(g.rnd, 0, 0, 4, 30, 30) * int(time.Millisecond); roundTrip > 0 {
 		g.Link.Latency = simnet.Constant(time.Duration(roundTrip / 2))

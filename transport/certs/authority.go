@@ -125,7 +125,7 @@ func (a *Authority) IssueClientWithRole(name, role string, valid time.Duration) 
 	return a.issue(&x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, NotBefore: now.Add(-backdate), NotAfter: now.Add(valid),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
-		URIs:        []*url.URL{{Scheme: roleScheme, Opaque: role}},
+		URIs:        []*url.URL{RoleURI(role)},
 	})
 }
 

@@ -82,6 +82,9 @@ func isDNSName(name string) bool {
 // roleScheme is the scheme of the URI that holds a client's role, as in "meshnode-role:admin".
 const roleScheme = "meshnode-role"
 
+// RoleURI returns the URI that gives a client's certificate a role.
+func RoleURI(role string) *url.URL { return &url.URL{Scheme: roleScheme, Opaque: role} }
+
 // roles returns the role names, from least to most privileged.
 func roles() []string { return []string{"read", "call", "admin"} }
 

@@ -16,10 +16,13 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/meshnode/meshnode/transport/certs"
 )
 
 const (
-	secretBytes = 32
+	// SecretBytes is the length of a secret before it is encoded.
+	SecretBytes = 32
 	maxSecrets  = 2 // during a rotation
 )
 
@@ -49,13 +52,13 @@ func NewFromSecret(text string) (*TLS, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := new(TLS)
+	t := &TLS{fromSecret: true}
 	t.creds.Store(creds)
 	return t, nil
 }
 
 // HasSecret reports whether NewFromSecret has created t, which may be nil.
-func HasSecret(t *TLS) bool { return t != nil && t.cfg.Load == nil }
+func HasSecret(t *TLS) bool { return t != nil && t.fromSecret }
 
 // HasCertificates reports whether New has created t, which may be nil.
 func HasCertificates(t *TLS) bool { return t != nil && !HasSecret(t) }
@@ -82,7 +85,8 @@ func SetSecret(t *TLS, text string) error {
 	defer t.mu.Unlock()
 	if verifyServer([]*x509.Certificate{next.Certificate.Leaf}, t.creds.Load().CAs) != nil {
 		return errors.New("the first secret is not one that this process accepts yet; " +
-			"rotate in three rounds, each on all nodes and clients: old and new, then new and old, then only new")
+			"rotate in three rounds, each on all nodes and clients: old and new, then new and old, then only new; " +
+			"if the others have already done that, restart this process")
 	}
 	t.creds.Store(next)
 	return nil
@@ -119,12 +123,16 @@ func deriveCredentials(text string) (*Credentials, error) {
 // guess a passphrase offline.
 func decodeSecret(word string) ([]byte, error) {
 	random, err := base64.StdEncoding.Strict().DecodeString(word)
-	switch {
+	switch want := base64.StdEncoding.EncodedLen(SecretBytes); {
+	case word[0] == '@':
+		return nil, invalidSecret("it starts with @, which only the command meshnode takes as the name of a file")
+	case err != nil && len(word) == 2*want:
+		return nil, invalidSecret("it looks like two secrets without a line break between them")
 	case err != nil:
-		return nil, invalidSecret(fmt.Sprintf("its %d characters are not base64", len(word)))
-	case len(random) != secretBytes:
+		return nil, invalidSecret(fmt.Sprintf("a word of %d characters is not %d characters of base64", len(word), want))
+	case len(random) != SecretBytes:
 		return nil, invalidSecret(fmt.Sprintf("it encodes %d bytes", len(random)))
-	case bytes.Count(random, random[:1]) == secretBytes: // a placeholder
+	case bytes.Count(random, random[:1]) == SecretBytes: // a placeholder
 		return nil, invalidSecret("its bytes are not random")
 	case !slices.ContainsFunc(random, func(b byte) bool { return b < ' ' || b > '~' }): // 2 in 10^14 random secrets
 		return nil, invalidSecret("it encodes plain text, which can be guessed")
@@ -133,13 +141,13 @@ func decodeSecret(word string) ([]byte, error) {
 }
 
 func invalidSecret(why string) error {
-	return fmt.Errorf("invalid secret: %s; want the %d random bytes in base64 that 'meshnode keygen' prints", why, secretBytes)
+	return fmt.Errorf("invalid secret: %s; want the %d random bytes in base64 that 'meshnode keygen' prints", why, SecretBytes)
 }
 
 func derive(random []byte) (*secret, error) {
 	keys := map[string][]byte{}
 	for _, label := range []string{gossipKeyLabel, caKeyLabel, leafKeyLabel} {
-		key, err := hkdf.Key(sha256.New, random, nil, label, secretBytes)
+		key, err := hkdf.Key(sha256.New, random, nil, label, SecretBytes)
 		if err != nil {
 			return nil, err
 		}
@@ -159,7 +167,7 @@ func derive(random []byte) (*secret, error) {
 	leaf := permanentTemplate(secretHolder)
 	leaf.KeyUsage = x509.KeyUsageDigitalSignature
 	leaf.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
-	leaf.URIs = []*url.URL{{Scheme: "meshnode-role", Opaque: "admin"}}
+	leaf.URIs = []*url.URL{certs.RoleURI("admin")}
 	if leaf, err = sign(leaf, leafKey, ca, caKey); err != nil {
 		return nil, err
 	}
@@ -202,7 +210,7 @@ const (
 func (c *Conn) Standing() Standing {
 	now := c.own.creds.Load()
 	switch {
-	case !HasSecret(c.own) || c.config.RootCAs == now.CAs: // SetSecret has not run since.
+	case !HasSecret(c.own):
 		return Current
 	case verifyServer(c.ConnectionState().PeerCertificates, now.CAs) != nil:
 		return Revoked

@@ -51,14 +51,14 @@ func TestOnlyWhatKeygenPrintsIsASecret(t *testing.T) {
 	encode := func(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
 	for text, cause := range map[string]string{
 		" \n":                                      "empty",
-		"hunter2":                                  "not base64",
+		"hunter2":                                  "characters of base64",
 		"correct horse battery staple":             "4 words",
-		strings.TrimSuffix(countingSecret, "="):    "not base64",
+		strings.TrimSuffix(countingSecret, "="):    "characters of base64",
 		strings.Repeat("ab", 32):                   "48 bytes",
 		encode("\x00 sixteen bytes\x01"):           "16 bytes",
 		encode("a passphrase of 32 characters!!!"): "plain text",
 		encode(strings.Repeat("\x00", 32)):         "not random",
-		countingSecret + " hunter2":                "not base64",
+		countingSecret + " hunter2":                "characters of base64",
 	} {
 		_, err := NewFromSecret(text)
 		if err == nil || !strings.Contains(err.Error(), cause) || strings.Contains(err.Error(), "hunter") {

@@ -52,12 +52,13 @@ type Config struct {
 //
 // Invariant: the certificate in creds is valid for every name in names.
 type TLS struct {
-	cfg     Config
-	creds   atomic.Pointer[Credentials]
-	configs atomic.Pointer[configs] // cache; may lag behind creds
-	start   time.Time
-	checkAt atomic.Int64 // time of the next reload, in ns since start
-	loading atomic.Bool  // a reload is in progress
+	cfg        Config
+	fromSecret bool // NewFromSecret has created it, so cfg is empty
+	creds      atomic.Pointer[Credentials]
+	configs    atomic.Pointer[configs] // cache; may lag behind creds
+	start      time.Time
+	checkAt    atomic.Int64 // time of the next reload, in ns since start
+	loading    atomic.Bool  // a reload is in progress
 
 	handshakes, handshakesFailed, reloads, reloadsFailed atomic.Uint64
 	certificatesRefused                                  atomic.Uint64 // see CertificatesRefused

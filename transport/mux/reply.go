@@ -48,15 +48,16 @@ func (r *Reply) TakeBody() (body []byte, taken bool) {
 	return r.Body, r.parts != nil || r.into != nil
 }
 
-// Clone returns a reply with the same Code, Meta and Body that uses no pooled memory. Do not call its Release.
-func (r *Reply) Clone() *Reply {
+// Detach returns a reply with the same Code, Meta and Body that uses no pooled memory. It takes the body, as TakeBody
+// does. Do not call Release on the result.
+func (r *Reply) Detach() *Reply {
 	clone := &Reply{Code: r.Code, Meta: r.Meta}
 	if r.Meta == &r.head.Meta { // otherwise this side has made the error, in new memory
 		clone.Meta = &clone.head.Meta
 	}
 	frame := r.frame
 	body, taken := r.TakeBody()
-	if taken && r.body == nil && r.parts == nil { // the frame still ends with the body
+	if frameEndsWithBody := r.body == nil && r.parts == nil; taken && frameEndsWithBody {
 		frame = frame[:len(frame)-len(body)]
 	}
 	clone.Body, _ = wire.Parse(bytes.Clone(frame), &clone.head)

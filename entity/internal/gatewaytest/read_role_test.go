@@ -88,14 +88,14 @@ var readQueries = map[string]string{
 
 func encoded[T any](v T) []byte { return testgateway.Must(rpc.Encode(nil, &v)) }
 
-// secretCluster has two nodes whose application has left the marker wherever it can.
-type secretCluster struct {
+// markedCluster has two nodes whose application has left the marker wherever it can.
+type markedCluster struct {
 	*testgateway.Harness
 	gateway *gateway.Gateway
 }
 
-func newSecretCluster(t *testing.T) *secretCluster {
-	c := &secretCluster{Harness: testgateway.New(t, 0, gateway.Config{})}
+func newSecretCluster(t *testing.T) *markedCluster {
+	c := &markedCluster{Harness: testgateway.New(t, 0, gateway.Config{})}
 	shared := store.NewMemory()
 	c.Setup = func(n *node.Node) {
 		host := entity.NewHost(n, entity.WithStore(shared))
@@ -136,21 +136,21 @@ func newSecretCluster(t *testing.T) *secretCluster {
 	return c
 }
 
-func (c *secretCluster) setPolicy(rules ...node.Rule) {
+func (c *markedCluster) setPolicy(rules ...node.Rule) {
 	for _, n := range c.Members {
 		testgateway.Must(0, n.SetPolicy(rules...))
 	}
 }
 
 // heatKey makes the marker a hot key.
-func (c *secretCluster) heatKey() {
+func (c *markedCluster) heatKey() {
 	for range 20 {
 		testgateway.Must(vaultPut.Call(c.T.Context(), c.Members[0], marker, new(marker)))
 	}
 }
 
 // ask returns all that a method or a stream of a node answers to a role.
-func (c *secretCluster) ask(role rpc.Role, peer, method string, request any) string {
+func (c *markedCluster) ask(role rpc.Role, peer, method string, request any) string {
 	ctx, cancel := context.WithTimeout(c.T.Context(), 10*time.Second)
 	defer cancel()
 	body := encoded(request)
@@ -171,7 +171,7 @@ func (c *secretCluster) ask(role rpc.Role, peer, method string, request any) str
 }
 
 // revealing returns the methods for the role read, and the paths, that show the marker to a role.
-func (c *secretCluster) revealing(role rpc.Role) (found []string) {
+func (c *markedCluster) revealing(role rpc.Role) (found []string) {
 	methods := testgateway.Must(adminrpc.Methods.Call(c.T.Context(), c.Members[0], nil, rpc.Peer("a"))).Methods
 	for _, method := range methods {
 		if strings.HasPrefix(method, "cart.") { // the test's own, which need a key
@@ -192,7 +192,7 @@ func (c *secretCluster) revealing(role rpc.Role) (found []string) {
 	return append(found, c.revealingPaths(testgateway.SecretOf(role))...)
 }
 
-func (c *secretCluster) revealingPaths(token string) (found []string) {
+func (c *markedCluster) revealingPaths(token string) (found []string) {
 	fill := strings.NewReplacer("{kind}", "vault", "{service}", "vault", "{key}", knownKey, "{method}", vaultGet.Name(), "{member}", "a")
 	for _, route := range c.gateway.Inspect().Routes {
 		if !slices.Contains(route.Methods, "GET") {
@@ -213,7 +213,7 @@ func (c *secretCluster) revealingPaths(token string) (found []string) {
 	return found
 }
 
-func (c *secretCluster) wantRevealed(role rpc.Role, want string) {
+func (c *markedCluster) wantRevealed(role rpc.Role, want string) {
 	c.T.Helper()
 	got := c.revealing(role)
 	for name := range strings.FieldsSeq(want) {

@@ -4,6 +4,7 @@ package mixed
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -53,7 +54,7 @@ func TestStrangerCannotUseTheMeshPort(t *testing.T) {
 				member.Await(command, 1, "give --secret")
 				member.Await(command+" --secret "+other, 1, "do not have the same secret")
 			}
-			checkMsgpackRPCIsRefused(t, member)
+			checkPlainMsgpackRPCIsRefused(t, member)
 			checkStrangersNodes(t, network, member, other)
 		}
 		c.AwaitConverged()
@@ -65,7 +66,7 @@ func TestStrangerCannotUseTheMeshPort(t *testing.T) {
 	})
 }
 
-func checkMsgpackRPCIsRefused(t *testing.T, member *fixture.Node) {
+func checkPlainMsgpackRPCIsRefused(t *testing.T, member *fixture.Node) {
 	nc, err := net.Dial("tcp", member.Addr)
 	fixture.Must(t, err)
 	defer nc.Close()
@@ -85,7 +86,8 @@ func checkStrangersNodes(t *testing.T, network *fixture.Network, member *fixture
 		joiner.AwaitLog(stranger.refusal)
 		joiner.Kill()
 
-		impostor := strangers.Add("--name", member.Name, "--bootstrap")
+		impostor := strangers.Add("--name", member.Name, "--bootstrap", "--http", ":0", "--http-token", "token-of-a-stranger")
+		impostor.AwaitLog("accepting tokens over plain HTTP")
 		impostor.AwaitLog(`"ready"`)
 		if c, err := client.Dial(t.Context(), impostor.Addr, client.Config{Secret: member.Secret}); err == nil {
 			c.Close()
@@ -184,7 +186,7 @@ func TestFiveProcessesRotateTheirSecretUnderLoad(t *testing.T) {
 		late, err := client.Dial(t.Context(), r.Node(2).Addr, client.Config{Secret: old + " " + next})
 		fixture.Must(t, err)
 		defer late.Close()
-		watch, err := adminrpc.Watch.Open(t.Context(), late)
+		watch, err := adminrpc.Watch.Open(t.Context(), late, rpc.Timeout(testkit.Timeout))
 		fixture.Must(t, err)
 		defer watch.Close()
 
@@ -192,8 +194,11 @@ func TestFiveProcessesRotateTheirSecretUnderLoad(t *testing.T) {
 		if _, err := adminrpc.Ping.Call(t.Context(), late, nil); err == nil {
 			t.Error("the old secret still works on an open connection")
 		}
-		for err == nil { // until the grace ends
+		for err == nil {
 			_, err = watch.Recv()
+		}
+		if errors.Is(err, rpc.DeadlineExceeded) {
+			t.Error("a stream with the old secret has outlasted the grace")
 		}
 		awaitCalls()
 		finish()
@@ -223,7 +228,10 @@ func (r *rotation) checkNothingKeeps(n *fixture.Node, secrets ...string) {
 		places[filepath.Base(file)] = string(text)
 	}
 	for place, text := range places {
-		if strings.Contains(text, secrets[0]) || strings.Contains(text, secrets[1]) || place == "keyring.json" {
+		if place == "keyring.json" {
+			r.T.Errorf("%s has saved its gossip keys", n.Name)
+		}
+		if strings.Contains(text, secrets[0]) || strings.Contains(text, secrets[1]) {
 			r.T.Errorf("%s of %s has a secret", place, n.Name)
 		}
 	}

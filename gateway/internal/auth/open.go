@@ -26,14 +26,15 @@ func (a *Authenticator) CheckLocal(r *http.Request) error {
 }
 
 func (a *Authenticator) checkLocal(c *Credentials) error {
-	// A server that renders pages names its visitor in X-Forwarded-For. Anybody can make a token for development.
-	gainsNothingFromOpenPort := c.Token == rpc.Anonymous || a.isJWT(c.Token) && !a.cfg.DevTokens
+	// A forwarded request is safe if its token cannot make it an admin: the anonymous token, which a server that renders
+	// pages sends with X-Forwarded-For, or a JWT of a real issuer. Anybody can make a JWT for development.
+	actsAsUser := c.Token == rpc.Anonymous || a.isJWT(c.Token) && !a.cfg.DevTokens
 	switch {
 	case a.cfg.Insecure:
 		return nil
 	case !c.isLocal:
 		return refuseOutsider(fmt.Sprintf("the connection from %.64q is not on loopback or a Unix socket", c.remoteAddr))
-	case c.forwardingHeader != "" && !gainsNothingFromOpenPort:
+	case c.forwardingHeader != "" && !actsAsUser:
 		return refuseOutsider(fmt.Sprintf("the header %.64s shows that a proxy has forwarded this request", c.forwardingHeader))
 	}
 	return nil

@@ -134,7 +134,8 @@ func (r *Rule) allows(c *claims, use *Use) bool {
 // matchKey reports whether one of the patterns matches a key, or all keys with that prefix. nil matches all, but
 // never for users.
 func (r *Rule) matchKey(patterns []string, c *claims, key string, isPrefix bool) bool {
-	return patterns == nil && !r.forUsers() || slices.ContainsFunc(patterns, func(pattern string) bool {
+	allowsAll := patterns == nil && !r.forUsers()
+	return allowsAll || slices.ContainsFunc(patterns, func(pattern string) bool {
 		switch {
 		case isPrefix && !strings.HasSuffix(pattern, "*"): // the prefix "alice" also selects "alice2"
 			return false

@@ -30,7 +30,8 @@ func newPolicy(a *cli.App) *cobra.Command {
 		Long: `Evaluates a policy file for a caller with the role call or user, without a node. It exits with status 1
 if the call is denied. A subscription is the method KIND.WatchEvents. A listing is KIND.ListStates,
 and a find is KIND.FindStates, each with the prefix of its keys as the key. No rule applies to
-methods that require the role read or admin.
+methods that require the role read or admin, but the result for the role call also says
+which messages the role read sees.
 
 The CALLER '(anonymous)' is a user without a token. A node also applies what only the app's code
 tells: Authorize, internal methods, and that anonymous callers may only read.`,

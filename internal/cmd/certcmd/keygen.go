@@ -12,8 +12,10 @@ import (
 
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/render"
+	"github.com/meshnode/meshnode/internal/control/keyring"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mtls"
 )
 
 const keygenLong = `Generates a cluster's secret: 32 random bytes, encoded as base64. Give it to every node and
@@ -22,11 +24,8 @@ command with --secret. Whoever has it is an admin; nobody else can join, call or
 --out writes the secret to a file that only its owner can read. Otherwise the secret is
 printed; if you redirect it to a file, your shell determines the file's permissions.
 
-The output also serves as a token, or as the --gossip-key of a cluster with certificates.
+Run it again for each token, or for the --gossip-key of a cluster with certificates.
 There, --bytes 16 and 24 select AES-128 and AES-192.`
-
-// secretBytes is the only length that --secret accepts.
-const secretBytes = 32
 
 type keygenFlags struct {
 	size  int
@@ -81,9 +80,9 @@ func runKeygen(a *cli.App, f *keygenFlags) error {
 	if err := writeSecret(f.out, []byte(key+"\n"), f.force); err != nil {
 		return err
 	}
-	use := "every node and command needs it: --secret"
-	if f.size != secretBytes {
-		use = "every node needs it: --gossip-key"
+	use := "every node needs it: --gossip-key"
+	if creds, err := mtls.NewFromSecret(key); err == nil {
+		use = "doctor shows it as " + keyring.ID(mtls.GossipKeys(creds)[0]) + "; every node and command needs it: --secret"
 	}
 	return a.Print(keyJSON{File: f.out, Bytes: f.size}, fmt.Sprintf("%s  a key of %d bytes; %s @%s", f.out, f.size, use, render.ShellQuote(f.out)))
 }

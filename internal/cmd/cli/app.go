@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"strings"
 
 	"github.com/rs/zerolog"
@@ -39,7 +40,7 @@ type App struct {
 	tls    TLSFlags
 	secret string // value of --secret
 
-	secretText string // what secret stands for; empty before the first Dial
+	secretText string // the secret that the flag stands for; empty before the first Dial
 }
 
 // Execute runs the subcommand of root that args select, prints any error, and returns the exit
@@ -117,8 +118,15 @@ func (a *App) ReadSecret(arg string) ([]byte, error) {
 	if info, err := os.Stat(arg); err == nil && !info.IsDir() {
 		return nil, Usagef("the value is the name of a file; put @ before it to read that file")
 	}
-	return a.ReadArg(arg)
+	text, err := a.ReadArg(arg)
+	if err != nil && generatedKey.MatchString(arg) { // The error would quote it.
+		return nil, Usagef("the value after @ looks like a secret, and names no file; leave out the @, or give the name of the file")
+	}
+	return text, err
 }
+
+// generatedKey matches what keygen prints by default.
+var generatedKey = regexp.MustCompile(`[A-Za-z0-9+/]{43}=`)
 
 // ReadClusterSecret returns the text that a value of --secret stands for, or "" without that flag. No error contains a secret.
 func (a *App) ReadClusterSecret(arg string) (string, error) {

@@ -94,12 +94,12 @@ func applyEnv(cmd *cobra.Command) error {
 	if failed != nil {
 		return failed
 	}
-	return rejectEmptySecurity(flags)
+	return rejectEmptySecurity(flags, chosen)
 }
 
 // rejectEmptySecurity fails if a security setting is set but empty, as after a secret failed to
 // expand. Treating it as unset would silently turn the protection off.
-func rejectEmptySecurity(flags *pflag.FlagSet) error {
+func rejectEmptySecurity(flags *pflag.FlagSet, isExclusiveGiven bool) error {
 	for _, name := range []string{
 		secretFlag, "gossip-key", "tls-cert", "tls-key", "tls-ca", "tls-identity", "http-token", "http-cert", "http-key", "policy", "config",
 		"backup-encrypt-to", "encrypt-to", credentialsFlag,
@@ -111,7 +111,8 @@ func rejectEmptySecurity(flags *pflag.FlagSet) error {
 		if f.Changed && f.Annotations[fromEnv] == nil {
 			return Usagef("--%s is empty; give it a value, or leave it out", name)
 		}
-		if _, set := os.LookupEnv(EnvName(name)); set && HasEnv(f) {
+		isOverridden := isExclusiveGiven && f.Annotations[exclusive] != nil
+		if _, set := os.LookupEnv(EnvName(name)); set && HasEnv(f) && !isOverridden {
 			return Usagef("%s is set but empty; give it a value, or unset it", EnvName(name))
 		}
 	}

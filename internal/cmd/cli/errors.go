@@ -97,7 +97,8 @@ func (a *App) report(cmd *cobra.Command, err error) int {
 		if _, scanErr := fmt.Sscanf(err.Error(), "unknown command %q", &name); scanErr == nil && !cmd.HasParent() {
 			err = unknownCommand(cmd, name)
 		}
-		fmt.Fprintf(a.Stderr, "%s: %s; see '%s --help'\n", path, render.OneLine(withoutPackages(err.Error())), path)
+		text := generatedKey.ReplaceAllString(err.Error(), "[a secret]") // Usage errors quote misplaced arguments.
+		fmt.Fprintf(a.Stderr, "%s: %s; see '%s --help'\n", path, render.OneLine(withoutPackages(text)), path)
 		return ExitUsage
 	}
 	switch {

@@ -98,6 +98,7 @@ type devFlags struct {
 	once, verbose   bool
 	tls, test       bool
 	faults          bool
+	insecureHTTP    bool
 	harness         string // the time at which the node of an SDK's Harness starts
 	project         string
 	secret          string
@@ -155,6 +156,7 @@ func (f *devFlags) add(cmd *cobra.Command) {
 	cli.MarkExclusive(cmd, "secret", "tls")
 	flags.Var(&cli.List{Items: &f.origins, Check: runcmd.CheckOrigin, Commas: true}, "http-origin",
 		"allow cross-origin requests from this `origin`, such as http://localhost:5173, which need no token unless you give --jwt-issuer; repeatable or comma-separated")
+	flags.BoolVar(&f.insecureHTTP, "insecure-http", false, "also serve requests that a proxy forwards, such as a frontend's development server; whoever reaches it is an admin")
 	flags.BoolVarP(&f.verbose, "verbose", "v", false, "copy the nodes' logs to stderr")
 	flags.StringVar(&f.logDir, "log-dir", "",
 		"keep the nodes' logs in this `directory`; by default they are temporary and kept only after a failure without -o json")
@@ -290,6 +292,9 @@ func newCluster(ctx context.Context, a *cli.App, reserved *freeport.Set, f *devF
 		}
 		if f.policy != "" {
 			p.args = append(p.args, "--policy", f.policy)
+		}
+		if f.insecureHTTP {
+			p.args = append(p.args, "--insecure-http")
 		}
 		for _, origin := range f.origins {
 			p.args = append(p.args, "--http-origin", origin)

@@ -303,7 +303,8 @@ func TestLiveLines(t *testing.T) {
 // dev works with TLS as it does without, and leaves no keys behind.
 func TestDevTLS(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	r := meshnode.Run(t, "", "dev", "--once", "--tls", "--nodes", "2", "--base-port", "0", "--log-dir", t.TempDir())
+	t.Setenv(cli.EnvName("secret"), "of another cluster")
+	r := meshnode.Run(t, "", "dev", "--once", "--tls", "--insecure-http", "--nodes", "2", "--base-port", "0", "--log-dir", t.TempDir())
 	if r.Status != cli.ExitOK || !strings.Contains(r.Stderr, "--tls-cert") || !strings.Contains(r.Stdout, "1,000 of 1,000") {
 		t.Errorf("exit status %d: %s%s", r.Status, r.Stdout, r.Stderr)
 	}

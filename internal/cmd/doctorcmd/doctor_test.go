@@ -111,7 +111,7 @@ func TestEachProblemIsFoundWithItsFix(t *testing.T) {
 			m.info.Shared["http-token"] = "sha256:2"
 			f.members[1].info.Shared["http-token"] = "sha256:1"
 		}},
-		{"settings", failed, "config check", func(_ *facts, m *member) { m.info.Invalid = []string{"policy.yaml"} }},
+		{"settings", failed, "reload failed", func(_ *facts, m *member) { m.info.Invalid = []string{"policy.yaml"} }},
 	} {
 		f := healthy()
 		c.plant(f, f.members[0])

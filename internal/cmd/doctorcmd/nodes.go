@@ -27,7 +27,7 @@ func (f *facts) checkMembers(c *check) {
 			c.add(unknown, m.Name+" shows its configuration only to admins", "use a certificate with the role admin")
 		case m.err != nil:
 			c.add(failed, fmt.Sprintf("%s at %s does not answer: %v", m.Name, m.Addr, m.err),
-				"start it or repair its network; if it is gone for good, run 'meshnode evict "+name+"'")
+				"start it, repair its network, or give it the secret or the CAs of the others; if it is gone for good, run 'meshnode evict "+name+"'")
 		case m.Serving == "cordoned":
 			c.add(warning, m.Name+" is drained, and owns no keys", "stop it, or run 'meshnode uncordon "+name+"'")
 		case !m.ping.Ready:
@@ -161,7 +161,7 @@ func (f *facts) checkSettings(c *check) {
 			settings[name].add(value, m.Name)
 		}
 		for _, path := range m.info.Invalid {
-			c.add(failed, m.Name+" cannot load "+path+", so it could not restart", "correct the file; 'meshnode config check' on that host shows the error")
+			c.add(failed, m.Name+" cannot load "+path+", so it could not restart", "correct the file; the line 'reload failed' in the node's log has the reason")
 		}
 		if path := m.info.UnusedKeyFile; path != "" {
 			c.add(failed, m.Name+" does not use the gossip key in "+path+", so a node that starts with it may be cut off",

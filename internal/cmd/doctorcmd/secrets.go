@@ -34,7 +34,7 @@ func (f *facts) checkSecrets(c *check) {
 			"start them with the present secrets, or evict those that are gone for good")
 	case isRotating:
 		c.add(warning, "a rotation is under way; its next round is safe once all clients also have these secrets",
-			"if the second secret is the new one, put it first; otherwise remove it")
+			"if the second id is that of the new secret, which keygen has printed, put it first; otherwise remove it")
 	}
 }
 

@@ -36,18 +36,21 @@ func Certificates(text []byte) (all []*x509.Certificate) {
 	return all
 }
 
-// FirstToExpire returns the CA of a non-empty bundle that needs attention first. Issuers such as SPIRE leave a CA in the
-// bundle beyond its expiry, so a CA does not count if a newer one outlasts it. It still counts if it has signed chain, the
-// node's own, and expires before that.
-func FirstToExpire(bundle, chain []*x509.Certificate) *x509.Certificate {
+// NextCAToRenew returns the CA of a non-empty bundle that needs attention first. Issuers such as SPIRE leave a replaced CA in
+// the bundle beyond its expiry. That counts only if it has signed chain, the node's own, and expires before the node's certificate.
+func NextCAToRenew(bundle, chain []*x509.Certificate) *x509.Certificate {
 	needed := slices.DeleteFunc(slices.Clone(bundle), func(ca *x509.Certificate) bool {
-		hasSuccessor := slices.ContainsFunc(bundle, func(next *x509.Certificate) bool {
-			return next.NotBefore.After(ca.NotBefore) && next.NotAfter.After(ca.NotAfter)
-		})
-		endsChain := slices.ContainsFunc(chain, func(cert *x509.Certificate) bool {
+		isReplaced := slices.ContainsFunc(bundle, func(next *x509.Certificate) bool { return replaces(next, ca) })
+		expiresBeforeLeaf := slices.ContainsFunc(chain, func(cert *x509.Certificate) bool {
 			return ca.NotAfter.Before(chain[0].NotAfter) && cert.CheckSignatureFrom(ca) == nil
 		})
-		return hasSuccessor && !endsChain
+		return isReplaced && !expiresBeforeLeaf
 	})
 	return slices.MinFunc(needed, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+}
+
+// replaces reports whether next is a later CA of the same name. SPIRE's CAs differ in the serial number of their subjects.
+func replaces(next, ca *x509.Certificate) bool {
+	hasSameName := next.Subject.CommonName == ca.Subject.CommonName && slices.Equal(next.Subject.Organization, ca.Subject.Organization)
+	return hasSameName && next.NotBefore.After(ca.NotBefore) && next.NotAfter.After(ca.NotAfter)
 }

@@ -21,7 +21,7 @@ func issue(t *testing.T, from, to int, parent *signer) *signer {
 	hour := func(n int) time.Time { return time.Date(2030, 1, 1, n, 0, 0, 0, time.UTC) }
 	_, key, _ := ed25519.GenerateKey(nil)
 	s := &signer{key: key, Certificate: &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: fmt.Sprint(from, " to ", to)},
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{SerialNumber: fmt.Sprint(from, " to ", to)},
 		NotBefore: hour(from), NotAfter: hour(to), IsCA: parent == nil, BasicConstraintsValid: true,
 	}}
 	if parent == nil {
@@ -39,6 +39,8 @@ func issue(t *testing.T, from, to int, parent *signer) *signer {
 
 func TestReplacedCANeedsNoAttention(t *testing.T) {
 	old, next, brief := issue(t, 0, 24, nil), issue(t, 12, 36, nil), issue(t, 13, 20, nil)
+	clients := issue(t, 0, 24, nil)
+	clients.Subject.CommonName = "clients"
 	for name, c := range map[string]struct {
 		bundle     []*signer
 		leaf, want *signer
@@ -47,13 +49,14 @@ func TestReplacedCANeedsNoAttention(t *testing.T) {
 		"a leaf that ends with its old CA": {[]*signer{old, next}, issue(t, 20, 21, old), next},
 		"a leaf of the new CA":             {[]*signer{old, next}, issue(t, 23, 25, next), next},
 		"a leaf that outlasts its old CA":  {[]*signer{old, next}, issue(t, 23, 25, old), old},
+		"an older CA of another name":      {[]*signer{clients, next}, issue(t, 13, 14, next), clients},
 		"a brief CA without a successor":   {[]*signer{next, brief}, issue(t, 13, 14, next), brief},
 	} {
 		var bundle []*x509.Certificate
 		for _, ca := range c.bundle {
 			bundle = append(bundle, ca.Certificate)
 		}
-		if got := FirstToExpire(bundle, []*x509.Certificate{c.leaf.Certificate}); got != c.want.Certificate {
+		if got := NextCAToRenew(bundle, []*x509.Certificate{c.leaf.Certificate}); got != c.want.Certificate {
 			t.Errorf("%s: got %s; want %s", name, got.Subject, c.want.Subject)
 		}
 	}

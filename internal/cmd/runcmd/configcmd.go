@@ -89,7 +89,7 @@ func checkConfig(ctx context.Context, a *cli.App, f *runFlags) error {
 	}
 	_, appErr := openApp(ctx, &f.app, a, n, serveEntities, &cfg)
 	_, policyErr := f.openPolicy(n, &cfg)
-	if err := cmp.Or(f.http.check(ctx, a, cfg.TLS), appErr, policyErr); err != nil {
+	if err := cmp.Or(f.http.check(ctx, a, &cfg), appErr, policyErr); err != nil {
 		return err
 	}
 	if len(f.app.command) > 0 {

@@ -49,7 +49,7 @@ func (f *runFlags) describeTLS(info *nodeinfo.Info) {
 		return
 	}
 	chain, _ := os.ReadFile(f.tls.Cert) // Load reports an unreadable file
-	info.AddCertificate("tls-ca", nodeinfo.FirstToExpire(bundle, nodeinfo.Certificates(chain)))
+	info.AddCertificate("tls-ca", nodeinfo.NextCAToRenew(bundle, nodeinfo.Certificates(chain)))
 	if _, err := f.tls.Load(zerolog.Nop()); err != nil {
 		info.Invalid = append(info.Invalid, f.tls.Cert+" with "+f.tls.Key)
 	}

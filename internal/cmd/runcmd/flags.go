@@ -83,7 +83,7 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&c.Insecure, "insecure-mesh", false, "listen beyond loopback without --secret or TLS, so that anyone who reaches the port is an admin")
 	flags.StringVar(&f.gossipKey, "gossip-key", "", "with TLS, encrypt gossip with this base64 `key` from 'meshnode keygen', or @file; a second key after it only decrypts")
 	f.tls.AddTo(cmd)
-	flags.StringVar(&f.policy, "policy", "", "limit the role call to the methods and keys that this YAML `file` allows; it is reloaded on change")
+	flags.StringVar(&f.policy, "policy", "", "limit the roles read and call to the methods and keys that this YAML `file` allows; it is reloaded on change")
 	cli.GroupFlags(cmd, "Security")
 
 	f.http.add(cmd)

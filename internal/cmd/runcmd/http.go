@@ -118,7 +118,7 @@ func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, cfg *no
 	if f.addr == "" {
 		return nil, f.rejectUnused()
 	}
-	tokens, text, err := f.tokens(a)
+	tokens, text, err := f.tokens(a, cfg.Secret)
 	if err != nil {
 		return nil, err
 	}
@@ -187,23 +187,23 @@ func (f *httpFlags) addListener(setting string, l net.Listener, tlsConfig *tls.C
 }
 
 // check validates the flags as serve does, without listening.
-func (f *httpFlags) check(ctx context.Context, a *cli.App, mesh *transport.TLS) error {
+func (f *httpFlags) check(ctx context.Context, a *cli.App, cfg *node.Config) error {
 	if f.addr == "" {
 		return f.rejectUnused()
 	}
-	tokens, _, err := f.tokens(a)
+	tokens, _, err := f.tokens(a, cfg.Secret)
 	if err != nil {
 		return err
 	}
 	addr, err := resolveAddr(ctx, "--http", f.addr)
 	if err == nil {
-		_, _, err = f.access(tokens, net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr)), mesh)
+		_, _, err = f.access(tokens, net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr)), cfg.TLS)
 	}
 	return err
 }
 
 // tokens returns the tokens of --http-token and the text they were parsed from.
-func (f *httpFlags) tokens(a *cli.App) ([]gateway.Token, string, error) {
+func (f *httpFlags) tokens(a *cli.App, clusterSecret string) ([]gateway.Token, string, error) {
 	if f.token == "" {
 		return nil, "", nil
 	}
@@ -214,6 +214,10 @@ func (f *httpFlags) tokens(a *cli.App) ([]gateway.Token, string, error) {
 	tokens, err := parseTokens(string(text), 0)
 	if err != nil {
 		return nil, "", cli.Usagef("--http-token: %w", err)
+	}
+	if slices.ContainsFunc(tokens, func(t gateway.Token) bool { return slices.Contains(strings.Fields(clusterSecret), t.Secret) }) {
+		return nil, "", cli.Usagef("--http-token is the cluster's secret, which would make each of its clients an admin of the mesh; " +
+			"run 'meshnode keygen --out token' for a token of its own")
 	}
 	return tokens, string(text), nil
 }
@@ -242,7 +246,7 @@ func (f *httpFlags) access(tokens []gateway.Token, at net.Addr, mesh *transport.
 	}
 	access.Certificates = tlsConfig != nil && f.cert == "" && !f.insecure
 	if !isLoopback(at) && !access.RequiresCredentials() && !f.insecure {
-		return access, nil, cli.Usagef("--http %s would allow unauthenticated remote access: give --http-token @FILE, certificates (--tls-cert without --http-cert) or --insecure-http", f.addr)
+		return access, nil, cli.Usagef("--http %s would allow unauthenticated remote access: give --http-token @FILE from 'meshnode keygen --out FILE', certificates in place of a secret (--tls-cert without --http-cert), or --insecure-http", f.addr)
 	}
 	return access, tlsConfig, nil
 }

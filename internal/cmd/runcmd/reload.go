@@ -208,8 +208,8 @@ func (f *runFlags) openPolicy(n *node.Node, cfg *node.Config) (*watchedFile, err
 	if err := file.apply(file.text); err != nil {
 		return nil, cli.Usagef("%s: %w", f.policy, err)
 	}
-	if cfg.TLS == nil && cfg.Secret == "" {
-		cfg.Logger.Warn().Msg("without TLS, the access policy applies only to HTTP tokens; every client of the mesh port is an admin")
+	if cfg.TLS == nil {
+		cfg.Logger.Warn().Msg("without certificates, the access policy applies only to HTTP tokens; every client of the mesh port is an admin")
 	}
 	if host, _, _ := net.SplitHostPort(f.http.addr); f.http.token == "" && (f.http.insecure || host == "localhost" || net.ParseIP(host).IsLoopback()) {
 		cfg.Logger.Warn().Msg("without --http-token, clients of --http that send no token are admins, and bypass the access policy")

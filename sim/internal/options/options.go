@@ -87,9 +87,9 @@ func NameOf(choice string) string {
 }
 
 // Draw returns random choices. It omits an option only by chance, or if the combination is refused. extra is the
-// source for extraOptions.
+// source for separatelySeededOptions.
 func Draw(rnd, extra *rand.Rand) []string {
-	return drawMore(drawMore(nil, mainOptions(), rnd), extraOptions(), extra)
+	return drawMore(drawMore(nil, mainOptions(), rnd), separatelySeededOptions(), extra)
 }
 
 func drawMore(choices []string, from []option, rnd *rand.Rand) []string {

@@ -18,15 +18,15 @@ const (
 )
 
 // table returns the options. Each follows those that it needs.
-func table() []option { return slices.Concat(mainOptions(), extraOptions()) }
+func table() []option { return slices.Concat(mainOptions(), separatelySeededOptions()) }
 
 func mainOptions() []option {
 	return slices.Concat(methodOptions(), callOptions(), serviceOptions(), nodeOptions())
 }
 
-// extraOptions have a random source of their own. So a row here leaves the other options and the faults of each seed
+// separatelySeededOptions have a random source of their own. So a row here leaves the other options and the faults of each seed
 // as they are, on which the mutants rely.
-func extraOptions() []option {
+func separatelySeededOptions() []option {
 	return []option{
 		oneOf("node.Config.Secret", sometimes, func(s *Set, mode string) { s.Secret = mode }, FixedSecret, RotatingSecret),
 	}

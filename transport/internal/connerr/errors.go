@@ -25,7 +25,7 @@ var (
 	ErrIdle             = errors.New("transport: connection idle for too long")
 	ErrPingFlood        = errors.New("transport: too many pings")
 	ErrWindowOverflow   = errors.New("transport: flow control window overflow")
-	ErrTLSRequired      = errors.New("transport: plain stream where TLS is required")
+	ErrTLSRequired      = errors.New("transport: plain stream where TLS is required; the listener has a secret or certificates")
 	ErrNoTLS            = errors.New("transport: TLS connection to a plaintext listener")
 	ErrSecretChanged    = errors.New("transport: the secrets have changed")
 )
