@@ -29,6 +29,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/internal/clock"
+	"github.com/meshnode/meshnode/entity/store/internal/upgrade"
 )
 
 // ErrUnsupported means that the servers cannot give the guarantees of a store, or hold one in another format.
@@ -71,7 +72,8 @@ type Store struct {
 	workers sync.WaitGroup
 
 	// identity is nil before the first contact, and never changes afterwards.
-	identity atomic.Pointer[identity]
+	identity  atomic.Pointer[identity]
+	migration upgrade.Runner
 	// hasAllKinds means that addKinds has nothing left to do.
 	hasAllKinds atomic.Bool
 	// chunks is nil unless the store is sharded, and its chunks have been read.

@@ -42,7 +42,7 @@ const (
 type metadata struct {
 	ID         int64
 	Format     int64 // see formatOf
-	Active     int64 // the cluster version; 0 in a store of release 0.3
+	Active     int64 // the cluster version; 0 in a store from before release 0.4
 	Skip       skip
 	Correction int64
 	Confirmed  int64
@@ -191,7 +191,7 @@ func (s *Store) checkJournal(ctx context.Context) error {
 	return err
 }
 
-// identify reads which store the database holds now. It does not set identity.sharded.
+// identify reads which store the database holds now, and migrates it if necessary. It does not set identity.sharded.
 func (s *Store) identify(ctx context.Context) (found identity, meta metadata, err error) {
 	specs, err := s.db.ListCollectionSpecifications(ctx, bson.M{"name": s.records.Name()})
 	if err != nil {
@@ -207,12 +207,15 @@ func (s *Store) identify(ctx context.Context) (found identity, meta metadata, er
 			store.ErrNotInitialized, s.db.Name())
 	case err != nil:
 		return found, meta, err
-	case meta.Format < formatOf(clusterversion.Oldest):
-		return found, meta, fmt.Errorf("%w: the store is from meshnode 0.2; first run version 0.3 on it, until that logs the upgrade of its format", ErrUnsupported)
+	case meta.Format < firstFormat:
+		return found, meta, fmt.Errorf("%w: the collection %q has no format", ErrUnsupported, s.meta.Name())
 	case meta.Format > formatOf(clusterversion.Newest):
 		return found, meta, checkVersion(meta.Format - formatOf(0))
 	}
 	uuid := *specs[0].UUID
+	if meta.Format == firstFormat {
+		err = s.migration.Await(ctx, func() error { return s.migrate(s.closed, uuid) })
+	}
 	id := uint64(meta.ID) ^ binary.BigEndian.Uint64(uuid.Data)
-	return identity{id: id | idMarker, uuid: uuid}, meta, nil
+	return identity{id: id | idMarker, uuid: uuid}, meta, err
 }

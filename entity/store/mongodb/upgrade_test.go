@@ -4,6 +4,7 @@ package mongodb
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/clusterversion"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // writeAsFirstFormat leaves the messages as release 0.2 writes them.
@@ -19,8 +21,7 @@ func writeAsFirstFormat(t *testing.T, s *Store) {
 	wantError(t, err, nil)
 }
 
-// createFirstFormat returns a store of release 0.2, whose upgrade by 0.3 was interrupted.
-// The kind "busy" has a backlog, which is older than the one
+// createFirstFormat returns a store of release 0.2. The kind "busy" has a backlog, which is older than the one
 // deliverable message of the kind "quiet\x00\xff". That one blocks another.
 func (d deployment) createFirstFormat(t *testing.T) *Store {
 	s := d.create(t, newStore)
@@ -34,7 +35,14 @@ func (d deployment) createFirstFormat(t *testing.T) *Store {
 	}
 	commit(t, s, txn)
 	writeAsFirstFormat(t, s)
-	return attach(t, newStore, d.url, s.db.Name())
+	wantError(t, s.records.Indexes().DropOne(t.Context(), byKind), nil)
+	setFirstFormat(t, s)
+	return s
+}
+
+func setFirstFormat(t *testing.T, s *Store) {
+	_, err := s.meta.UpdateByID(t.Context(), metaID, bson.M{"$set": bson.M{"format": int64(firstFormat)}, "$unset": bson.M{"active": ""}})
+	wantError(t, err, nil)
 }
 
 func claimOne(t *testing.T, s *Store, busyLimit int) []store.Message {
@@ -47,6 +55,10 @@ func claimOne(t *testing.T, s *Store, busyLimit int) []store.Message {
 // wantUpgraded delivers the messages of createFirstFormat that are behind the backlog.
 func wantUpgraded(t *testing.T, s *Store) {
 	t.Helper()
+	var meta metadata
+	if err := s.meta.FindOne(t.Context(), bson.M{"_id": metaID}).Decode(&meta); err != nil || meta.Format != formatOf(clusterversion.Oldest) {
+		t.Errorf("format %d, %v", meta.Format, err)
+	}
 	b, err := s.Backlog(t.Context())
 	wantError(t, err, nil)
 	if len(b.Kinds) != 2 || b.Kinds[0].Due+1 != b.Due {
@@ -63,13 +75,34 @@ func wantUpgraded(t *testing.T, s *Store) {
 }
 
 func (d deployment) testUpgradeFromFirstFormat(t *testing.T) {
-	s := d.createFirstFormat(t)
-	wantError(t, s.addKinds(t.Context()), nil)
-	wantUpgraded(t, s)
+	t.Run("SeveralNodesAtOnce", func(t *testing.T) {
+		old := d.createFirstFormat(t)
+		var wg sync.WaitGroup
+		for _, url := range []string{d.url, d.otherURL, d.url, d.otherURL} {
+			s := attach(t, newStore, url, old.db.Name())
+			wg.Go(func() {
+				if err := s.addKinds(t.Context()); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		wantUpgraded(t, attach(t, newStore, d.url, old.db.Name()))
+	})
 
-	_, err := s.meta.UpdateByID(t.Context(), metaID, bson.M{"$set": bson.M{"format": int64(1)}})
-	wantError(t, err, nil)
-	wantError(t, attach(t, newStore, d.url, s.db.Name()).Ping(t.Context()), store.ErrIncompatible)
+	for name, crash := range map[string]func(*testing.T, *Store){
+		"CrashAfterTheIndex":  setFirstFormat,
+		"CrashAfterTheFormat": func(*testing.T, *Store) {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			crashed := attach(t, newStore, d.url, d.createFirstFormat(t).db.Name())
+			wantError(t, crashed.Ping(t.Context()), nil)
+			crash(t, crashed)
+			s := attach(t, Open, d.url, crashed.db.Name())
+			testkit.Eventually(t, testkit.Timeout, "the kinds of the messages", s.hasAllKinds.Load)
+			wantUpgraded(t, s)
+		})
+	}
 }
 
 // A node that has missed a finalization must keep away from what the others have written since.

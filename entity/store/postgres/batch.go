@@ -28,7 +28,7 @@ func hash(s string) uint32 { return crc32.ChecksumIEEE([]byte(s)) }
 func callHash(call string) []byte { return binary.BigEndian.AppendUint32(nil, hash(call)) }
 
 // batch holds the arguments of commit_batch. The fields of each record are those of its type in
-// migrations/4.sql.
+// migrations/3.sql.
 type batch struct {
 	// txns counts the transactions. It is also the number of the one that is being added.
 	txns int

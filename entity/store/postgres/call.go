@@ -22,7 +22,6 @@ const (
 	codeNewerVersion  = "MN002"
 	codeUnconfirmed   = "MN003"
 	codeNoStore       = "MN004"
-	codeOlderVersion  = "MN005"
 	codeNoPrivilege   = "42501"
 	codeNoSchema      = "3F000"
 	codeNoRoutine     = "42883"
@@ -99,7 +98,7 @@ func (s *Store) run(ctx context.Context, verb, routine string, a *args, read fun
 	err := s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 	needsMigration := hasCode(err, codeOtherVersion, codeNoSchema, codeNoRoutine)
 	if needsMigration {
-		err = s.migrate(ctx, false, "")
+		err = s.migration.Await(ctx, func() error { return s.migrate(s.closed, false, "") })
 		if err == nil {
 			err = s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 		}
@@ -192,8 +191,6 @@ func classify(err error) error {
 		return err
 	case hasCode(err, codeNewerVersion):
 		return fmt.Errorf("%w: %w: %w; upgrade meshnode: %w", store.ErrIncompatible, clusterversion.ErrTooOld, ErrNewerSchema, err)
-	case hasCode(err, codeOlderVersion):
-		return fmt.Errorf("%w: the tables are from meshnode 0.1 or 0.2; run version 0.3 on them first: %w", store.ErrIncompatible, err)
 	case hasCode(err, codeNoStore):
 		pgErr, _ := errors.AsType[*pgconn.PgError](err)
 		return fmt.Errorf("%w: %w %s; "+

@@ -168,7 +168,7 @@ func (s *Store) Info(ctx context.Context) (store.Info, error) {
 	if err := s.run(ctx, "SELECT", "active_version", newArgs(), scanRow(&active)); err != nil {
 		return info, err
 	}
-	info.ClusterVersion = active - firstVersion
+	info.ClusterVersion = active - versionOffset
 	err = s.run(ctx, "SELECT", "why_degraded", newArgs(), scanRow(&info.Degraded))
 	return info, err
 }

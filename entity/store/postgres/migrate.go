@@ -16,17 +16,19 @@ import (
 //go:embed migrations routines
 var sqlFiles embed.FS
 
-// Each cluster version has a schema version. The first node that supports it runs its file in migrations/, if there is
+// A new store and that of any earlier release reach schemaVersion through the same files in migrations/.
+//
+// Each cluster version has a schema version. The first node that supports it runs its file, if there is
 // one, and installs all of routines/ again. That may only add, because the previous release keeps running. Finalize then
 // raises migrations.oldest_client, by which each routine refuses that release.
 const (
-	// firstVersion creates the store. It is that of release 0.3, which must upgrade older ones.
-	firstVersion  = 4
-	schemaVersion = firstVersion + clusterversion.Newest
+	// versionOffset is the schema version of release 0.3, the last without a cluster version.
+	versionOffset = 4
+	schemaVersion = versionOffset + clusterversion.Newest
 )
 
-// migrationScript is one transaction in one message, so a client that stalls holds no lock. Its
-// arguments are the schema version, the steps, the quoted schema name, whether to create the store, and firstVersion.
+// migrationScript is one transaction in one message, so a client that stalls holds no lock, and a crash changes
+// nothing. Its arguments are the schema version, the steps, the quoted schema name, and whether to create the store.
 const migrationScript = `
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 SET LOCAL statement_timeout = 0;
@@ -47,8 +49,6 @@ BEGIN
   SELECT coalesce(max(version), 0) INTO installed FROM %[3]s.migrations;
   IF installed > %[1]d THEN -- only a routine that this release needs and that is gone leads here
     RAISE 'found version %%, but this release supports %[1]d', installed USING ERRCODE = 'MN002';
-  ELSIF installed > 0 AND installed < %[5]d THEN
-    RAISE 'found version %%', installed USING ERRCODE = 'MN005';
   END IF;
   %[2]s
 END $script$`
@@ -69,7 +69,7 @@ func (s *Store) InitWith(ctx context.Context, version int, first ...store.Entity
 }
 
 func (s *Store) raiseStatement(version int) string {
-	return fmt.Sprintf("UPDATE %s.migrations SET oldest_client = greatest(oldest_client, %d);", s.schema, firstVersion+version)
+	return fmt.Sprintf("UPDATE %s.migrations SET oldest_client = greatest(oldest_client, %d);", s.schema, versionOffset+version)
 }
 
 // Finalize implements store.Store. It fails while an export runs.
@@ -113,7 +113,7 @@ func (s *Store) migrate(ctx context.Context, create bool, lastStep string) error
 		codeDuplicateTable  = "42P07"
 		codeDuplicateType   = "42710"
 	)
-	script := fmt.Sprintf(migrationScript, schemaVersion, s.migrationSteps()+lastStep, s.schema, create, firstVersion)
+	script := fmt.Sprintf(migrationScript, schemaVersion, s.migrationSteps()+lastStep, s.schema, create)
 	run := func(ctx context.Context, conn *pgx.Conn) error { return conn.PgConn().Exec(ctx, script).Close() }
 	return s.retry(ctx, run, codeUnique, codeDeadlock, codeDuplicateSchema, codeDuplicateTable, codeDuplicateType)
 }
@@ -130,12 +130,12 @@ func (s *Store) migrationSteps() string {
 		fmt.Fprintf(&steps, "EXECUTE $file$%s$file$;\n", qualified)
 	}
 
-	for version := firstVersion; version <= schemaVersion; version++ {
+	for version := 1; version <= schemaVersion; version++ {
 		fmt.Fprintf(&steps, "IF installed < %d THEN\n", version)
 		execute(fmt.Sprintf("migrations/%d.sql", version))
-		fmt.Fprintf(&steps, "INSERT INTO %s.migrations SELECT %d, greatest(max(oldest_client), %d) FROM %[1]s.migrations;\n",
-			s.schema, version, firstVersion+clusterversion.Oldest)
 		if version == schemaVersion {
+			fmt.Fprintf(&steps, "INSERT INTO %s.migrations SELECT %d, greatest(max(oldest_client), %d) FROM %[1]s.migrations;\n",
+				s.schema, version, versionOffset+clusterversion.Oldest)
 			routines, _ := sqlFiles.ReadDir("routines")
 			for _, file := range routines {
 				execute("routines/" + file.Name())

@@ -23,6 +23,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/internal/password"
+	"github.com/meshnode/meshnode/entity/store/internal/upgrade"
 )
 
 // ErrNewerSchema means that a later release has migrated the tables so far that this one cannot use them.
@@ -68,8 +69,9 @@ type Store struct {
 	stop    context.CancelFunc
 	workers sync.WaitGroup
 
-	clock    clockSync
-	failover failover
+	clock     clockSync
+	failover  failover
+	migration upgrade.Runner
 	// skipPuts, if positive, is the number of rounds that skip commit_puts.
 	skipPuts atomic.Int64
 }

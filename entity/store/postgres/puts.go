@@ -29,7 +29,7 @@ func isPlainPut(t *store.Txn) bool {
 	return true
 }
 
-// putBatch holds the arguments of commit_puts. The fields of each record are those of its type in migrations/4.sql.
+// putBatch holds the arguments of commit_puts. The fields of each record are those of its type in migrations/3.sql.
 type putBatch struct {
 	puts    array // of put
 	results array // of logged_result

@@ -51,25 +51,6 @@ func exported(t *testing.T, s *Store) (n int) {
 	return n
 }
 
-// Rows that version 0.1 has written lack values in the later columns, and must still work.
-func testOldRecords(t *testing.T, db *pgtest.Server) {
-	s := openWithoutPruner(t, db.URL(), "")
-	db.Query(`INSERT INTO meshnode.entities VALUES (7, 0, 'kind', 'a', 'old');
-		INSERT INTO meshnode.results VALUES (4e15, 'call', 'kind', 'a', 'reply');
-		INSERT INTO meshnode.messages (seq, created, due, next_attempt, ordered, blocked, id, kind, key, method, timer, header, body)
-		VALUES (nextval('meshnode.message_seq'), 1, 1, 1, false, false, 'm', 'kind', 'a', 'M', 'T', '', '')`)
-	wantConflict(t, s, put("a", 7, "new", "call"))
-	if page, err := s.Scan(t.Context(), store.ScanQuery{Kind: "kind", Without: "i", Limit: 9}); len(page) != 1 {
-		t.Errorf("without the index: %v, %v", page, err)
-	}
-	commit(t, s, withEntry(change("a", 7, store.Reindex), "x"), withRows(change("a", 7, store.Patch), 0, 2),
-		store.Txn{Updates: []store.Update{{Target: entity("a"), ID: "m", Seq: 1, From: store.Pending, To: store.Dead}}})
-	wantState(t, s, "a", "old")
-	if n := exported(t, s); n != 5 {
-		t.Errorf("%d records; want an entity, two rows, a result and a message", n)
-	}
-}
-
 // RECLAIM_ROWS sets the number of rows.
 func testReclaimResumes(t *testing.T, db *pgtest.Server) {
 	count, _ := strconv.Atoi(os.Getenv("RECLAIM_ROWS"))

@@ -90,13 +90,6 @@ func testOnlyInitCreatesTheStore(t *testing.T, db *pgtest.Server) {
 	}
 }
 
-func testOlderSchema(t *testing.T, db *pgtest.Server) {
-	running := openWithoutPruner(t, db.URL(), "")
-	db.Query("DELETE FROM meshnode.migrations; INSERT INTO meshnode.migrations VALUES (3, 3)")
-	wantAllFail(t, running, testTimeout, store.ErrIncompatible)
-	wantError(t, running.Init(t.Context()), store.ErrIncompatible)
-}
-
 func testTwoSchemas(t *testing.T, db *pgtest.Server) {
 	stores := map[string]*Store{"default": open(t, db.URL(), ""), "reserved word": open(t, db.URL(), "select")}
 	for name, s := range stores {

@@ -23,6 +23,7 @@ const (
 	identityName = "identity.json"
 	peersName    = "peers.json"
 	keyringName  = "keyring.json"
+	outboxDir    = "outbox" // No release has written it.
 )
 
 // Errors of this package. They are wrapped with the path. Compare them with errors.Is.
@@ -62,11 +63,15 @@ type Dir struct {
 // Open creates the directory if necessary and locks it. It then reads the node's identity, or
 // stores it if the directory is new. It fails if another process holds the lock, if the identity
 // differs from cfg or is unreadable (ErrDamaged, ErrNewerFormat), or if cfg.Check fails.
-// The caller must Close the Dir.
+// It also refuses a directory from before release 0.1. The caller must Close the Dir.
 func Open(cfg Config) (*Dir, error) {
 	path, err := filepath.Abs(cfg.Path)
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", cfg.Path, err)
+	}
+	if _, err := os.Lstat(filepath.Join(path, outboxDir)); err == nil {
+		return nil, fmt.Errorf("data directory %s has the folder %q, which may hold pending calls of a meshnode from before 0.1; "+
+			"this release cannot deliver them, and has changed nothing; let that build finish them, or move the folder away", path, outboxDir)
 	}
 	if err := os.MkdirAll(path, dirMode); err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", path, err)

@@ -90,7 +90,7 @@ func checkReplace(ctx context.Context, folder archive.Folder, name string, next 
 		return nil
 	case next.Entities+next.Messages == 0:
 		why = "holds data, but the store is empty"
-	case existing.Store != "" && existing.Store != next.Store:
+	case existing.Store != next.Store:
 		why = fmt.Sprintf("is a backup of the store %q, but this is %s", existing.Store, next.Store)
 	default:
 		return nil

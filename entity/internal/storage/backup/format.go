@@ -41,8 +41,6 @@ var ErrDamaged = errors.New("the backup is damaged or incomplete")
 
 var errNoBackup = errors.New("not a meshnode backup")
 
-var errTooOld = errors.New("the backup is from meshnode 0.1 or 0.2; restore it with version 0.3, and back that store up")
-
 type Summary struct {
 	Entities   int           `json:"entities"`
 	Rows       int           `json:"rows"`
@@ -145,7 +143,7 @@ func writeItems(ctx context.Context, s Exporter, w io.Writer) error {
 		_, err := out.Write(data)
 		return err
 	}
-	origin := &store.Record{Version: store.Version(max(info.Now.UnixMicro(), 1)), State: fmt.Appendf(nil, "%016x", info.ID)}
+	origin := &store.Record{Version: store.Version(max(info.Now.UnixMicro(), 0)), State: fmt.Appendf(nil, "%016x", info.ID)}
 	origin.Schema = uint32(info.ClusterVersion)
 	if err := write(store.Item{Entity: sysrecord.Origin.ID, Record: origin}); err != nil {
 		return err
@@ -178,7 +176,8 @@ func Read(r io.Reader, yield func(store.Item) error) (Summary, error) {
 // read is Read, which also passes the system records, and the summary of the items so far.
 func read(r io.Reader, yield func(store.Item, *Summary) error) (Summary, error) {
 	src := &source{r: r}
-	if err := readHeader(src); err != nil {
+	format, err := readHeader(src)
+	if err != nil {
 		return Summary{}, cmp.Or(src.err, err)
 	}
 	stream, err := zstd.NewReader(src, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(window))
@@ -186,7 +185,7 @@ func read(r io.Reader, yield func(store.Item, *Summary) error) (Summary, error) 
 		return Summary{}, err
 	}
 	defer stream.Close()
-	d := decoder{in: bufio.NewReader(stream), sum: sha256.New()}
+	d := decoder{in: bufio.NewReader(stream), sum: sha256.New(), format: format, summary: summaryWithoutOrigin()}
 	for {
 		item, more, err := d.next()
 		if err != nil {
@@ -195,14 +194,8 @@ func read(r io.Reader, yield func(store.Item, *Summary) error) (Summary, error) 
 		if err := clusterversion.Check(d.summary.ClusterVersion, clusterversion.Newest); err != nil {
 			return Summary{}, fmt.Errorf("cannot read the backup: %w", err)
 		}
-		if !more && !d.hasTime { // Only the checksum tells this from damage.
-			return Summary{}, errTooOld
-		}
 		if !more {
 			return d.summary, nil
-		}
-		if !d.hasTime {
-			continue
 		}
 		if err := yield(item, &d.summary); err != nil {
 			return d.summary, err
@@ -210,18 +203,17 @@ func read(r io.Reader, yield func(store.Item, *Summary) error) (Summary, error) 
 	}
 }
 
-func readHeader(r io.Reader) error {
+func readHeader(r io.Reader) (format string, err error) {
 	header := make([]byte, len(magic+version))
 	n, _ := io.ReadFull(r, header)
-	switch found, ok := strings.CutPrefix(string(header[:n]), magic); {
+	format, ok := strings.CutPrefix(string(header[:n]), magic)
+	switch {
 	case !ok || n < len(header):
-		return errNoBackup
-	case found == "1\n":
-		return errTooOld
-	case found != version:
-		return fmt.Errorf("the backup has the format %q, which needs a newer meshnode", strings.TrimSpace(found))
+		return "", errNoBackup
+	case format != version && format != firstVersion:
+		return "", fmt.Errorf("the backup has the format %q, which needs a newer meshnode", strings.TrimSpace(format))
 	}
-	return nil
+	return format, nil
 }
 
 // source records its reader's error, so that an I/O error is not reported as ErrDamaged.
@@ -243,7 +235,7 @@ type decoder struct {
 	in      *bufio.Reader
 	sum     hash.Hash
 	summary Summary
-	hasTime bool // the first item has the store time, as it does since version 0.3
+	format  string
 }
 
 // next returns the next item. After the last one it verifies the checksum, and returns false.
@@ -270,6 +262,9 @@ func (d *decoder) next() (item store.Item, more bool, err error) {
 		return item, false, err
 	}
 	d.sum.Write(data)
+	if d.format == firstVersion {
+		data = fromFirstVersion(data)
+	}
 	if item, err = parseItem(data); err == nil {
 		d.count(item, len(data))
 	}
@@ -289,7 +284,6 @@ func (d *decoder) count(item store.Item, size int) {
 	}
 	switch {
 	case item.Record != nil && item.Entity == sysrecord.Origin.ID:
-		d.hasTime = item.Record.Version != 0
 		d.summary.ClusterVersion = max(int(item.Record.Schema), clusterversion.Oldest)
 		d.summary.Store = string(item.Record.State[:min(len(item.Record.State), 16)])
 	case item.Record != nil && item.Entity == sysrecord.Clock.ID:

@@ -71,13 +71,19 @@ func backupOf(t testing.TB, s store.Store) ([]byte, Summary) {
 	return file.Bytes(), summary
 }
 
-// The file of version 0.3 must stay readable in all later releases.
+// The files in testdata must stay readable in all later releases.
 func TestReadsAllFormats(t *testing.T) {
-	saved, err := os.ReadFile("testdata/0.3.backup")
-	must(t, err)
-	current, _ := backupOf(t, fixed{items: sample()})
-	items := sample()
-	for _, file := range [][]byte{saved, current} {
+	for _, release := range []string{"0.1", "0.2", "0.3", "current"} {
+		items, rows := sample(), 1
+		file, _ := backupOf(t, fixed{items: items})
+		if release != "current" {
+			var err error
+			file, err = os.ReadFile("testdata/" + release + ".backup")
+			must(t, err)
+		}
+		if release == "0.1" {
+			items, rows = sampleWithoutRows(), 0
+		}
 		var got []store.Item
 		summary, err := Read(bytes.NewReader(file), func(item store.Item) error {
 			got = append(got, item)
@@ -88,7 +94,7 @@ func TestReadsAllFormats(t *testing.T) {
 			t.Errorf("got %+v", got)
 		}
 		lastWrite := items[len(items)-1].Message.Created.UnixMicro()
-		if want := (Summary{1, 1, 1, 2, 1 << 50, summary.Checksum, summary.Store, 0, 0, lastWrite, "", 1, summary.DataBytes, summary.Footprint}); summary != want || len(summary.Checksum) != 64 {
+		if want := (Summary{1, rows, 1, 2, 1 << 50, summary.Checksum, summary.Store, 0, 0, lastWrite, "", 1, summary.DataBytes, summary.Footprint}); summary != want || len(summary.Checksum) != 64 || len(summary.Store) != 16 {
 			t.Errorf("got %+v", summary)
 		}
 	}
@@ -161,13 +167,3 @@ func FuzzParseItem(f *testing.F) {
 }
 
 func (fixed) Info(context.Context) (store.Info, error) { return store.Info{ID: 1}, nil }
-
-func TestOlderBackupsNeedTheThirdRelease(t *testing.T) {
-	for _, name := range []string{"testdata/0.1.backup", "testdata/0.2.backup"} {
-		file, err := os.ReadFile(name)
-		must(t, err)
-		if _, err := Read(bytes.NewReader(file), func(store.Item) error { return io.EOF }); err != errTooOld {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-}

@@ -8,9 +8,9 @@
 -- subquery that the planner cannot flatten, which OFFSET 0 ensures where there is no LIMIT.
 --
 -- A lookup of an entity or a message ends with ORDER BY ... DESC LIMIT 1, although only one row can match. That skips
--- the old versions that the index may still have; migrations/4.sql explains it.
+-- the old versions that the index may still have; migrations/3.sql explains it.
 
--- Applies transactions that do not depend on each other; see splitRounds. migrations/4.sql describes the types of the
+-- Applies transactions that do not depend on each other; see splitRounds. migrations/3.sql describes the types of the
 -- lists. An empty list is null, and its step is skipped, because starting a statement is much of the cost.
 --
 -- A transaction that writes locks everything that it checks. A read-only transaction reads a single snapshot.

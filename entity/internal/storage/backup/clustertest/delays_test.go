@@ -128,6 +128,21 @@ func (d *delays) resumeRestore(advances bool) {
 	})
 }
 
+// timeless makes a backup that lacks its time, like those of release 0.2.
+type timeless struct{ store.Store }
+
+func (timeless) Info(context.Context) (store.Info, error) { return store.Info{ID: 1}, nil }
+
+func (d *delays) restoreTimeless() {
+	var file bytes.Buffer
+	must(d.t, backup.Write(d.t.Context(), timeless{d.store}, &file))
+	summary, err := backup.Verify(bytes.NewReader(file.Bytes()))
+	must(d.t, err)
+	d.replaceStore(year)
+	_, err = backup.Upload(d.t.Context(), d.c.Node("a"), &file, summary, backup.Options{})
+	must(d.t, err)
+}
+
 func TestRestoreShortensNoDelay(t *testing.T) {
 	for name, restore := range map[string]func(*delays){
 		"forced":                  func(d *delays) { d.restore(nil) },
@@ -136,6 +151,7 @@ func TestRestoreShortensNoDelay(t *testing.T) {
 		"resumed after the step":  func(d *delays) { d.resumeRestore(true) },
 		"store ahead":             func(d *delays) { d.restore(func([]byte, backup.Summary) { d.replaceStore(0) }) },
 		"all clocks ahead":        func(d *delays) { d.restore(func([]byte, backup.Summary) { d.replaceStore(year) }) },
+		"release 0.2":             (*delays).restoreTimeless,
 	} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {

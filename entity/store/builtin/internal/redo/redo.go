@@ -31,12 +31,12 @@ import (
 	"github.com/meshnode/meshnode/internal/disk"
 )
 
-// ErrFormat means that the file is intact, but too new or too old for this version.
+// ErrFormat means that the file is intact, but too new for this version.
 var ErrFormat = errors.New("unsupported format")
 
 const (
 	magic  = "mnraft\x00"
-	format = 2
+	format = 2 // Format 1, of release 0.1, has the same layout.
 
 	// These are the offsets of the header's fields, and its size.
 	formatOffset = len(magic)
@@ -232,11 +232,8 @@ func Read(fsys disk.FS, path string) (c Contents, err error) {
 	if !hasValidHeader(content) {
 		return c, fmt.Errorf("%s: %w: invalid header", path, disk.ErrCorrupt)
 	}
-	switch found := content[formatOffset]; {
-	case found > format:
+	if found := content[formatOffset]; found > format {
 		return c, fmt.Errorf("%s: %w %d: written by a newer version; this one reads %d", path, ErrFormat, found, format)
-	case found < format:
-		return c, fmt.Errorf("%s: %w %d: written by version 0.1; run version 0.3 on this directory first", path, ErrFormat, found)
 	}
 
 	unread := content[headerSize:]
