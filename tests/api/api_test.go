@@ -79,10 +79,10 @@ func breaks(t *testing.T, old, current string) (found []string) {
 }
 
 // announced lists the changes since the baseline for which the changelog gives an edit. Empty it when the baseline moves.
-var announced = []string{"sim.(*Cluster).Chaos"}
+var announced []string
 
 func TestStableAPIIsCompatible(t *testing.T) {
-	for _, line := range breaks(t, withCurrentPaths(t, fixture.Checkout(t, fixture.Baseline)), fixture.Path(".")) {
+	for _, line := range breaks(t, fixture.Checkout(t, fixture.Baseline), fixture.Path(".")) {
 		if !slices.ContainsFunc(announced, func(name string) bool { return strings.HasPrefix(line, "- ./"+name+": changed") }) {
 			t.Error(line)
 		}

@@ -21,7 +21,7 @@ import (
 )
 
 // releasedVersion is the newest cluster version of fixture.Baseline. Only a release raises it.
-const releasedVersion = 3
+const releasedVersion = 4
 
 // storesRecords matches the packages in which whatever is decoded counts as stored.
 var storesRecords = regexp.MustCompile(`/(store/(builtin|mongodb)|entity/internal/(storage|kernel|messages|workflows|maintenance/(job|transfer))|` +
@@ -33,22 +33,37 @@ var otherFormats = map[string][]string{
 	"internal/cmd/datadir":                {"identityFile", "peersFile", "keyringFile"},
 }
 
-// testdata/formats-N.txt lists the methods, fields and constants that cluster version N has added.
+// storedMethods matches the methods of a workflow that pending messages and timers name. Their requests wait in the store.
+var storedMethods = regexp.MustCompile(`^\*(Start|Signal|Cancel|Retry|\.(Wake|Schedule|Tick|StartChild|CancelChild|Resolve|Withdraw|Limit\*))$`)
+
+// Each line of these files is one fact about a method, a field or a constant. RELEASING.md says how a release updates them.
+const (
+	// storedFile has what any release has stored. Never remove a line, because all data must open in every later release.
+	storedFile = "tests/archtest/testdata/stored.txt"
+	// methodsFile has the methods of fixture.Baseline. Remove a method only if no node, client or SDK of the baseline needs it.
+	methodsFile = "tests/archtest/testdata/methods.txt"
+	// unreleasedFile has what clusterversion.Newest adds to both. It is generated.
+	unreleasedFile = "tests/archtest/testdata/unreleased.txt"
+)
+
 func TestFormatsChangeOnlyWithAClusterVersion(t *testing.T) {
-	added := formatFacts(t)
-	fileOf := func(version int) string {
-		return fmt.Sprintf("tests/archtest/testdata/formats-%d.txt", version)
+	facts := formatFacts(t)
+	stored := repositoryFile(t, storedFile)
+	if lost := linesOnlyIn(stored, facts, ""); lost != "" {
+		t.Errorf("a release has stored these, so undo their change:\n%s", lost)
 	}
-	for version := clusterversion.Oldest; version <= releasedVersion; version++ {
-		pinned := repositoryFile(t, fileOf(version))
-		if lost := linesOnlyIn(pinned, added, ""); strings.TrimSpace(lost) != "" {
-			t.Errorf("cluster version %d has these, so undo their change:\n%s", version, lost)
-		}
-		added = linesOnlyIn(added, pinned, "")
+	methods := repositoryFile(t, methodsFile)
+	if lost := linesOnlyIn(methods, facts, ""); lost != "" {
+		t.Errorf("the baseline has these, so undo their change; if it never needs them, remove them from %s:\n%s", methodsFile, lost)
 	}
+	if strings.Contains("\n"+methods, "\nstored ") {
+		t.Errorf("move the lines that begin with \"stored\" from %s to %s", methodsFile, storedFile)
+	}
+
+	added := linesOnlyIn(facts, stored+methods, "")
 	if clusterversion.Newest > releasedVersion {
-		checkGenerated(t, fileOf(clusterversion.Newest), func(string) string { return added })
-	} else if strings.TrimSpace(added) != "" {
+		checkGenerated(t, unreleasedFile, func(string) string { return added })
+	} else if added != "" {
 		t.Errorf("these need a new cluster version; see CONTRIBUTING.md:\n%s", added)
 	}
 }
@@ -100,9 +115,13 @@ func (f *formats) addCall(call *ast.CallExpr, stores bool) {
 	case *ast.IndexListExpr: // rpc.NewMethod, rpc.NewStream, or a helper around them
 		result := f.TypeOf(call).String()
 		if len(call.Args) > 0 && regexp.MustCompile(`\.\w*(Method|Stream|Large)\w*\[`).MatchString(result) {
-			name := map[bool]string{false: "method ", true: "stream "}[strings.Contains(function, "Stream")] + f.nameOf(call.Args[0])
+			method := f.nameOf(call.Args[0])
+			name := map[bool]string{false: "method ", true: "stream "}[strings.Contains(function, "Stream")] + method
 			f.describe(name+" request", f.TypeOf(generic.Indices[0]), nil)
 			f.describe(name+" reply", f.TypeOf(generic.Indices[1]), nil)
+			if storedMethods.MatchString(method) {
+				f.describe("stored message "+method, f.TypeOf(generic.Indices[0]), nil)
+			}
 		}
 	case *ast.IndexExpr:
 		if function == "record.Decoder" {
@@ -155,7 +174,7 @@ func (f *formats) describe(path string, t types.Type, outer []types.Type) {
 		f.describeStruct(path, u, append(outer, t))
 	default:
 		f.facts[path+" "+u.String()] = true
-		f.addConstants(named)
+		f.addConstants(named, strings.HasPrefix(path, "stored "))
 	}
 }
 
@@ -175,14 +194,18 @@ func (f *formats) describeStruct(path string, s *types.Struct, outer []types.Typ
 }
 
 // addConstants pins the values of an enumeration. t may be nil.
-func (f *formats) addConstants(t *types.Named) {
+func (f *formats) addConstants(t *types.Named, isStored bool) {
 	if t == nil {
 		return
+	}
+	prefix := "constant"
+	if isStored {
+		prefix = "stored constant"
 	}
 	scope := t.Obj().Pkg().Scope()
 	for _, name := range scope.Names() {
 		if c, ok := scope.Lookup(name).(*types.Const); ok && types.Identical(c.Type(), t) {
-			f.facts[fmt.Sprintf("constant %s.%s %s", c.Pkg().Name(), name, c.Val())] = true
+			f.facts[fmt.Sprintf("%s %s.%s %s", prefix, c.Pkg().Name(), name, c.Val())] = true
 		}
 	}
 }

@@ -13,11 +13,9 @@ import (
 	"github.com/meshnode/meshnode/tests/workload"
 )
 
-// lastOpenRelease is 0.6, whose nodes listen beyond loopback without any protection.
-const lastOpenRelease = "ae2a5913"
-
+// The nodes of the baseline listen beyond loopback without any protection.
 func TestPlaintextClusterUpgradesWithInsecureMesh(t *testing.T) {
-	old := fixture.Checkout(t, lastOpenRelease) + "/meshnode"
+	old := fixture.Checkout(t, fixture.Baseline) + "/meshnode"
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		onlyFlags := func(_ *fixture.Node, cmd *exec.Cmd) {
 			cmd.Env = slices.DeleteFunc(cmd.Env, func(pair string) bool { return strings.HasPrefix(pair, "MESHNODE_") })

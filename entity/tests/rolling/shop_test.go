@@ -48,19 +48,15 @@ func emptyStore(t *testing.T, name string) (s fixture.Store) {
 	return s
 }
 
+// withShop gives the apps and the callers the SDKs of the baseline.
 func withShop(t *testing.T, store string, test func(*upgrade)) {
-	withShopOnSDKs(t, store, fixture.Baseline, test)
-}
-
-// withShopOnSDKs gives the apps and the callers the SDKs of a commit.
-func withShopOnSDKs(t *testing.T, store, sdks string, test func(*upgrade)) {
 	entityfixture.Apps(t) // needs the real network
-	entityfixture.AppsAt(t, sdks)
+	entityfixture.AppsAt(t, fixture.Baseline)
 	fixture.Checkout(t, fixture.Baseline)
 	fixture.InNetwork(t, func(network *fixture.Network) {
 		seed := fixture.Seed(t)
 		u := &upgrade{next: fixture.Meshnode(t), random: rand.New(rand.NewPCG(seed, 0))}
-		u.Deployment = shopload.StartAt(t, fixture.Baseline, sdks, network, emptyStore(t, store))
+		u.Deployment = shopload.StartAt(t, fixture.Baseline, network, emptyStore(t, store))
 		u.old = u.Binary
 		var requests shopload.Requests
 		s := u.NewShop(shop.Config{Seed: seed, Rate: 10, Release: shopload.FirstRelease, Done: func(took time.Duration, err error) {
@@ -216,7 +212,3 @@ func TestShopUpgradesAndRollsBack(t *testing.T) { withShop(t, "builtin", upgrade
 func TestFinalizeSurvivesFaults(t *testing.T)   { withShop(t, "builtin", finalizeUnderFaults) }
 
 func TestShopSurvivesCrashesWhileMixed(t *testing.T) { withShop(t, "builtin", crashWhileMixed) }
-
-func TestShopUpgradesWithTheOldestSDKs(t *testing.T) {
-	withShopOnSDKs(t, "builtin", fixture.Release04, upgradeAndRollBack)
-}

@@ -20,11 +20,14 @@ const (
 	// AuthorizedPages excludes release 0.4, whose pages can show values that were not authorized.
 	AuthorizedPages = 3
 
-	// ConsistentAuthorization excludes release 0.5, whose Authorize can combine reads from different moments. Its new
-	// fields are sent before it is active too, because 0.5 ignores or refuses them.
+	// ConsistentAuthorization excludes release 0.5, whose Authorize can combine reads from different moments.
 	ConsistentAuthorization = 4
 
-	Newest = ConsistentAuthorization
+	// RestrictedReads excludes release 0.6, whose role read bypasses the access policy, and whose handlers can find another
+	// call's bytes in a request that they have kept. Its new reply fields are sent before it is active too, because 0.6 ignores them.
+	RestrictedReads = 5
+
+	Newest = RestrictedReads
 
 	// OldestMember is the version that a member must support to run beside this release. It concerns only members:
 	// a store or a backup may have any version from Oldest on.

@@ -1160,7 +1160,7 @@
       new: info.ClusterVersion < clusterversion.Oldest
 
 - name: upgrade-ends-the-rollback
-  why: A new node saves the cluster version 4 in its directory, instead of the active one.
+  why: A new node saves the cluster version 5 in its directory, instead of the active one.
   package: entity/tests/rolling
   test: TestShopUpgradesAndRollsBack
   tags: process
@@ -1168,7 +1168,7 @@
   edits:
     - file: entity/internal/storage/monitor/monitor.go
       old: binding{m.state.ID, m.state.Version}
-      new: binding{m.state.ID, 4}
+      new: binding{m.state.ID, 5}
 
 - name: store-admits-old-nodes
   why: The leader ignores which cluster version a sender supports.

@@ -52,12 +52,12 @@ type Deployment struct {
 
 // Start starts the nodes and the gateway.
 func Start(t *testing.T, network *fixture.Network, store fixture.Store, flags ...string) *Deployment {
-	return StartAt(t, "", "", network, store, flags...)
+	return StartAt(t, "", network, store, flags...)
 }
 
-// StartAt is Start with the binary of one commit, and the SDKs of another. Those nodes create the store, unless it exists.
-func StartAt(t *testing.T, commit, sdks string, network *fixture.Network, store fixture.Store, flags ...string) *Deployment {
-	c := &Deployment{sdks: sdks, checks: map[string]int{}, failed: map[string]int{}}
+// StartAt is Start with the binary and the SDKs of a commit. Those nodes create the store, unless it exists.
+func StartAt(t *testing.T, commit string, network *fixture.Network, store fixture.Store, flags ...string) *Deployment {
+	c := &Deployment{sdks: commit, checks: map[string]int{}, failed: map[string]int{}}
 	listener, err := net.Listen("tcp", fixture.TestIP+":0")
 	fixture.Must(t, err)
 	outside := &http.Server{Handler: http.HandlerFunc(c.perform), ReadHeaderTimeout: time.Minute}
