@@ -87,7 +87,7 @@ run_proxies() {
   background haproxy -db -f "$dir/haproxy.conf"
   XDG_CONFIG_HOME=$dir XDG_DATA_HOME=$dir background caddy run --adapter caddyfile --config "$dir/Caddyfile"
   for name in 0 1; do
-    background "$program" run --name "n$name" --bind "127.0.0.1:$((port + 10 + name))" --join "127.0.0.1:$((port + 10))" --expect 2 \
+    background "$program" run --name "n$name" --bind "127.0.0.1:$((port + 10 + name))" --join "127.0.0.1:$((port + 10))" --bootstrap-expect 2 \
       --app "http://127.0.0.1:$((port + name))" --proxy "127.0.0.1:$((port + 5 + name))" --route header:X-User
   done
   for name in "${!at[@]}"; do

@@ -38,7 +38,6 @@ func TestConfigErrors(t *testing.T) {
 		"http-token: @tokens":                    "in quotes",
 		"http: localhost:1\nhttp-token: main.go": "put @ before it",
 		"http-token:s3cret: x":                   "unknown setting",
-		"pprof: true":                            "line 1: pprof: this setting was removed",
 		"app-command: x":                         "under 'dev:'",
 		"name: a b":                              "printable ASCII",
 	} {

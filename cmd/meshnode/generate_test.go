@@ -167,11 +167,7 @@ func TestDoctorFindsKeysThatWouldFailARestart(t *testing.T) {
 	expect("doctor", "ok       settings")
 }
 
-func TestRemovedFlagsSayWhatToDo(t *testing.T) {
-	meshnode.MustFail(t, "run --jwt-keys k", "keys=SOURCE")
-	meshnode.MustFail(t, "dev --jwt-keys k", "keys=SOURCE")
+func TestConfigCheckReadsTheKeysOfAnIssuer(t *testing.T) {
 	meshnode.MustFail(t, "config check --config "+clitest.WriteFile(t, filepath.Join(t.TempDir(), "c"),
 		"http: 127.0.0.1:1\njwt-issuer: i keys=main.go\njwt-audience: a"), "no public signing key")
-	t.Setenv("MESHNODE_OTLP_ENDPOINT", "http://collector")
-	meshnode.MustFail(t, "config check", "OTEL_EXPORTER_OTLP_ENDPOINT")
 }

@@ -111,7 +111,7 @@ func TestTLS(t *testing.T) {
 	certs := newPKI(t, size)
 	c := fixture.NewCluster(t, fixture.Config{TLS: certs.client})
 	for range size {
-		c.AddWith(func(n *fixture.Node) { n.Flags = append(certs.flags(n.Name), "--expect", fmt.Sprint(size)) })
+		c.AddWith(func(n *fixture.Node) { n.Flags = append(certs.flags(n.Name), "--bootstrap-expect", fmt.Sprint(size)) })
 	}
 	c.AwaitConverged()
 	first := c.Node(0)

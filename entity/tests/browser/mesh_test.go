@@ -42,7 +42,7 @@ func startShop(t *testing.T) *shop {
 	app := httptest.NewServer(http.HandlerFunc(c.serve))
 	t.Cleanup(app.Close)
 	for i := range members {
-		args := []string{"--expect", fmt.Sprint(members), "--app", app.URL, "--serve", "cart.*,order.*", "--store", "builtin"}
+		args := []string{"--bootstrap-expect", fmt.Sprint(members), "--app", app.URL, "--serve", "cart.*,order.*", "--store", "builtin"}
 		if i < 3 { // the tests kill only later ones
 			args = append(args, "--data-dir", t.TempDir())
 		}

@@ -173,7 +173,6 @@ func (f *devFlags) add(cmd *cobra.Command) {
 	f.users.Add(cmd)
 	f.app.AddRouting(cmd)
 	f.watch.Add(cmd)
-	cmd.SetFlagErrorFunc(runcmd.ExplainRemoved)
 	if !f.isFullBuild() {
 		cli.RefuseFlags(cmd, "harness", "faults", "entity", "app-workers")
 	}

@@ -33,9 +33,6 @@ func (c *configFile) isOverridden(name string) bool {
 
 // load applies the configuration file to f and records each setting's source. cmd has f's flags.
 func (f *runFlags) load(cmd *cobra.Command) error {
-	if err := rejectRemovedEnv(); err != nil {
-		return err
-	}
 	c := &f.config
 	c.sources, f.unknownEnv = map[string]string{}, cli.UnknownEnv(cmd, os.Environ())
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
@@ -106,8 +103,6 @@ func (f *runFlags) applySetting(s *config.Setting) error {
 		return nil
 	case s.Name == commandSetting:
 		return s.Errorf("want a list, such as [python3, app.py]")
-	case removedSettings()[s.Name] != "":
-		return s.Errorf("this setting was removed; %s", removedSettings()[s.Name])
 	case s.Name == "app-command" || s.Name == "program" || s.Name == "nodes" || s.Name == "verbose":
 		return s.Errorf("only dev has this setting; indent dev's settings under 'dev:', and name the app as in 'command: [python3, app.py]'")
 	case flag == nil || flag.Name != s.Name || s.Name == "config":

@@ -115,7 +115,13 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	if !f.ext.HasEntities() {
 		cli.RefuseFlags(cmd, "dev-faults", "entity", "app-socket", "app-secret", "app-workers")
 	}
-	cmd.SetFlagErrorFunc(ExplainRemoved)
+}
+
+// hideDevFlags hides the flags that only dev and tests pass to run.
+func hideDevFlags(flags *pflag.FlagSet) {
+	for _, name := range []string{"dev-faults", "jwt-dev", "watch", "watch-ignore", "damping"} {
+		flags.Lookup(name).Hidden = true
+	}
 }
 
 func (f *runFlags) addCluster(cmd *cobra.Command) {
@@ -134,10 +140,7 @@ func (f *runFlags) addCluster(cmd *cobra.Command) {
 }
 
 func resolveAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-	switch name {
-	case "expect":
-		name = "bootstrap-expect"
-	case "seed":
+	if name == "seed" {
 		name = "join"
 	}
 	return pflag.NormalizedName(name)

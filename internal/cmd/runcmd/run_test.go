@@ -42,7 +42,7 @@ func TestRun(t *testing.T) {
 	if err := os.WriteFile(key, []byte(meshnode.MustRun(t, "keygen")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	common := []string{"run", "--bind", "localhost:0", "--profile", "local", "--expect", "2", "--cluster", "c", "--gossip-key", "@" + key}
+	common := []string{"run", "--bind", "localhost:0", "--profile", "local", "--bootstrap-expect", "2", "--cluster", "c", "--gossip-key", "@" + key}
 	a := meshnode.Start(t, append(common, "--name", "a", "--bootstrap")...)
 	addr := a.Addr(t)
 	b := meshnode.Start(t, append(common, "--name", "b", "--join", addr, "--zone", "east", "--weight", "3", "--advertise", "localhost:0")...)
