@@ -19,7 +19,7 @@ const (
 	keyOwner       = 9  // on NotOwner replies: owner in the sender's table
 	keyMessage     = 10 // on failed replies: human-readable message
 	keyLength      = 11 // the body follows in data frames: its total length in bytes
-	keyEncoding    = 12 // no longer sent; a body that claims one is rejected
+	keyEncoding    = 12 // reserved; only 0 is valid
 	keyTakeover    = 13 // why a call bypasses the owner, or how a takeover served it; see Takeover
 	keyPushback    = 14 // on failed replies: milliseconds to wait before a retry
 	keyLoad        = 15 // on replies: number of calls that the sender is serving, including this one
@@ -108,7 +108,6 @@ type Meta struct {
 	Owner       []byte
 	Message     []byte // the text of a failed reply
 	Length      uint64 // length of a body that follows in data frames, in bytes; 0 if the body is in this frame
-	Encoding    uint8  // of the body; 0 for none
 	Priority    uint8
 	Origin      Origin
 	Takeover    Takeover
@@ -180,7 +179,6 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	text(keyOwner, m.Owner)
 	text(keyMessage, m.Message)
 	number(keyLength, length)
-	number(keyEncoding, uint64(m.Encoding))
 	number(keyPriority, uint64(m.Priority))
 	number(keyOrigin, uint64(m.Origin))
 	number(keyTakeover, uint64(m.Takeover))
@@ -259,7 +257,9 @@ func (c *cursor) metaField(m *Meta) {
 	case keyLength:
 		m.Length = c.uint()
 	case keyEncoding:
-		m.Encoding = c.uint8()
+		if c.uint() != 0 { // Ignoring it would pass an encoded body to a handler as plain bytes.
+			c.fail(ErrMalformed)
+		}
 	case keyPriority:
 		m.Priority = c.uint8()
 	case keyOrigin:

@@ -85,6 +85,8 @@ func TestMetaParse(t *testing.T) {
 		{"empty", "80", none, nil},
 		{"unknown keys of every type", "87 7b c0 6c c3 6d 93 01 02 03 6e 81 01 02 1f cb 0000000000000000 20 c7 01 05 ff cd 1000 a1 78", none, nil},
 		{"reserved keys", "82 06 a1 74 08 c4 01 ff", none, nil},
+		{"no encoding", "81 0c 00", none, nil},
+		{"an encoding", "81 0c 01", "", ErrMalformed},
 		{"duplicate key: the last counts", "82 02 05 02 06", strings.Replace(none, "=-1", "=6", 1), nil},
 		{"duplicate user key: both are kept", "82 a1 61 a1 31 a1 61 a1 32", none + ` "a"="1" "a"="2"`, nil},
 		{"wide key", "81 cd 0002 05", strings.Replace(none, "=-1", "=5", 1), nil},

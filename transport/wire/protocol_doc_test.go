@@ -207,7 +207,7 @@ func (e *example) set(name, value string) (err error) {
 		"store-time": &m.StoreTime,
 	}
 	small := map[string]*uint8{
-		"hops": &m.Hops, "attempt": &m.Attempt, "encoding": &m.Encoding, "priority": &m.Priority,
+		"hops": &m.Hops, "attempt": &m.Attempt, "priority": &m.Priority,
 		"takeover": (*uint8)(&m.Takeover), "caller": (*uint8)(&m.Caller), "origin": (*uint8)(&m.Origin),
 	}
 	medium := map[string]*uint32{"pushback": &m.Pushback, "load": &m.Load}

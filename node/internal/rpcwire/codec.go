@@ -39,19 +39,10 @@ type Codec struct {
 // can name both sizes and the peer.
 func (c *Codec) EncodeLimit() int { return min(2*c.Limit, wire.MaxBody) }
 
-// UnsupportedEncoding returns the error for a body whose frame claims an encoding. Version 0.1 could
-// compress bodies.
-func UnsupportedEncoding(encoding uint8) error {
-	return rpc.Errorf(rpc.InvalidArgument, "the body has the unsupported encoding %d; send it uncompressed", encoding)
-}
-
 // DecodeReply decodes a reply into the method's reply type. The result may keep a body that
 // came in parts. A raw reply is not copied again if it was read into call.Into.
 func DecodeReply(call *rpc.Call, reply *mux.Reply) (any, error) {
 	spec := call.Spec
-	if encoding := reply.Meta.Encoding; encoding != 0 {
-		return nil, UnsupportedEncoding(encoding)
-	}
 	if call.Into != nil && spec.Reply().Raw() {
 		return call.Into, nil
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/routing"
-	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/mux"
@@ -84,9 +83,6 @@ func describeKind(spec *rpc.Spec) string {
 
 // decodeRequest decodes a call's request. The result shares no memory with a buffer that the transport reuses.
 func (s *Server) decodeRequest(spec *rpc.Spec, in *mux.Incoming) (any, error) {
-	if in.Meta.Encoding != 0 {
-		return nil, rpcwire.UnsupportedEncoding(in.Meta.Encoding)
-	}
 	var req any
 	var err error
 	if in.OwnsBody() {
