@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -132,10 +131,6 @@ func Start(ctx context.Context, n *node.Node, s store.Store, registry *metrics.R
 		return st.status(&cfg), nil
 	})
 	backup.FindLineEnd.Handle(n, sch.findLineEnd)
-	backup.LastBackupTime.Handle(n, func(ctx context.Context, line *string) (*int64, error) {
-		end, err := sch.findLineEnd(ctx, &backup.LineQuery{Line: *line, Limit: math.MaxInt64})
-		return &end.StoreTime, err
-	})
 	ctx, cancel := context.WithCancel(ctx)
 	eligible := func(m member.Info) bool { return canUpload(ctx, n, m) }
 	sch.job = &singleton.Job{Node: n, Registers: registers, Service: "mesh", Key: uploaderKey, Eligible: eligible}

@@ -2,7 +2,6 @@ package autobackup
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"os"
 	"strings"
@@ -72,23 +71,6 @@ func TestStrayNameDoesNotMoveStoreTime(t *testing.T) {
 			}
 			if !strings.Contains(report, stray) {
 				t.Errorf("the report does not name %s: %s", stray, report)
-			}
-		})
-	}
-}
-
-func TestAnswerOfThePreviousReleaseIsBoundedToo(t *testing.T) {
-	for lead, want := range map[time.Duration]time.Duration{time.Hour: time.Hour, fiveYears: 0} {
-		withScheduler(t, func(t *testing.T, f *fixture) {
-			f.create("cart")
-			file, summary := f.snapshot()
-			report, storeTime := f.continueLine(file, summary, func(n *node.Node) {
-				backup.LastBackupTime.Handle(n, func(context.Context, *string) (*int64, error) {
-					return new(time.Now().Add(lead).UnixMicro()), nil
-				})
-			})
-			if moved := time.Until(storeTime).Round(time.Minute); moved != want || strings.Contains(report, "ignored") != (want == 0) {
-				t.Errorf("a name %v ahead has moved store time by %v: %s", lead, moved, report)
 			}
 		})
 	}

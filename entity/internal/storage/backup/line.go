@@ -3,8 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -18,13 +16,9 @@ import (
 // to the backups' location can choose a name, and a node cannot open an encrypted file to check it.
 const MaxNameLead = 24 * time.Hour
 
-// A line is the series of scheduled backups whose names have one store id. Only a daemon with --backup-to serves these methods.
-var (
-	// FindLineEnd finds a line's last backup up to a limit.
-	FindLineEnd = rpc.NewMethod[LineQuery, LineEnd]("mesh.FindLineEnd", rpc.MethodTimeout(30*time.Second), rpc.Requires(rpc.RoleRead))
-	// LastBackupTime is the form of release 0.5: it takes only LineQuery.Line, and returns only LineEnd.StoreTime.
-	LastBackupTime = rpc.NewMethod[string, int64]("mesh.LastBackupTime", rpc.MethodTimeout(30*time.Second), rpc.Requires(rpc.RoleRead))
-)
+// FindLineEnd finds a line's last backup up to a limit. A line is the series of scheduled backups whose names have one
+// store id. Only a daemon with --backup-to serves this method.
+var FindLineEnd = rpc.NewMethod[LineQuery, LineEnd]("mesh.FindLineEnd", rpc.MethodTimeout(30*time.Second), rpc.Requires(rpc.RoleRead))
 
 // LineQuery is the request of FindLineEnd.
 type LineQuery struct {
@@ -52,9 +46,6 @@ func (re *restorer) followLine(ctx context.Context) error {
 	query := LineQuery{Line: cmp.Or(re.report.Line, re.report.Store), Limit: limit.UnixMicro()}
 	results, _ := FindLineEnd.Gather(ctx, re.members, &query)
 	for _, r := range results {
-		if errors.Is(r.Err, rpc.Unimplemented) {
-			r.Reply, r.Err = askPreviousRelease(ctx, re.members, r.Peer, query)
-		}
 		if r.Err == nil {
 			re.afterBackups = latest(re.afterBackups, time.UnixMicro(r.Reply.StoreTime+1))
 			re.report.IgnoredFiles = append(re.report.IgnoredFiles, r.Reply.Ignored...)
@@ -63,17 +54,4 @@ func (re *restorer) followLine(ctx context.Context) error {
 	slices.Sort(re.report.IgnoredFiles)
 	re.report.IgnoredFiles = slices.Compact(re.report.IgnoredFiles)
 	return nil
-}
-
-// askPreviousRelease is FindLineEnd for a member of release 0.5. That member reports only the last file, so a file beyond
-// the limit hides all others.
-func askPreviousRelease(ctx context.Context, c rpc.Caller, member string, query LineQuery) (*LineEnd, error) {
-	last, err := LastBackupTime.Call(ctx, c, &query.Line, rpc.Peer(member))
-	if err != nil {
-		return nil, err
-	}
-	if *last > query.Limit {
-		return &LineEnd{Ignored: []string{fmt.Sprintf("*-%s-%d-*", query.Line, *last)}}, nil
-	}
-	return &LineEnd{StoreTime: *last}, nil
 }
