@@ -11,7 +11,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
@@ -202,7 +201,7 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	})
 	n.exits = exit.New(n.ctx, n.router, dispatch.IsolatedCaller{Caller: n})
 	n.announcer = announce.New(n.router, announce.Config{
-		Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer, Level: levelOf(hooks), Log: n.log,
+		Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer, Log: n.log,
 	})
 	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{
 		OnFailure: n.fail, OnReconnect: n.epochs.Reset, BeforeServing: func(ctx context.Context) error { return n.syncer.Fetch(ctx) },
@@ -234,14 +233,6 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		codec.Limit = n.router.Endpoint.Limits().MaxBody
 	}
 	return err
-}
-
-// levelOf returns the level of this release, or that of the older one that the simulator has asked for.
-func levelOf(hooks *simhook.Hooks) member.Level {
-	if hooks.NewestVersion() < clusterversion.Newest {
-		return member.BaseLevel
-	}
-	return member.DemotionLevel
 }
 
 func (n *core) Invoke(ctx context.Context, call *rpc.Call) error {

@@ -46,7 +46,7 @@ func fingerprint(members []Member, weights []uint32, params Params) Fingerprint 
 		d.Write(buf) //nolint:errcheck // a digest accepts every write
 		buf = buf[:0]
 	}
-	for i, m := range members { // These come last, so that a table without demotions has the fingerprint that it had in 0.5.
+	for i, m := range members { // Only demotions add bytes here, because the fingerprint of a table without any is pinned.
 		if m.Demotion != NotDemoted {
 			buf = append(binary.BigEndian.AppendUint16(buf, uint16(i)), byte(m.Demotion))
 		}

@@ -57,9 +57,9 @@ type Level uint8
 
 // The levels. Each includes the previous ones.
 const (
-	// BaseLevel is that of release 0.5, and of a member whose metadata has no room for more.
+	// BaseLevel is that of a member whose metadata has no room for more.
 	BaseLevel Level = iota
-	// DemotionLevel is that of release 0.6, which demotes members, and omits those whose exit it has proved.
+	// DemotionLevel lets the tables demote members, and omit those whose exit is proved.
 	DemotionLevel
 )
 

@@ -52,7 +52,7 @@ type (
 		AppUnhealthy bool `json:"app_unhealthy,omitempty"`
 		// Reasons says why a live member does not serve some or all of its services: "standby", "cordoned", "service down",
 		// "store unavailable", "store mismatch", "unreachable", "cut off", "retired", "packet loss" or "flapping". The last two
-		// ask for a demotion. Later releases may add reasons, and a member of 0.5 gives none.
+		// ask for a demotion. Later releases may add reasons, and a member whose gossip metadata is full gives none.
 		Reasons []string `json:"reasons,omitempty"`
 		// Demoted reports whether the table of any service has granted that demotion; see router.Demotion.
 		Demoted bool `json:"demoted,omitempty"`

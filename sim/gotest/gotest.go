@@ -90,7 +90,7 @@ func (p *Package) Simulations(ctx context.Context, pattern string) (tests []stri
 		tests = append(tests, s.Test)
 	}
 	if len(tests) == 0 {
-		return nil, fmt.Errorf("no test in %s matches %q and calls sim.Test or entitytest.Test of meshnode 0.5 or later", p.Dir, pattern)
+		return nil, fmt.Errorf("no test in %s matches %q and calls sim.Test or entitytest.Test", p.Dir, pattern)
 	}
 	return tests, nil
 }

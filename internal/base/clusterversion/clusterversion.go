@@ -31,7 +31,7 @@ const (
 
 	// OldestMember is the version that a member must support to run beside this release. It concerns only members:
 	// a store or a backup may have any version from Oldest on.
-	OldestMember = AuthorizedPages
+	OldestMember = ConsistentAuthorization
 )
 
 // ErrTooOld means that this release does not support the active version. A node exits with it.
@@ -45,13 +45,8 @@ func Check(active, supported int) error {
 	return fmt.Errorf("%w: the cluster version is %d, and it supports up to %d; install a newer release", ErrTooOld, active, supported)
 }
 
-// CheckMember fails if a member's release cannot run beside this one. supported is 0 if it is unknown.
-func CheckMember(name string, supported int) error {
-	if supported == 0 || supported >= OldestMember {
-		return nil
-	}
-	return fmt.Errorf("member %s runs a release of meshnode before 0.5, which cannot run beside this one; upgrade all nodes to 0.5 first", name)
-}
+// IsTooOld reports whether a member's release cannot run beside this one. supported is 0 if it is unknown.
+func IsTooOld(supported int) bool { return supported != 0 && supported < OldestMember }
 
 // AttributeOffset is the position of the active version in the attributes that a member with a store announces.
 const AttributeOffset = 9

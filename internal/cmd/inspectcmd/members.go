@@ -153,7 +153,7 @@ func servingText(m *admin.MemberInfo) string {
 // reasonsText omits the reason that the column SERVING already shows.
 func reasonsText(m *admin.MemberInfo) string {
 	var reasons []string
-	if m.LossPercent > 0 { // A member of 0.5 announces only this.
+	if m.LossPercent > 0 { // A member at member.BaseLevel announces only this.
 		reasons = append(reasons, fmt.Sprintf("%d%% loss", m.LossPercent))
 	}
 	for _, reason := range m.Reasons {

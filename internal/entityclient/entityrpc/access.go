@@ -34,7 +34,7 @@ type Verdicts struct {
 	Users []Verdict `json:"users"`
 	// ReadOthers means that Authorize has made calls, so its verdicts may change although the entity does not.
 	ReadOthers bool `json:"read_others,omitempty"`
-	// Entity is set if a user is admitted. An owner with release 0.5 sets it only for a request with Describe.
+	// Entity is set if a user is admitted.
 	Entity *Authorized `json:"entity,omitempty"`
 }
 

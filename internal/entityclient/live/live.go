@@ -85,7 +85,7 @@ type Evaluation struct {
 	Purpose Purpose
 	// Viewers has one caller, unless the purpose is Shared. If it is empty, the node is the caller.
 	Viewers []rpc.Identity
-	// AllowsCached permits a cached read, if the query is declared as one. Release 0.5 ignores it.
+	// AllowsCached permits a cached read, if the query is declared as one.
 	AllowsCached bool
 }
 

@@ -107,7 +107,6 @@ type Entry struct {
 	// Deferred means that the attempt's error has asked for a delay, so the attempt does not count.
 	Deferred bool `json:"deferred,omitempty"`
 	// Verified means that the SDK has restored an equal value from an EntrySeen's Value, although a serializer wrote that.
-	// Older nodes ignore it, and a replay on them pauses.
 	Verified bool `json:"verified,omitempty"`
 }
 

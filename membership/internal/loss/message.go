@@ -8,7 +8,7 @@ type Message struct {
 	Period uint32 // of the member that probes
 	Index  uint8  // of the probe in that period
 	Report Report // in an Answer
-	// Members is how many live members the sender of an Answer sees, including itself. Only members of 0.5 read it.
+	// Members is how many live members the sender of an Answer sees, including itself. No receiver uses it, but the layout is fixed.
 	Members uint32
 	From    string // the sender's name
 }

@@ -29,7 +29,6 @@ type Config struct {
 	Name, Zone string
 	Weight     float64
 	Observer   bool
-	Level      member.Level // the highest that the node announces
 	Log        zerolog.Logger
 }
 
@@ -55,7 +54,7 @@ type Announcer struct {
 }
 
 func New(n Node, cfg Config) *Announcer {
-	return &Announcer{cfg: cfg, node: n, announced: announcement{weight: cfg.Weight, level: cfg.Level}}
+	return &Announcer{cfg: cfg, node: n, announced: announcement{weight: cfg.Weight, level: member.DemotionLevel}}
 }
 
 // AddService announces that this node has handlers for a service. It fails if the list of
@@ -101,14 +100,14 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 		return false, err
 	}
 	// Announce the higher level only if its fields fit too.
-	largest.Level = an.cfg.Level
+	largest.Level = member.DemotionLevel
 	largest.Reasons = 1<<member.ReasonCount - 1
 	largest.LossPercent = 100
-	next.level = an.cfg.Level
-	if _, err := largest.Encode(); err != nil { // The services and labels that 0.5 accepts must still fit.
+	next.level = member.DemotionLevel
+	if _, err := largest.Encode(); err != nil { // The services and labels take precedence.
 		next.level = member.BaseLevel
 	}
-	if next.level < an.cfg.Level && next.level != an.announced.level {
+	if next.level < member.DemotionLevel && next.level != an.announced.level {
 		an.cfg.Log.Warn().Msg("this node's labels and services fill its gossip metadata, so no member is demoted and no exit is proved; shorten its labels")
 	}
 	next.setLayer(an.reviewLayerLocked(next.served))

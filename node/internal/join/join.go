@@ -63,9 +63,6 @@ func (j *Joiner) joinOnce(ctx context.Context) error {
 	if err := j.events.BeforeServing(ctx); err != nil {
 		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
 	}
-	if err := j.checkReleases(ctx); err != nil {
-		return fmt.Errorf("node %s cannot join: %w", j.cfg.Name, err)
-	}
 	if err := j.announce(cluster); err != nil {
 		return err
 	}
