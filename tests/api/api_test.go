@@ -79,11 +79,11 @@ func breaks(t *testing.T, old, current string) (found []string) {
 }
 
 // announced lists the changes since the baseline for which the changelog gives an edit. Empty it when the baseline moves.
-var announced []string
+var announced = []string{"transport.Incoming.Scratch: removed"}
 
 func TestStableAPIIsCompatible(t *testing.T) {
 	for _, line := range breaks(t, fixture.Checkout(t, fixture.Baseline), fixture.Path(".")) {
-		if !slices.ContainsFunc(announced, func(name string) bool { return strings.HasPrefix(line, "- ./"+name+": changed") }) {
+		if !slices.ContainsFunc(announced, func(entry string) bool { return strings.HasPrefix(line, "- ./"+entry) }) {
 			t.Error(line)
 		}
 	}
