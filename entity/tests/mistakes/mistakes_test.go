@@ -67,6 +67,29 @@ func TestMistakeWrongStore(t *testing.T) {
 	}
 }
 
+func TestMistakeRefusedSchema(t *testing.T) {
+	db := pgtest.Start(t)
+	c := startOnPostgres(t, db.URL())
+	addToAll(t, c.Node(0), 1)
+	for _, n := range c.Nodes() {
+		n.Signal(syscall.SIGTERM)
+		n.Wait()
+	}
+	db.Query("ALTER SCHEMA meshnode RENAME TO renamed")
+	const contents = `SELECT md5(string_agg(query_to_xml(format('TABLE %I.%I', schemaname, tablename), true, false, '')::text, '' ORDER BY tablename))
+		FROM pg_tables WHERE schemaname IN ('meshnode', 'renamed')`
+	before := db.Query(contents)
+
+	n := fixture.NewCluster(t, boxConfig(fixture.Store{})).Add("--store", db.URL(), "--store-schema", "renamed")
+	n.Await("health --ready", 1, "the schema was renamed")
+	n.Await(`call box.Add {"n":1} --key 0 --timeout 2s`, 1)
+	n.Await("store init", 1)
+	n.Await("health --ready", 1, "the schema was renamed")
+	if db.Query(contents) != before {
+		t.Error("the node has changed the tables")
+	}
+}
+
 func TestMistakeDatabaseClock(t *testing.T) {
 	db := pgtest.Start(t)
 	jump := entityfixture.FakeClock(t, db)

@@ -11,7 +11,7 @@ import (
 
 // The versions, by what they allow.
 const (
-	// Oldest is that of data from release 0.3.
+	// Oldest is that of data from release 0.3 and before.
 	Oldest = 1
 
 	// ReplicaComparison lets the replicas of the built-in store compare their contents.

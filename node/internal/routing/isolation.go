@@ -190,7 +190,7 @@ func (is *Isolation) check(p *Peer) linkCheck {
 	if err != nil {
 		return linkUnconfirmed
 	}
-	reply, err := CallWithoutRequest(ctx, conn, pingBack.Name())
+	reply, err := callWithoutRequest(ctx, conn, pingBack.Name())
 	if err != nil {
 		return linkUnconfirmed
 	}

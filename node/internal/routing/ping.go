@@ -91,7 +91,7 @@ func (pg *pinger) ping(ctx context.Context, conn *mux.Conn, latency time.Duratio
 	heard := conn.LastActivity()
 	step, stop := pg.withTimeout(ctx, latency, 0)
 	defer stop()
-	reply, err := CallWithoutRequest(step, conn, adminrpc.Ping.Name())
+	reply, err := callWithoutRequest(step, conn, adminrpc.Ping.Name())
 	switch timedOut := step.Err() != nil; {
 	case err == nil:
 		reply.Release()
@@ -167,8 +167,8 @@ func rejectedByLivePeer(err error) bool {
 	return errors.As(err, &call) && rpcwire.LossOf(err) == rpcwire.NotLost && !errors.Is(err, transport.ErrClosed)
 }
 
-// CallWithoutRequest calls a method on a connection, as this node.
-func CallWithoutRequest(ctx context.Context, conn *mux.Conn, method string) (*mux.Reply, error) {
+// callWithoutRequest calls a method on a connection, as this node.
+func callWithoutRequest(ctx context.Context, conn *mux.Conn, method string) (*mux.Reply, error) {
 	const emptyMap = 0x80
 	due, _ := ctx.Deadline()
 	return conn.Call(ctx, &mux.Request{Method: method, Deadline: due, Body: []byte{emptyMap}, Meta: rpcwire.NodeMeta()})

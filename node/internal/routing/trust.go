@@ -67,7 +67,7 @@ func (vf *Verifier) isStillAcceptedBy(p *Peer) bool {
 	}
 	ctx, cancel := context.WithTimeout(vf.ctx, maxVerifyBackoff)
 	defer cancel()
-	reply, err := CallWithoutRequest(ctx, conn, pingBack.Name())
+	reply, err := callWithoutRequest(ctx, conn, pingBack.Name())
 	if err != nil {
 		return false
 	}
