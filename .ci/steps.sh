@@ -24,7 +24,7 @@ step postgres           2     yes  'postgres openssl'                   'the sto
 step shop               3     yes  'node network databases'             'all features in both SDKs, under overlapping faults and operations'
 step linearizable       3     yes  'network databases'                  'entities stay linearizable under every fault; poison calls'
 step runs               3     yes  node                                 'workflows in both SDKs through kills and deploys'
-step upgrade            3     yes  'node databases'                     'data and open runs of earlier releases; schema changes under load'
+step upgrade            3     yes  'node postgres databases'            'what each release has stored; schema changes under load'
 step leader             3     yes  ''                                   'kills of the leader of the built-in store, and a rolling restart'
 step operate            3     yes  ''                                   'key rotation, drains, reloads and upgrades under load'
 step mixed              3     no   network                              'standard and full nodes in one cluster; its secret, strangers and a rotation'

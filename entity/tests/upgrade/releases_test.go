@@ -3,153 +3,126 @@
 package upgrade
 
 import (
-	"errors"
 	"flag"
 	"os"
-	"strings"
-	"syscall"
+	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/meshnode/meshnode/entity/tests/entityfixture"
-	"github.com/meshnode/meshnode/entity/tests/workload"
 	"github.com/meshnode/meshnode/internal/checks/npm"
-	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/tests/fixture"
 )
 
-var saveOld = flag.Bool("save-old", false, "build the versions 0.1 to 0.3, and have them replace the stores in testdata")
-
-// oldStore is a folder in testdata. It has a store and its backup twice: as an old release has "written" them, and after
-// version 0.3 has "opened" that store. The latter still hold the old release's records.
-type oldStore struct{ release, store, language string }
-
-var oldStores = []oldStore{
-	{"0.1", "builtin", "python"},
-	{"0.1", "postgres", "python"},
-	{"0.2", "builtin", "typescript"},
-	{"0.2", "postgres", "python"},
-	{"0.2", "mongodb", "python"},
+// release has a folder in testdata, with what that release has stored. To add one, add a row to releases, and run:
+//
+//	go -C entity/tests test -tags process ./upgrade -run EachRelease -save VERSION
+//
+// That needs the repository's history, PostgreSQL and MongoDB. -run EachRelease/VERSION/KIND replaces one fixture.
+// The tests that open the fixtures build no old code.
+type release struct {
+	version        string
+	commit         string
+	clusterVersion int // of the stores that it creates
 }
 
-func (o oldStore) path(file string) string {
-	return fixture.Path("entity/tests/upgrade/testdata/" + o.release + "-" + o.store + "/" + file)
+var releases = []release{
+	{"0.1", "6b56148fa56cd609fe222b51ae90bc64c0f17d31", 1},
+	{"0.2", "8bbb9edee98c8499781ed5248ff1c163bd818adb", 1},
+	{"0.3", "109ed95ee176d8b5bfe470e101b02d0346ca31e1", 1},
+	{"0.4", "bc90e1ae83e1242d5f50d5be7bf0064a9ae9c234", 2},
+	{"0.5", "f0cc76efc973033d426a2f6b6d2a7cb8b174a45e", 3},
+	{"0.6", "ae2a591318913b79996d7695cc851fa627e3aab1", 4},
 }
 
-func (o oldStore) app() string {
-	switch {
-	case o.release == "0.1":
-		return strings.Join(workload.BoxApp(), " ")
-	case o.language == "python":
-		return "python3 upgraded/app.py"
+// fixtureKind is a folder in the folder of each release from first to last.
+type fixtureKind struct {
+	name  string
+	first string // the release that has introduced the feature
+	last  string // empty for all later releases
+	save  func(t *testing.T, r release, dir string)
+}
+
+func fixtureKinds() []fixtureKind {
+	return []fixtureKind{
+		{name: "builtin", first: "0.1", save: saveStoreAndBackup},
+		{name: "postgres", first: "0.1", save: saveStoreAndBackup},
+		{name: "mongodb", first: "0.2", save: saveStoreAndBackup},
+		{name: "export", first: "0.3", save: saveExport},
+		{name: "datadir", first: "0.1", save: saveDataDir},
+		{name: "config", first: "0.3", save: saveConfig},
+		{name: "scenarios", first: "0.1", save: saveScenarios},
+		{name: "schedule", first: "0.5", save: saveSchedule},
+		{name: "runs", first: "0.4", last: "0.5", save: saveRuns},        // The stores have open runs too.
+		{name: "sets", first: "0.5", last: "0.5", save: saveRunWithASet}, // Later releases refuse to start that run.
 	}
-	return "node upgraded/app.mjs"
 }
 
-// forEachOldStore skips the databases in the short form.
-func forEachOldStore(t *testing.T, test func(*testing.T, oldStore)) {
-	for _, o := range oldStores {
-		if o.store == "builtin" || testkit.Size(false, true) {
-			t.Run(o.release+"/"+o.store, func(t *testing.T) {
+var save = flag.String("save", "", "build the release with this `version`, and have it replace its fixtures")
+
+// This test is not parallel, so it saves the fixtures before the others open them.
+func TestEachReleaseHasItsFixtures(t *testing.T) {
+	if *save != "" && indexOf(*save) < 0 {
+		t.Fatalf("-save %s: add that version to releases first", *save)
+	}
+	for _, r := range releases {
+		t.Run(r.version, func(t *testing.T) {
+			for _, kind := range fixtureKinds() {
+				t.Run(kind.name, func(t *testing.T) {
+					dir := r.path(kind.name)
+					if r.version == *save && r.has(kind.name) {
+						t.Parallel()
+						fixture.Must(t, os.RemoveAll(dir))
+						fixture.Must(t, os.MkdirAll(dir, 0o755))
+						kind.save(t, r, dir)
+					}
+					files, _ := os.ReadDir(dir) // A missing folder has none.
+					if exists := len(files) > 0; exists != r.has(kind.name) {
+						t.Errorf("%s has %d files, which contradicts fixtureKinds; -save %s writes missing fixtures", dir, len(files), r.version)
+					}
+				})
+			}
+		})
+	}
+}
+
+// forEachRelease runs a test in parallel for the releases that have a kind of fixture, and passes it that folder.
+func forEachRelease(t *testing.T, kind string, test func(t *testing.T, r release, dir string)) {
+	t.Parallel()
+	for _, r := range releases {
+		if r.has(kind) {
+			t.Run(r.version, func(t *testing.T) {
 				t.Parallel()
-				test(t, o)
+				test(t, r, r.path(kind))
 			})
 		}
 	}
 }
 
-func TestOldRecordsLoadAfterTheThirdReleaseHasOpenedThem(t *testing.T) {
-	if *saveOld {
-		t.Run("save", saveOldStores)
+func indexOf(version string) int {
+	return slices.IndexFunc(releases, func(r release) bool { return r.version == version })
+}
+
+func (r release) isBefore(version string) bool { return indexOf(r.version) < indexOf(version) }
+
+func (r release) has(kind string) bool {
+	kinds := fixtureKinds()
+	k := kinds[slices.IndexFunc(kinds, func(k fixtureKind) bool { return k.name == kind })]
+	isTooNew := k.last != "" && indexOf(r.version) > indexOf(k.last)
+	return !r.isBefore(k.first) && !isTooNew
+}
+
+func (r release) path(kind string) string { return testdata(filepath.Join(r.version, kind)) }
+
+func testdata(name string) string { return fixture.Path("entity/tests/upgrade/testdata/" + name) }
+
+// binary builds the release. Only the functions that save a fixture may call it, or program.
+func (r release) binary(t *testing.T) string { return fixture.Checkout(t, r.commit) + "/meshnode" }
+
+func (r release) program(t *testing.T) program {
+	p := program{role: "old", binary: r.binary(t), dir: entityfixture.Testdata(""), pythonSDK: npm.SDK(fixture.Checkout(t, r.commit), "python")}
+	if !r.isBefore("0.2") { // Only Python apps run on 0.1.
+		p.dir = entityfixture.AppsAt(t, r.commit)
 	}
-	forEachOldStore(t, func(t *testing.T, o oldStore) {
-		current := thisTree(t)
-		upgraded := current.start(t, loadStore(t, o.store, o.path("opened.store")), o.app())
-		restored := current.start(t, emptyStoreFlags(t, o.store), o.app())
-		restored.createStore(o.store)
-		restored.await("store restore " + o.path("opened.backup"))
-		if o.release == "0.1" {
-			upgraded.checkBox()
-			restored.checkBox()
-			return
-		}
-		current.checkReplay(t, o.path("opened.backup"), o.app())
-		for _, n := range []*releaseNode{upgraded, restored} {
-			n.await("call room.Read --key lobby")
-			n.await("store confirm-time") // The data is older than --max-downtime.
-			n.checkRuns(readAttempts(t, o.path("attempts")))
-			n.checkEntities()
-		}
-	})
-}
-
-func TestOldReleasesMustUpgradeThroughTheThird(t *testing.T) {
-	forEachOldStore(t, func(t *testing.T, o oldStore) {
-		flags := loadStore(t, o.store, o.path("written.store"))
-		if o.release == "0.2" && o.store == "builtin" { // Version 0.3 leaves no mark in a directory that it only opens.
-			thisTree(t).start(t, flags, o.app()).await("call room.Read --key lobby")
-		} else {
-			n := fixture.NewCluster(t, fixture.Config{MayExit: true}).Add(flags...)
-			fixture.AwaitMatch(t, `version 0\.3`, n.Log.String)
-		}
-
-		empty := thisTree(t).start(t, emptyStoreFlags(t, "builtin"), "")
-		empty.await("store status")
-		if r := empty.Run("store restore " + o.path("written.backup")); r.Status == 0 || !strings.Contains(r.Stderr, "version 0.3") {
-			t.Errorf("the restore has ended with status %d: %s", r.Status, r.Stderr)
-		}
-	})
-}
-
-// saveOldStores writes the folders of oldStores. Version 0.3 runs without the app, so that it rewrites no entity.
-func saveOldStores(t *testing.T) {
-	third := release{binary: fixture.Checkout(t, "109ed95e") + "/meshnode"}
-	trees := map[string]string{"0.1": fixture.Checkout(t, "6b56148f"), "0.2": fixture.Checkout(t, "8bbb9ede")}
-	apps := t.TempDir()
-	fixture.Must(t, npm.BuildSDK(t.Context(), trees["0.2"], apps+"/node_modules/meshnode"))
-	fixture.Must(t, npm.Copy(entityfixture.Testdata("upgraded"), apps+"/upgraded"))
-	forEachOldStore(t, func(t *testing.T, o oldStore) {
-		fixture.Must(t, errors.Join(os.RemoveAll(o.path("")), os.MkdirAll(o.path(""), 0o755)))
-		flags := emptyStoreFlags(t, o.store)
-		stopAndSave := func(n *releaseNode, stage string) {
-			n.await("store backup " + o.path(stage+".backup"))
-			n.Signal(map[string]syscall.Signal{"python": syscall.SIGTERM, "typescript": syscall.SIGKILL}[o.language])
-			n.Wait()
-			saveStore(t, o.store, flags, o.path(stage+".store"))
-		}
-
-		tree := trees[o.release]
-		old := release{role: "old", binary: tree + "/meshnode", dir: apps, pythonSDK: npm.SDK(tree, "python")}.start(t, flags, o.app())
-		if o.release == "0.1" {
-			old.fillBox()
-		} else {
-			old.createStore(o.store)
-			old.leaveOpenWork()
-			fixture.MustExecute(t, "cp", old.attemptsFile, o.path("attempts"))
-		}
-		stopAndSave(old, "written")
-
-		opener := third.start(t, flags, "")
-		opener.await("store status")
-		if o.store == "mongodb" { // It upgrades in the background.
-			testkit.Eventually(t, testkit.Timeout, "the upgrade", func() bool { return strings.Contains(opener.Log.String(), "upgraded the format") })
-		}
-		stopAndSave(opener, "opened")
-	})
-}
-
-// addOnce leaves a state, a timer and the result of a call.
-func (n *releaseNode) addOnce() {
-	n.await(`call box.Add {"n":0} --key other`)
-	workload.AddToBox(n.t, n.Node, "k", `{"n":1,"after":"20s"}`, 1, "--id once")
-}
-
-func (n *releaseNode) fillBox() {
-	n.addOnce()
-	workload.AddToBox(n.t, n.Node, "k", `{"n":10}`, 11)
-	n.await(`call box.Add {"n":100} --key k --durable --delay 20s`)
-}
-
-func (n *releaseNode) checkBox() {
-	n.addOnce()
-	n.Await(`call box.Add {"n":0} --key k`, 0, "112\n")
+	return p
 }
