@@ -196,6 +196,7 @@ run_chaos() { test_subject chaos -count "$(size 1 2)"; }
 run_linearizable() { test_subject linearizable -parallel "$(size 2 1)"; }
 run_joining() { test_subject joining -parallel 4; }
 run_rolling() { test_subject rolling -parallel 1; }
+run_upgrade() { test_subject upgrade -parallel 4; } # Its tests mostly wait for timers.
 run_growth() { test_subject growth -parallel 3; }
 run_endurance() { test_subject endurance -v -timeout 0; }
 

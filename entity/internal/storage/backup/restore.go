@@ -30,7 +30,7 @@ type Report struct {
 	Late time.Duration `json:"late_ns"`
 	// Paused means that the restore has paused all kinds.
 	Paused bool `json:"paused,omitempty"`
-	// Decisions is nil if the backup has none, because release 0.4 or earlier has written it.
+	// Decisions is nil if the backup has neither blocks nor pauses, because release 0.4 or earlier has written it.
 	Decisions *Decisions `json:"decisions,omitempty"`
 	// IgnoredFiles names scheduled backups of the continued line whose store times are implausibly late; see MaxNameLead.
 	IgnoredFiles []string `json:"ignored_files,omitempty"`
