@@ -97,7 +97,12 @@ func testMigrationKeepsTheClock(t *testing.T, db *pgtest.Server) {
 
 func testMigrationIndexesMessagesByKind(t *testing.T, db *pgtest.Server) {
 	install(t, db, 3)
+	db.Query(`CREATE FUNCTION meshnode.backlog(bigint, bigint, bigint[]) RETURNS integer RETURN 0;
+		CREATE PROCEDURE meshnode.claim(bigint) LANGUAGE sql AS ''`) // Those of release 0.2 have other arguments than today's.
 	wantInstalledRecords(t, attach(t, db.URL(), ""))
+	if got := db.Query("SELECT count(*) FROM pg_proc WHERE proname IN ('backlog', 'claim') AND pronamespace = 'meshnode'::regnamespace"); got != "2" {
+		t.Errorf("%s routines are named backlog or claim", got)
+	}
 	if got := db.Query("SELECT pg_get_indexdef('meshnode.messages_ready'::regclass, 1, true)"); got != "kind" {
 		t.Errorf("the index of ready messages starts with %s", got)
 	}
