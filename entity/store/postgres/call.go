@@ -98,7 +98,7 @@ func (s *Store) run(ctx context.Context, verb, routine string, a *args, read fun
 	err := s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 	needsMigration := hasCode(err, codeOtherVersion, codeNoSchema, codeNoRoutine)
 	if needsMigration {
-		err = s.migration.Await(ctx, func() error { return s.migrate(s.closed, false, "") })
+		err = s.upgrade(ctx)
 		if err == nil {
 			err = s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 		}

@@ -104,6 +104,23 @@ func (s *Store) checkName(ctx context.Context) error {
 		store.ErrIncompatible, ErrRenamedSchema, name, s.schema)
 }
 
+// upgrade migrates an existing store. Only the migrations before versionOffset index its data, so only they outlive ctx.
+// Any other ends with ctx, so that the next call can try another server if this one has gone silent.
+func (s *Store) upgrade(ctx context.Context) error {
+	var isSlow bool
+	query := fmt.Sprintf("SELECT coalesce(max(version) < %d, false) FROM %s.migrations", versionOffset, s.schema)
+	err := s.retry(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&isSlow)
+	})
+	switch {
+	case err != nil && !hasCode(err, codeNoTable, codeNoSchema): // migrate explains those two.
+		return err
+	case isSlow:
+		return s.migration.Await(ctx, func() error { return s.migrate(s.closed, false, "") })
+	}
+	return s.migrate(ctx, false, "")
+}
+
 // migrate brings the schema to schemaVersion, and creates it if create is set. Nodes that do so at once wait for each
 // other's lock on the table migrations. Before that table exists, all but one fail to create it, and try again.
 // lastStep is PL/pgSQL for the same transaction.
@@ -123,7 +140,7 @@ func (s *Store) migrationSteps() string {
 	var steps strings.Builder
 	execute := func(name string) {
 		sql, err := sqlFiles.ReadFile(name)
-		if err != nil { // This version changes no table.
+		if err != nil { // This version needs no such step.
 			return
 		}
 		qualified := strings.ReplaceAll(string(sql), "meshnode.", s.schema+".")
@@ -132,6 +149,9 @@ func (s *Store) migrationSteps() string {
 
 	for version := 1; version <= schemaVersion; version++ {
 		fmt.Fprintf(&steps, "IF installed < %d THEN\n", version)
+		steps.WriteString("IF installed > 0 THEN\n") // Otherwise anything with one of those names is the user's.
+		execute(fmt.Sprintf("migrations/%d.drop.sql", version))
+		steps.WriteString("END IF;\n")
 		execute(fmt.Sprintf("migrations/%d.sql", version))
 		if version == schemaVersion {
 			fmt.Fprintf(&steps, "INSERT INTO %s.migrations SELECT %d, greatest(max(oldest_client), %d) FROM %[1]s.migrations;\n",

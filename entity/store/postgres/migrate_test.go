@@ -68,6 +68,32 @@ func testMigrationOutlastsItsCall(t *testing.T, db *pgtest.Server) {
 	}
 }
 
+// A primary that goes silent would otherwise hold up all calls, even after a failover.
+func testQuickMigrationEndsWithItsCall(t *testing.T, db *pgtest.Server) {
+	install(t, db, versionOffset)
+	s, exec := openUnused(t, db), session(t, db)
+	exec("BEGIN; LOCK meshnode.migrations IN SHARE MODE")
+	ctx, cancel := context.WithCancel(t.Context())
+	done := commitAsync(ctx, s, check("a", 7))
+	db.Await(oneWaitsForLock)
+	cancel()
+	wantError(t, <-done, store.ErrUnavailable)
+	if n := s.pool.Stat().AcquiredConns(); n > 0 {
+		t.Errorf("%d connections still wait for the server", n)
+	}
+	exec("ROLLBACK")
+	wantInstalledRecords(t, s)
+}
+
+func testInitKeepsTheUsersRoutines(t *testing.T, db *pgtest.Server) {
+	db.Query(`CREATE SCHEMA app; CREATE TYPE app.removal AS ENUM ('a');
+		CREATE FUNCTION app.claim(job integer) RETURNS integer RETURN 1; CREATE FUNCTION app.scan(code text) RETURNS integer RETURN 2`)
+	openWithoutPruner(t, db.URL(), "app")
+	if got := db.Query("SELECT (app.claim(0), app.scan(''), 'a'::app.removal)"); got != "(1,2,a)" {
+		t.Errorf("got %s", got)
+	}
+}
+
 // The locks hold the migration at its start, and at several points within its steps.
 func testKilledMigrationRunsAgain(t *testing.T, db *pgtest.Server) {
 	for _, table := range []string{"migrations", "prune_horizon", "messages", "locks", "entities", "results"} {

@@ -30,6 +30,8 @@ func TestOneServer(t *testing.T) {
 		"LockDelaysOnlyItsTransaction":     testLockDelaysOnlyItsTransaction,
 		"MigrationOutlastsItsCall":         testMigrationOutlastsItsCall,
 		"KilledMigrationRunsAgain":         testKilledMigrationRunsAgain,
+		"QuickMigrationEndsWithItsCall":    testQuickMigrationEndsWithItsCall,
+		"InitKeepsTheUsersRoutines":        testInitKeepsTheUsersRoutines,
 		"MigrationKeepsTheClock":           testMigrationKeepsTheClock,
 		"MigrationIndexesMessagesByKind":   testMigrationIndexesMessagesByKind,
 		"ReclaimResumes":                   testReclaimResumes,

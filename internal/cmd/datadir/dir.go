@@ -69,7 +69,7 @@ func Open(cfg Config) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", cfg.Path, err)
 	}
-	if _, err := os.Lstat(filepath.Join(path, outboxDir)); err == nil {
+	if info, err := os.Stat(filepath.Join(path, outboxDir)); err == nil && info.IsDir() {
 		return nil, fmt.Errorf("data directory %s has the folder %q, which may hold pending calls of a meshnode from before 0.1; "+
 			"this release cannot deliver them, and has changed nothing; let that build finish them, or move the folder away", path, outboxDir)
 	}

@@ -143,7 +143,8 @@ func writeItems(ctx context.Context, s Exporter, w io.Writer) error {
 		_, err := out.Write(data)
 		return err
 	}
-	origin := &store.Record{Version: store.Version(max(info.Now.UnixMicro(), 0)), State: fmt.Appendf(nil, "%016x", info.ID)}
+	taken := max(info.Now.UnixMicro(), 1) // A salvaged store may have no time, and release 0.6 refuses 0.
+	origin := &store.Record{Version: store.Version(taken), State: fmt.Appendf(nil, "%016x", info.ID)}
 	origin.Schema = uint32(info.ClusterVersion)
 	if err := write(store.Item{Entity: sysrecord.Origin.ID, Record: origin}); err != nil {
 		return err

@@ -167,3 +167,9 @@ func FuzzParseItem(f *testing.F) {
 }
 
 func (fixed) Info(context.Context) (store.Info, error) { return store.Info{ID: 1}, nil }
+
+func TestBackupOfAStoreWithoutTimeHasOne(t *testing.T) {
+	if _, summary := backupOf(t, fixed{}); summary.Taken == 0 {
+		t.Error("release 0.6 would take it for a backup of 0.2, and refuse it")
+	}
+}

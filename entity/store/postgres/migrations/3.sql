@@ -5,9 +5,6 @@
 -- ends with a column that grows, and a lookup takes the first match in descending order. The key is unique without that
 -- column too, because of the locks that commit_batch takes.
 
-DROP ROUTINE IF EXISTS meshnode.commit_batch, meshnode.first_ordered, meshnode.load, meshnode.scan, meshnode.backlog;
-DROP TYPE IF EXISTS meshnode.change, meshnode.result, meshnode.message_update, meshnode.removal, meshnode.new_message;
-
 -- A transaction locks a name by locking the row of its hash. This locks what has no row of its own: a new entity, a message
 -- id, the set of messages of a target. Advisory locks would overflow the server's lock table.
 DROP TABLE meshnode.locks;
