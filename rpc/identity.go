@@ -19,10 +19,10 @@ type Identity struct {
 	// it is the token's name, and for a user the claim "sub". Otherwise it is empty.
 	Name string
 	// Member reports whether the caller is a live member in the serving node's view, which may not
-	// yet include a member that has just joined. With certificates, the caller's must also prove
+	// yet include a member that has just joined. With certificates, the caller's certificate must also prove
 	// it. With a secret, any holder of it can claim to be a member, and with neither, anybody can.
 	Member bool
-	// Verified reports whether Name comes from a certificate, a JWT or a holder of the secret that the cluster trusts. It is false
+	// Verified reports whether Name comes from a trusted certificate or JWT, or from a holder of the cluster's secret. It is false
 	// without TLS, where any process can pose as a member.
 	Verified bool
 	// Role is the caller's access level. Members have RoleAdmin, as do all callers if no

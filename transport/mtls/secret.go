@@ -21,8 +21,7 @@ import (
 )
 
 const (
-	// SecretBytes is the length of a secret before it is encoded.
-	SecretBytes = 32
+	secretBytes = 32
 	maxSecrets  = 2 // during a rotation
 )
 
@@ -123,16 +122,16 @@ func deriveCredentials(text string) (*Credentials, error) {
 // guess a passphrase offline.
 func decodeSecret(word string) ([]byte, error) {
 	random, err := base64.StdEncoding.Strict().DecodeString(word)
-	switch want := base64.StdEncoding.EncodedLen(SecretBytes); {
+	switch want := base64.StdEncoding.EncodedLen(secretBytes); {
 	case word[0] == '@':
 		return nil, invalidSecret("it starts with @, which only the command meshnode takes as the name of a file")
 	case err != nil && len(word) == 2*want:
 		return nil, invalidSecret("it looks like two secrets without a line break between them")
 	case err != nil:
 		return nil, invalidSecret(fmt.Sprintf("a word of %d characters is not %d characters of base64", len(word), want))
-	case len(random) != SecretBytes:
+	case len(random) != secretBytes:
 		return nil, invalidSecret(fmt.Sprintf("it encodes %d bytes", len(random)))
-	case bytes.Count(random, random[:1]) == SecretBytes: // a placeholder
+	case bytes.Count(random, random[:1]) == secretBytes: // a placeholder
 		return nil, invalidSecret("its bytes are not random")
 	case !slices.ContainsFunc(random, func(b byte) bool { return b < ' ' || b > '~' }): // 2 in 10^14 random secrets
 		return nil, invalidSecret("it encodes plain text, which can be guessed")
@@ -141,13 +140,13 @@ func decodeSecret(word string) ([]byte, error) {
 }
 
 func invalidSecret(why string) error {
-	return fmt.Errorf("invalid secret: %s; want the %d random bytes in base64 that 'meshnode keygen' prints", why, SecretBytes)
+	return fmt.Errorf("invalid secret: %s; want the %d random bytes in base64 that 'meshnode keygen' prints", why, secretBytes)
 }
 
 func derive(random []byte) (*secret, error) {
 	keys := map[string][]byte{}
 	for _, label := range []string{gossipKeyLabel, caKeyLabel, leafKeyLabel} {
-		key, err := hkdf.Key(sha256.New, random, nil, label, SecretBytes)
+		key, err := hkdf.Key(sha256.New, random, nil, label, secretBytes)
 		if err != nil {
 			return nil, err
 		}

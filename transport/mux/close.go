@@ -14,17 +14,17 @@ import (
 
 // closeState records how a connection closes: the goaways, if any, and then Conn.fail.
 type closeState struct {
-	goaway      atomic.Bool                          // no new calls are sent, because one side has sent a goaway
-	peerGoAway  atomic.Pointer[connerr.RefusedError] // the peer's goaway; nil: none has arrived
-	gotGoAway   chan struct{}                        // closed when peerGoAway is set
-	peerLeaving chan struct{}                        // closed at the peer's first goaway that is not about its secrets
-	peerStopped atomic.Bool                          // a goaway of the peer has said that it admits no more calls
-	stopped     atomic.Bool                          // this side has said so, in reply to a goaway of the peer
-	failOnce    sync.Once
-	cause       error          // set before closed is closed
-	closed      chan struct{}  // closed by fail
-	failed      atomic.Bool    // says the same, and is cheaper to read
-	goroutines  sync.WaitGroup // the reader, the flusher, long inline replies and retireWithCarrier
+	goaway            atomic.Bool                          // no new calls are sent, because one side has sent a goaway
+	peerGoAway        atomic.Pointer[connerr.RefusedError] // the peer's goaway; nil: none has arrived
+	gotGoAway         chan struct{}                        // closed when peerGoAway is set
+	peerLeaving       chan struct{}                        // closed at the peer's first goaway that is not about its secrets
+	peerAdmitsNoCalls atomic.Bool                          // a goaway of the peer has said that it admits no more calls
+	answeredGoAway    atomic.Bool                          // closeIfDrained has sent a goaway of its own
+	failOnce          sync.Once
+	cause             error          // set before closed is closed
+	closed            chan struct{}  // closed by fail
+	failed            atomic.Bool    // says the same, and is cheaper to read
+	goroutines        sync.WaitGroup // the reader, the flusher, long inline replies and retireWithCarrier
 }
 
 func (s *closeState) isClosed() bool { return s.failed.Load() }
@@ -175,7 +175,7 @@ func (c *Conn) finishSending() {
 // executed them. It closes the connection if no call remains in flight.
 func (c *Conn) handleGoAway(last uint64, err *connerr.RefusedError) {
 	if last != admitsAll {
-		c.peerStopped.Store(true)
+		c.peerAdmitsNoCalls.Store(true)
 	}
 	if c.peerGoAway.Swap(err) == nil {
 		close(c.gotGoAway)
@@ -200,9 +200,9 @@ func (c *Conn) handleGoAway(last uint64, err *connerr.RefusedError) {
 func (c *Conn) closeIfDrained() {
 	switch {
 	case c.peerGoAway.Load() == nil || !c.isIdle():
-	case c.peerStopped.Load():
+	case c.peerAdmitsNoCalls.Load():
 		c.out.closeWhenFlushed()
-	case !c.stopped.Swap(true):
+	case !c.answeredGoAway.Swap(true):
 		c.sendGoAway(connerr.ErrSecretChanged)
 	}
 }

@@ -82,8 +82,8 @@ func TestMistakeRefusedSchema(t *testing.T) {
 
 	n := fixture.NewCluster(t, boxConfig(fixture.Store{})).Add("--store", db.URL(), "--store-schema", "renamed")
 	n.Await("health --ready", 1, "the schema was renamed")
-	n.Await(`call box.Add {"n":1} --key 0 --timeout 2s`, 1)
-	n.Await("store init", 1)
+	n.Await(`call box.Add {"n":1} --key 0 --timeout 2s`, 1, "the schema was renamed")
+	n.Await("store init", 1, "the schema was renamed")
 	n.Await("health --ready", 1, "the schema was renamed")
 	if db.Query(contents) != before {
 		t.Error("the node has changed the tables")

@@ -65,6 +65,9 @@ func TestEachReleaseHasItsFixtures(t *testing.T) {
 	if *save != "" && indexOf(*save) < 0 {
 		t.Fatalf("-save %s: add that version to releases first", *save)
 	}
+	if latest := releases[len(releases)-1]; latest.commit != fixture.Baseline {
+		t.Errorf("the latest fixtures are of %s; add the baseline to releases", latest.version)
+	}
 	for _, r := range releases {
 		t.Run(r.version, func(t *testing.T) {
 			for _, kind := range fixtureKinds() {

@@ -93,11 +93,16 @@ func TestBackupsOfEarlierReleasesRestoreWhole(t *testing.T) {
 		}
 		flags := emptyStoreFlags(t, testkit.Size("builtin", s.store))
 		n := current.start(t, append(flags, "--join", fixture.FreeAddr(t)), s.app()) // A seed keeps it from creating a store.
-		n.await("store init --from " + s.file(".backup"))
+		hasPauses := s.version == "0.3" || !s.isBefore("0.5") // 0.4 has left them out.
+		var report []string
+		if hasPauses {
+			report = append(report, "stillpaused") // await ignores white space.
+		}
+		n.await("store init --from "+s.file(".backup"), report...)
 		if !s.isBefore("0.5") { // Earlier backups have no blocks.
 			n.await("user top -o json", `"user":"mallory"`, `"blocked":true`)
 		}
-		if hasPauses := s.version == "0.3" || !s.isBefore("0.5"); hasPauses { // 0.4 has left them out.
+		if hasPauses {
 			n.checkAndEndPause()
 		}
 		s.check(n)

@@ -304,12 +304,21 @@ func TestLiveLines(t *testing.T) {
 func TestDevTLS(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	t.Setenv(cli.EnvName("secret"), "of another cluster")
-	r := meshnode.Run(t, "", "dev", "--once", "--tls", "--insecure-http", "--nodes", "2", "--base-port", "0", "--log-dir", t.TempDir())
+	r := meshnode.Run(t, "", "dev", "--once", "--tls", "--nodes", "2", "--base-port", "0", "--log-dir", t.TempDir())
 	if r.Status != cli.ExitOK || !strings.Contains(r.Stderr, "--tls-cert") || !strings.Contains(r.Stdout, "1,000 of 1,000") {
 		t.Errorf("exit status %d: %s%s", r.Status, r.Stdout, r.Stderr)
 	}
 	if left, err := os.ReadDir(os.TempDir()); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v, %v", left, err)
+	}
+}
+
+func TestDevPassesInsecureHTTPToItsNodes(t *testing.T) {
+	var reserved freeport.Set
+	defer reserved.Release()
+	c, err := newCluster(t.Context(), &cli.App{Executable: os.Executable}, &reserved, &devFlags{nodes: 1, insecureHTTP: true})
+	if err != nil || !slices.Contains(c.all[0].args, "--insecure-http") {
+		t.Errorf("got %+v, %v", c, err)
 	}
 }
 

@@ -112,9 +112,7 @@ func canHoldBytes(t reflect.Type, visited map[reflect.Type]bool) bool {
 	switch t.Kind() {
 	case reflect.Interface, reflect.Func, reflect.UnsafePointer:
 		return true
-	case reflect.Slice:
-		return isBytes(t.Elem()) || canHoldBytes(t.Elem(), visited)
-	case reflect.Pointer:
+	case reflect.Slice, reflect.Pointer:
 		return isBytes(t.Elem()) || canHoldBytes(t.Elem(), visited)
 	case reflect.Array, reflect.Chan, reflect.Map:
 		return canHoldBytes(t.Elem(), visited)

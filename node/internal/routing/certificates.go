@@ -139,8 +139,11 @@ func (vf *Verifier) reverify(p *Peer) {
 // dial comes first, because it has seen the present certificate.
 func (vf *Verifier) noteFailedReverification(p *Peer, dialErr error) {
 	knownErr := vf.cfg.TLS.Verify(p.chain)
+	failsOnlyNewHandshakes := isOtherCA(dialErr) && knownErr == nil && p.identity == identityVerified
+	if failsOnlyNewHandshakes && vf.isStillAcceptedBy(p) {
+		return
+	}
 	switch {
-	case isOtherCA(dialErr) && knownErr == nil && p.identity == identityVerified && vf.isStillAcceptedBy(p):
 	case isOtherCA(dialErr), isRejection(dialErr) && (knownErr != nil || p.hasOtherCA):
 		vf.withdraw(p, dialErr)
 	case knownErr != nil && p.identity == identityVerified:

@@ -120,8 +120,8 @@ func (v *View) grantedDemotions(m *member.Info) member.Services {
 	return m.Demoted.Filter(func(id uint64) bool { return v.Announced(id).IsDemoted(m.Name) })
 }
 
-// watchMemberOf converts an element of clientMembers. A client of 0.5 knows no demotions. So the demoted services are also marked as
-// down, which gives that client the same primaries.
+// watchMemberOf converts an element of clientMembers. The demoted services are also marked as down, and infoOf
+// reverses that. The clients of the previous release expect this encoding.
 func watchMemberOf(m *member.Info) adminrpc.WatchMember {
 	one := adminrpc.WatchMember{
 		Name: m.Name, Addr: m.Addr.String(), Zone: m.Zone, Weight: m.Weight, State: m.State.String(), Boot: m.Boot,
@@ -160,7 +160,7 @@ func infoOf(m *adminrpc.WatchMember) (_ member.Info, isValid bool) {
 	return info, true
 }
 
-// watchFingerprint returns WatchEvent.Fingerprint. It omits the demotions, so that a client of 0.5 finds the same.
+// watchFingerprint returns WatchEvent.Fingerprint. It omits the demotions, as the clients of the previous release do.
 func (v *View) watchFingerprint() string {
 	members := v.Table.Members()
 	for i := range members {

@@ -33,7 +33,7 @@ func TestClientsOfBothReleasesFindTheSamePrimaries(t *testing.T) {
 		}
 		first.Changed = append(first.Changed, watchMemberOf(&m))
 	}
-	contact, client, oldClient := newClientRouter(t), newClientRouter(t), newClientRouter(t)
+	contact, client, stripped := newClientRouter(t), newClientRouter(t), newClientRouter(t)
 	if err := contact.Apply(first); err != nil {
 		t.Fatal(err)
 	}
@@ -48,8 +48,8 @@ func TestClientsOfBothReleasesFindTheSamePrimaries(t *testing.T) {
 		event.Changed[i].Demoted = nil
 		event.Changed[i].Flapping = false
 	}
-	err := oldClient.Apply(event)
-	if moves, _ := oldClient.TableOf(cart).Diff(want); err != nil || len(moves) > 0 || oldClient.View().Table.Fingerprint().String() != event.Fingerprint {
-		t.Errorf("a client of 0.5 has %v, %v", oldClient.TableOf(cart).Members(), err)
+	err := stripped.Apply(event)
+	if moves, _ := stripped.TableOf(cart).Diff(want); err != nil || len(moves) > 0 || stripped.View().Table.Fingerprint().String() != event.Fingerprint {
+		t.Errorf("the event without its demotions gives %v, %v", stripped.TableOf(cart).Members(), err)
 	}
 }

@@ -86,11 +86,11 @@ func (re *restorer) restoreDecisions(ctx context.Context) error {
 			return err
 		}
 	}
+	if d.blocks == nil && len(result.PausedKinds) > 0 { // Release 0.3 has saved pauses, but no blocks.
+		result.BlocksError = "the backup is from a release before 0.5"
+		re.report.Decisions = &result
+	}
 	if d.blocks == nil || re.registers == nil {
-		if len(result.PausedKinds) > 0 { // Release 0.3 has saved pauses, but no blocks.
-			result.BlocksError = "no blocks were restored"
-			re.report.Decisions = &result
-		}
 		return nil
 	}
 	if err := re.registers.Import(ctx, policy.BlockKind, d.blocks); err != nil {

@@ -6,14 +6,16 @@ import "github.com/meshnode/meshnode/internal/base/clusterversion"
 //
 //	0.1  It has the format 1, without rows, and its entities end after their state. No item names the store.
 //	0.2  The first item has no time, so Summary.Taken is that of the last write.
+
+// firstVersion is the format of release 0.1.
 const firstVersion = "1\n"
 
-// UnknownStore is the Summary.Store of a backup that does not name its store. No store has this id.
-const UnknownStore = "0000000000000000"
+// unknownStore is the Summary.Store of a backup that does not name its store. No store has this id.
+const unknownStore = "0000000000000000"
 
 // summaryWithoutOrigin is the summary before the first item, which most backups use to name their store.
 func summaryWithoutOrigin() Summary {
-	return Summary{Store: UnknownStore, ClusterVersion: clusterversion.Oldest}
+	return Summary{Store: unknownStore, ClusterVersion: clusterversion.Oldest}
 }
 
 // fromFirstVersion converts an encoded item of the format 1.
