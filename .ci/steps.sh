@@ -67,7 +67,7 @@ step quickstart         -     yes  'packages python procps'             'from th
 step install            -     yes  ''                                   'go install of both builds, from a module proxy in a directory'
 step deploy             -     yes  'network node kubernetes systemd rpm skopeo jq curl openssl' 'packages, systemd unit, Compose file, Helm chart and image'
 step benchmarks         -     yes  'node python postgres mongodb'       'runs every benchmark once, to see that it works'
-step mutants            -     yes  'network node postgres'              'plants a bug against each guarantee; MUTANTS=REGEXP selects some'
+step mutants            -     yes  'network node python postgres'       'plants a bug against each guarantee; MUTANTS=REGEXP selects some'
 step mutants-invariants -     yes  ''                                   'the same for the invariants of the simulator'
 step mutants-promises   -     yes  ''                                   'the same for plain keyed calls, and their search'
 step mutants-options    -     yes  ''                                   'the same for options that must work together'

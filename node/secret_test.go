@@ -317,7 +317,7 @@ func TestRemovedSecretLosesItsOpenConnection(t *testing.T) {
 			return nil
 		})
 		c := dial(t, a, client.Config{Secret: old + " " + next, ContactOnly: true})
-		stream, err := endless.Open(t.Context(), c)
+		stream, err := endless.Open(t.Context(), c, rpc.Timeout(time.Minute))
 		if err != nil {
 			t.Fatal(err)
 		}

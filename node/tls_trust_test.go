@@ -229,6 +229,7 @@ func TestFirstNodeThatRestartsWithAnotherCABootstrapsNoSecondCluster(t *testing.
 		l := newTrustHarness(t)
 		addr := l.cluster("a", "b", "c")[0].Addr().String()
 		l.Crash("a")
+		time.Sleep(2 * time.Minute) // The others no longer gossip with it, and only look for it.
 		l.replaceFiles("a", l.next)
 		cfg := l.config("a")
 		cfg.Bind, cfg.Seeds = addr, []string{addr}

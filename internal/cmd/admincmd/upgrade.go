@@ -63,7 +63,7 @@ func upgradeLines(u *admin.Upgrade) []string {
 	case len(u.Blockers) > 0:
 		verdict += fmt.Sprintf("; version %d waits for %s", u.Target, render.OneLine(strings.Join(u.Blockers, ", ")))
 	case u.Active < u.Target:
-		verdict += fmt.Sprintf("; you can still roll back; 'meshnode upgrade finalize' raises it to %d", u.Target)
+		verdict += fmt.Sprintf("; you can still roll back by one minor release; 'meshnode upgrade finalize' raises it to %d", u.Target)
 	case len(outdated) > 0:
 		verdict += "; upgrade these nodes without a store, which still run an older release: " + render.OneLine(strings.Join(outdated, ", "))
 	default:

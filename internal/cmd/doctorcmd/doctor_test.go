@@ -71,7 +71,8 @@ func TestEachProblemIsFoundWithItsFix(t *testing.T) {
 		plant func(*facts, *member)
 	}{
 		{"members", failed, "meshnode evict a", func(_ *facts, m *member) { m.err = timeout }},
-		{"members", failed, "skip no minor release", func(_ *facts, m *member) { m.ping.Supports = 3 }},
+		{"members", failed, "skip a minor release", func(_ *facts, m *member) { m.ping.Supports = 3 }},
+		{"members", failed, "skip a minor release", func(_ *facts, m *member) { m.err = rpc.Errorf(rpc.Unimplemented, "no such method") }},
 		{"members", unknown, "role admin", func(_ *facts, m *member) { m.err = rpc.Errorf(rpc.PermissionDenied, "no") }},
 		{"members", failed, "app on a", func(_ *facts, m *member) { m.ping.App = new(admin.AppStatus) }},
 		{"members", warning, "uncordon a", func(_ *facts, m *member) { m.Serving = "cordoned" }},

@@ -21,8 +21,8 @@ func (f *facts) checkMembers(c *check) {
 	for _, m := range f.members {
 		name := render.ShellQuote(m.Name)
 		switch {
-		case m.ping != nil && clusterversion.IsTooOld(m.ping.Supports):
-			c.add(failed, m.Name+" runs a release that is too old for this one", "skip no minor release; see docs/how-to/upgrade.md")
+		case m.ping != nil && clusterversion.IsTooOld(m.ping.Supports), errors.Is(m.err, rpc.Unimplemented):
+			c.add(failed, m.Name+" runs a release that is too old for this one", "stop all nodes to skip a minor release; see docs/how-to/upgrade.md")
 		case errors.Is(m.err, rpc.PermissionDenied):
 			c.add(unknown, m.Name+" shows its configuration only to admins", "use a certificate with the role admin")
 		case m.err != nil:
