@@ -17,6 +17,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/tests/fixture"
+	"github.com/meshnode/meshnode/transport/certs"
 )
 
 // generatedProject runs the Python template from the files of 'config generate'. Each host has a copy of the project,
@@ -63,6 +64,22 @@ func (g *generatedProject) edit(dir, name, from, to string) {
 		g.t.Fatalf("no %q in %s: %v", from, name, err)
 	}
 	fixture.Must(g.t, os.WriteFile(filepath.Join(dir, name), []byte(strings.Replace(string(text), from, to, 1)), 0o600))
+}
+
+// issueOldCertificate writes the files of a node's certificate that has 20 days of its year left.
+func (g *generatedProject) issueOldCertificate(name, dir string) {
+	read := func(file string) []byte {
+		text, err := os.ReadFile(filepath.Join(g.project, "production/secrets", file))
+		fixture.Must(g.t, err)
+		return text
+	}
+	ca, err := certs.LoadAuthority(&certs.Pair{Cert: read("ca.crt"), Key: read("ca.key")})
+	fixture.Must(g.t, err)
+	end := time.Now().AddDate(0, 0, 20)
+	pair, err := ca.IssueNodeAt(name, end.AddDate(-1, 0, 0), end)
+	fixture.Must(g.t, err)
+	fixture.Must(g.t, os.WriteFile(filepath.Join(dir, name+".key"), pair.Key, 0o600))
+	fixture.Must(g.t, os.WriteFile(filepath.Join(dir, name+".crt"), pair.Cert, 0o600))
 }
 
 func (g *generatedProject) start() {
@@ -122,7 +139,7 @@ func TestOperateGeneratedCluster(t *testing.T) {
 
 	g.run("pause counter")
 	g.run("rollout set v2 --percent 0")
-	g.run("cert issue node-2 --days 20 --dir production/secrets --out " + g.hosts[1])
+	g.issueOldCertificate("node-2", g.hosts[1])
 	for _, ext := range []string{".key", ".crt"} {
 		fixture.Must(t, os.Rename(filepath.Join(g.hosts[1], "node-2"+ext), filepath.Join(g.hosts[1], "etc/node"+ext)))
 	}

@@ -93,7 +93,7 @@ func TestBackupsOfEarlierReleasesRestoreWhole(t *testing.T) {
 		}
 		flags := emptyStoreFlags(t, testkit.Size("builtin", s.store))
 		n := current.start(t, append(flags, "--join", fixture.FreeAddr(t)), s.app()) // A seed keeps it from creating a store.
-		hasPauses := s.version == "0.3" || !s.isBefore("0.5") // 0.4 has left them out.
+		hasPauses := s.version == "0.3" || !s.isBefore("0.5")                        // 0.4 has left them out.
 		var report []string
 		if hasPauses {
 			report = append(report, "stillpaused") // await ignores white space.
