@@ -5,3 +5,5 @@ import (
 
 	"github.com/meshnode/meshnode/node/client"
 )
+
+var ctx context.Context
