@@ -104,7 +104,7 @@ func (s *Store) checkName(ctx context.Context) error {
 		store.ErrIncompatible, ErrRenamedSchema, name, s.schema)
 }
 
-// upgrade migrates an existing store. Only the migrations before versionOffset index its data, so only they outlive ctx.
+// upgrade migrates an existing store. Only the migrations up to versionOffset index its data, so only they outlive ctx.
 // Any other ends with ctx, so that the next call can try another server if this one has gone silent.
 func (s *Store) upgrade(ctx context.Context) error {
 	var isSlow bool

@@ -24,8 +24,8 @@ func mainOptions() []option {
 	return slices.Concat(methodOptions(), callOptions(), serviceOptions(), nodeOptions())
 }
 
-// separatelySeededOptions have a random source of their own. So a row here leaves the other options and the faults of each seed
-// as they are, on which the mutants rely.
+// separatelySeededOptions are drawn from a second random source. Adding one therefore changes neither the other options
+// nor the faults of any seed, so the mutants that name a seed keep failing.
 func separatelySeededOptions() []option {
 	return []option{
 		oneOf("node.Config.Secret", sometimes, func(s *Set, mode string) { s.Secret = mode }, FixedSecret, RotatingSecret),
