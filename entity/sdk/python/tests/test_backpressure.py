@@ -10,16 +10,32 @@ from meshnode import Entity, Run, workflow
 from support import NodeTest
 
 
+class Barrier:
+    """Opens once that many names have arrived. A retry on a stalled machine repeats a name."""
+
+    def __init__(self, parties: int) -> None:
+        self.parties = parties
+        self.arrived: set[str] = set()
+        self.complete = threading.Event()
+
+    def wait(self, name: str) -> None:
+        self.arrived.add(name)
+        if len(self.arrived) >= self.parties:
+            self.complete.set()
+        if not self.complete.wait(100):
+            raise TimeoutError(f"only {len(self.arrived)} have arrived")
+
+
 class BackpressureTest(NodeTest):
     def test_slow_handlers_hold_up_no_call(self) -> None:
         model: Entity[Any] = Entity("model", state={})
-        all_slow = threading.Barrier(50, timeout=100)
+        all_slow = Barrier(50)
         mixed_slow: set[str] = set()
 
         @model.method("Slower", timeout="2m")
-        def slower(_: Any, is_slow: bool) -> None:
+        def slower(ctx: Any, is_slow: bool) -> None:
             if is_slow:
-                all_slow.wait()
+                all_slow.wait(ctx.key)
 
         @model.method("Mixed", timeout="2m")
         async def mixed(ctx: Any, is_slow: bool) -> None:
@@ -40,11 +56,11 @@ class BackpressureTest(NodeTest):
             call.result()
 
     def test_100_slow_steps_run_at_once(self) -> None:
-        everyone = threading.Barrier(100, timeout=60)
+        everyone = Barrier(100)
 
         @workflow("job")
         async def job(run: Run) -> None:
-            await run.step("meet", everyone.wait)
+            await run.step("meet", lambda: everyone.wait(run.id))
 
         mesh = self.start(job, faults=False)
         runs = [mesh.workflow(job, f"r{i}") for i in range(100)]

@@ -9,18 +9,25 @@ import { start } from "./mesh.js";
 const times = <T>(length: number, make: (i: number) => T) =>
   Array.from({ length }, (_, i) => make(i));
 
-/** Returns a function whose promises resolve once it has been called that often. */
+/**
+ * Returns a function whose promise resolves once it has been called with that many names. On a
+ * stalled machine a call is retried, so a name may come twice, even after that.
+ */
 function barrier(parties: number) {
-  const waiting: (() => void)[] = [];
-  return () =>
-    new Promise<void>((resolve) => {
-      if (waiting.push(resolve) === parties) for (const release of waiting) release();
-    });
+  const arrived = new Set<string>();
+  let release = () => {};
+  const complete = new Promise<void>((resolve) => {
+    release = resolve;
+  });
+  return (name: string) => {
+    if (arrived.add(name).size === parties) release();
+    return complete;
+  };
 }
 
 test("handlers that become slow, or are slow at times, hold up no call", async (t) => {
   const meet = barrier(50 + 72); // all slow calls
-  const wait = (_: unknown, isSlow: boolean) => (isSlow ? meet() : sleep(5));
+  const wait = (ctx: { key: string }, isSlow: boolean) => (isSlow ? meet(ctx.key) : sleep(5));
   const model = entity("model", {
     state: {},
     timeouts: { Slower: "2m", Mixed: "2m" },
@@ -35,7 +42,7 @@ test("handlers that become slow, or are slow at times, hold up no call", async (
 
 test("100 slow steps run at once", async (t) => {
   const meet = barrier(100);
-  const job = workflow("job", (run) => run.step("meet", meet));
+  const job = workflow("job", (run) => run.step("meet", () => meet(run.id)));
   const mesh = await start(t, [job], { faults: false });
   const runs = times(100, (i) => mesh.workflow(job, `r${i}`));
   await Promise.all(runs.map((run) => run.start()));
