@@ -174,7 +174,7 @@ func (listFormat) append(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 	return list.Append(dst), nil
 }
 
-func (listFormat) decode(b []byte, _ bool) (any, error) {
+func (listFormat) decode(b []byte, _ pack.Rules) (any, error) {
 	list, err := batch.Parse(b)
 	return &list, err
 }

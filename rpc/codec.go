@@ -115,8 +115,8 @@ func (rawFormat) append(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 	return dst, nil
 }
 
-func (rawFormat) decode(b []byte, isOwned bool) (any, error) {
-	if isOwned {
+func (rawFormat) decode(b []byte, rules pack.Rules) (any, error) {
+	if rules&pack.Owned != 0 {
 		return new(b), nil
 	}
 	return copyOf(b), nil
@@ -157,8 +157,20 @@ func Encode(dst []byte, v any) ([]byte, error) {
 // Decode decodes one value written by Encode into v, which must be a pointer. It is safe for
 // untrusted input: it allocates at most 64 MiB or 64 times len(b), whichever is larger. If a value
 // does not fit its field, the error names the field.
-func Decode(b []byte, v any) error {
-	if err := types().Decode(b, v); err != nil {
+func Decode(b []byte, v any) error { return decode(b, v, 0) }
+
+// DecodeRequest is Decode with the rules for a request. fromJSON says that b was converted from JSON.
+//
+// Unstable: it serves package workflow.
+func DecodeRequest(b []byte, v any, fromJSON bool) error {
+	if fromJSON {
+		return decode(b, v, pack.AnyCase|pack.FromJSON)
+	}
+	return decode(b, v, pack.AnyCase)
+}
+
+func decode(b []byte, v any, rules pack.Rules) error {
+	if err := types().DecodeWith(b, v, rules); err != nil {
 		return decodeError(b, err)
 	}
 	return nil

@@ -24,6 +24,7 @@ type encoder struct {
 	enc   *msgpack.Encoder
 	buf   []byte
 	start int // offset of the value in buf
+	end   int // the maximum length of buf
 	scan  wire.Scanner
 	err   error
 }
@@ -41,6 +42,9 @@ var (
 // Write appends b and checks the encoding so far against the bounds. This stops the encoder if a
 // value contains itself.
 func (e *encoder) Write(b []byte) (int, error) {
+	if e.err == nil && len(e.buf)+len(b) > e.end {
+		e.err = wire.ErrTooLarge
+	}
 	if e.err == nil {
 		e.buf = append(e.buf, b...)
 		_, e.err = e.scan.Next(e.buf[e.start:])
@@ -64,6 +68,7 @@ func (library) Append(dst []byte, v reflect.Value, b pack.Bounds) ([]byte, error
 	e := encoders.Get().(*encoder)
 	e.buf = dst
 	e.start = len(dst)
+	e.end = len(dst) + b.Size
 	e.err = nil
 	e.scan.Reset(b.Size, b.Depth)
 	// A custom marshaller may have changed the settings.

@@ -79,6 +79,7 @@ func (s *Spec) send(ctx context.Context, c Caller, req any, opts []CallOption) (
 		return "", err
 	}
 	msg := messages.Message{Method: s.name, Key: call.Dest.Key, Body: body, Timeout: call.Timeout, Metadata: call.Metadata}
+	msg.FromJSON = rpcstate.OfSpec(s).FromJSON
 	replyTo := ""
 	for i := range opts {
 		switch opts[i].kind {

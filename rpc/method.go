@@ -6,6 +6,7 @@ import (
 	"reflect"
 
 	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -86,6 +87,7 @@ func typedSpec(name string, request, reply goType, stream bool, opts []MethodOpt
 }
 
 func newSpec(name string, request, reply Codec, opts []MethodOption) *Spec {
+	request.rules = pack.AnyCase
 	request.annotate = func(err error) error {
 		e := AsError(err)
 		return reject(e.Code, "request of %s: %s", name, e.Message).After(e.RetryAfter)

@@ -89,13 +89,14 @@ type Codec struct {
 	format
 	annotate   func(error) error // adds the method's name to an error of append; may be nil
 	raw        bool
+	rules      pack.Rules
 	nilPointer any // to the type
 }
 
 // format is the encoding of one Go type.
 type format interface {
 	append(dst []byte, v any, b pack.Bounds) ([]byte, error)
-	decode(b []byte, isOwned bool) (any, error) // isOwned: the result may refer to b
+	decode(b []byte, rules pack.Rules) (any, error)
 	custom() bool
 	schema() (map[string]any, error)
 }
@@ -141,18 +142,26 @@ func (c *Codec) encode(dst []byte, v any, bounds pack.Bounds) ([]byte, error) {
 
 // Decode returns a pointer to a new value, which is zero if b is empty. It is safe for untrusted
 // input.
-func (c *Codec) Decode(b []byte) (any, error) { return c.decode(b, false) }
+func (c *Codec) Decode(b []byte) (any, error) { return c.decode(b, c.rules) }
 
 // DecodeOwned is like Decode, but the result may refer to b. The caller must not use or recycle b afterwards.
-func (c *Codec) DecodeOwned(b []byte) (any, error) { return c.decode(b, true) }
+func (c *Codec) DecodeOwned(b []byte) (any, error) { return c.decode(b, c.rules|pack.Owned) }
 
 // Strict returns a codec that rejects unknown fields, as with the option Strict.
-func (c *Codec) Strict() *Codec {
-	strict := *c
-	if typed, ok := c.format.(*typedFormat); ok {
-		strict.format = &typedFormat{goType: typed.goType, strict: true}
+func (c *Codec) Strict() *Codec { return c.with(pack.Strict) }
+
+// FromJSON returns the codec for a body that was converted from JSON, or c if isJSON is false.
+func (c *Codec) FromJSON(isJSON bool) *Codec {
+	if isJSON {
+		return c.with(pack.FromJSON)
 	}
-	return &strict
+	return c
+}
+
+func (c *Codec) with(rules pack.Rules) *Codec {
+	changed := *c
+	changed.rules |= rules
+	return &changed
 }
 
 // orZero returns pointer, or if that is nil, a pointer to a new value of the codec's type.

@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // RawStream carries the encoded messages of one stream. One goroutine may send while another
@@ -53,8 +54,15 @@ func (m Stream[In, Out]) Handle(r Registrar, fn func(ctx context.Context, s *Ser
 	m.spec.handle(r, fn == nil, func(ctx context.Context, req any) (any, error) {
 		s := new(ServerStream[In, Out])
 		s.side = streamSide{raw: req.(RawStream), out: &m.spec.reply, in: &m.spec.request, name: m.spec.name}
+		s.side.mayBeJSON = isFromJSON(ctx)
 		return nil, fn(ctx, s)
 	})
+}
+
+// isFromJSON reports whether the call that a handler serves has wire.Meta.FromJSON.
+func isFromJSON(ctx context.Context) bool {
+	info, ok := InfoFrom(ctx)
+	return ok && rpcstate.OfInfo(info).FromJSON()
 }
 
 // Open opens a stream and returns once the serving node has accepted it. An option sets the
@@ -95,6 +103,8 @@ type streamSide struct {
 	name    string
 	buf     []byte // used by the sending goroutine
 	slab    slab   // used by the receiving goroutine
+	// mayBeJSON means that the sender marks the messages that it has converted from JSON; see wire.MarkFromJSON.
+	mayBeJSON bool
 }
 
 // Send sends a message, and blocks while the flow-control window is full. It does not retain msg.
@@ -153,7 +163,7 @@ func (m *streamSide) recv() (any, error) {
 	if m.in.raw {
 		return m.slab.copy(b), nil
 	}
-	v, err := m.in.Decode(b)
+	v, err := m.in.FromJSON(m.mayBeJSON && wire.IsMarkedFromJSON(b)).Decode(b)
 	if err != nil {
 		return nil, Errorf(InvalidArgument, "message of %s: %v", m.name, err)
 	}

@@ -32,7 +32,6 @@ func (t goType) isBytes() bool {
 
 // typedFormat encodes one type as MessagePack.
 type typedFormat struct {
-	strict bool // see Strict
 	goType
 	cached atomic.Pointer[pack.Codec]
 }
@@ -69,7 +68,7 @@ func (t *typedFormat) append(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 	return out, nil
 }
 
-func (t *typedFormat) decode(b []byte, isOwned bool) (any, error) {
+func (t *typedFormat) decode(b []byte, rules pack.Rules) (any, error) {
 	if len(b) == 0 { // absent
 		return pack.OrZero(t.nilPointer), nil
 	}
@@ -77,15 +76,7 @@ func (t *typedFormat) decode(b []byte, isOwned bool) (any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", reflect.TypeOf(t.nilPointer).Elem(), err)
 	}
-	if t.strict {
-		c = c.Strict()
-	}
-	var v any
-	if isOwned {
-		v, err = c.DecodeOwned(b)
-	} else {
-		v, err = c.Decode(b)
-	}
+	v, err := c.Decode(b, rules)
 	if err != nil {
 		return nil, decodeError(b, err)
 	}

@@ -34,7 +34,7 @@ func both[T any](t *testing.T, b []byte) {
 	if len(b) > 0 { // an absent body is the zero value
 		wantErr = Decode(b, want)
 	}
-	got, err := codecFor(typeOf[T]()).decode(bytes.Clone(b), false)
+	got, err := codecFor(typeOf[T]()).decode(bytes.Clone(b), 0)
 	switch {
 	case (err == nil) != (wantErr == nil), err != nil && err.Error() != wantErr.Error():
 		t.Fatalf("%T: %x: %v, by Decode %v", want, b, err, wantErr)

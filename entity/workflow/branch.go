@@ -87,7 +87,7 @@ func (b *branch) noteResult(e *machine.Event, shielded bool) {
 	b.last = e
 	for keeper := b; keeper != nil && tookSignal(e); keeper = keeper.parent {
 		if keeper.keepsSignals {
-			keeper.signals = append(keeper.signals, TakenSignal{Name: e.Op.Name(), value: e.Value})
+			keeper.signals = append(keeper.signals, TakenSignal{Name: e.Op.Name(), value: e.Value, source: e.Source})
 		}
 	}
 }
@@ -190,7 +190,7 @@ func (f *Future[T]) passesOnSignal() bool {
 	if !f.branch.onlyTookSignal() {
 		return false
 	}
-	signal, err := decode[T](f.branch.last.Value)
+	signal, err := decode[T](f.branch.last.Value, f.branch.last.Source)
 	return err == nil && reflect.DeepEqual(signal, f.value)
 }
 

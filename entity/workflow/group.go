@@ -8,7 +8,6 @@ import (
 	"strconv"
 
 	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // outcomesPatch guards each point where version 0.3 let a cancellation hide another outcome.
@@ -94,12 +93,13 @@ type Loser[T any] struct {
 
 // TakenSignal is a signal that a Loser has taken.
 type TakenSignal struct {
-	Name  string
-	value wf.Value
+	Name   string
+	value  wf.Value
+	source wf.Source
 }
 
 // Decode stores the signal's value in the variable that v points to.
-func (s TakenSignal) Decode(v any) error { return rpc.Decode(s.value, v) }
+func (s TakenSignal) Decode(v any) error { return s.source.Decode(s.value, v) }
 
 // Race runs each function in a branch. Once one has returned, it cancels the others, and waits until they have ended. Its
 // error wraps that of the winner; see Outcomes. The branches start in the order of their names.

@@ -29,7 +29,7 @@ import (
 type instance struct {
 	id   string
 	log  zerolog.Logger
-	main func(*Run, wf.Value) (any, error)
+	main func(*Run, *machine.Event) (any, error)
 
 	current    atomic.Pointer[coroutine]
 	event      atomic.Pointer[machine.Event] // the latest
@@ -60,7 +60,7 @@ type coroutine struct {
 // opener returns the engine.Config.Open of a function.
 func opener[In, Out any](log zerolog.Logger, fn func(*Run, In) (Out, error)) func(id string) engine.Instance {
 	return func(id string) engine.Instance {
-		return newInstance(id, log, func(run *Run, input wf.Value) (any, error) {
+		return newInstance(id, log, func(run *Run, input *machine.Event) (any, error) {
 			in, err := see[In](run.in, input)
 			if err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "the input does not fit: %v", err)
@@ -70,7 +70,7 @@ func opener[In, Out any](log zerolog.Logger, fn func(*Run, In) (Out, error)) fun
 	}
 }
 
-func newInstance(id string, log zerolog.Logger, main func(*Run, wf.Value) (any, error)) *instance {
+func newInstance(id string, log zerolog.Logger, main func(*Run, *machine.Event) (any, error)) *instance {
 	return &instance{
 		id:      id,
 		log:     log,
@@ -88,7 +88,7 @@ func (in *instance) Advance(ctx context.Context, turn *engine.Turn) (*engine.Tur
 	if turn.Seed != "" {
 		in.seed = turn.Seed
 		in.caller = turn.Events[0].Caller
-		in.start(turn.Events[0].Value)
+		in.start(&turn.Events[0])
 	}
 	result := new(engine.TurnResult)
 	began := time.Now()
@@ -113,7 +113,7 @@ func (in *instance) Advance(ctx context.Context, turn *engine.Turn) (*engine.Tur
 }
 
 // start opens the root branch.
-func (in *instance) start(input wf.Value) {
+func (in *instance) start(input *machine.Event) {
 	root := new(branch)
 	var value any
 	in.open(root, func() (err error) {
@@ -367,9 +367,9 @@ func (in *instance) perform(kind, name string, o options, step func(*Attempt) (a
 
 // see decodes the value of the latest event. It also reports what T has made of that, so that the run pauses if a deploy
 // renames or removes a field whose value the run has seen.
-func see[T any](in *instance, v wf.Value) (T, error) {
-	value, err := decode[T](v)
-	if err == nil && len(v) > 0 {
+func see[T any](in *instance, e *machine.Event) (T, error) {
+	value, err := decode[T](e.Value, e.Source)
+	if err == nil && len(e.Value) > 0 {
 		in.reaction.Seen, _ = rpc.Encode(nil, &value) // Without it, the value counts as unchanged.
 	}
 	return value, err

@@ -38,9 +38,9 @@ func Limit[In any](key func(input In) string, limits Limits) Option {
 }
 
 // limitKey returns an engine.Config.LimitKey.
-func limitKey[In any](key func(In) string) func(context.Context, string, wf.Value) (string, error) {
-	return func(_ context.Context, _ string, input wf.Value) (string, error) {
-		in, err := decode[In](input)
+func limitKey[In any](key func(In) string) func(context.Context, string, *wf.Entry) (string, error) {
+	return func(_ context.Context, _ string, start *wf.Entry) (string, error) {
+		in, err := decode[In](start.Value, start.Source)
 		if err != nil {
 			return "", rpc.Errorf(rpc.InvalidArgument, "the input does not fit: %v", err)
 		}

@@ -225,7 +225,7 @@ func Signal[T any](run *Run, name string, opts ...OpOption) (value T, ok bool, e
 	if o.caller != nil {
 		*o.caller = e.Caller.Identity()
 	}
-	if value, err = see[T](run.in, e.Value); err != nil {
+	if value, err = see[T](run.in, e); err != nil {
 		run.in.reaction.Seen, _ = rpc.Encode(nil, "it does not fit") // A replay must find the same.
 		return value, false, rpc.Errorf(rpc.InvalidArgument, "the value of the signal %q does not fit: %v", name, err)
 	}
@@ -249,7 +249,7 @@ func (in *instance) errorOf(e *machine.Event) error {
 }
 
 func resultOf[T any](run *Run, e *machine.Event) (T, error) {
-	value, err := see[T](run.in, e.Value)
+	value, err := see[T](run.in, e)
 	if err != nil {
 		run.in.exitInvalid("the recorded result of %s does not fit its type: %v", e.Op, err)
 	}

@@ -181,7 +181,7 @@ func (w Workflow[In, Out]) Result(ctx context.Context, c rpc.Caller, id string) 
 	if err != nil {
 		return out, err
 	}
-	return decode[Out](result)
+	return decode[Out](result, wf.FromJournal)
 }
 
 // Subscribe iterates over the events that a run's steps emit, like entity.Events.Subscribe. It ends with the run.
@@ -207,9 +207,9 @@ func Subscribe[E, In, Out any](ctx context.Context, c rpc.Caller, w Workflow[In,
 }
 
 // decode returns the zero value if v is absent, or T holds nothing.
-func decode[T any](v wf.Value) (value T, err error) {
+func decode[T any](v wf.Value, source wf.Source) (value T, err error) {
 	if len(v) > 0 && reflect.TypeFor[T]().Size() > 0 {
-		err = rpc.Decode(v, &value)
+		err = source.Decode(v, &value)
 	}
 	return value, err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/control/extension"
+	"github.com/meshnode/meshnode/internal/observability/slogbridge"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -52,7 +53,7 @@ type Config struct {
 	TLS *transport.TLS
 	// Limits sets the transport's limits. Zero fields select the defaults.
 	Limits transport.Limits
-	// Logger receives the client's log messages. The zero value discards them.
+	// Logger receives the client's log messages. The zero value writes warnings and errors to slog.Default(), and zerolog.Nop() is silent.
 	Logger zerolog.Logger
 	// ContactOnly sends every call through the contact node. Set it if the client cannot reach the
 	// other nodes. Streams to a key or a peer then fail with rpc.InvalidArgument.
@@ -104,6 +105,7 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	if err := cfg.applySecret(); err != nil {
 		return nil, err
 	}
+	cfg.Logger = slogbridge.OrDefault(cfg.Logger)
 	if cfg.Network == nil {
 		cfg.Network = transport.System()
 	}
@@ -376,5 +378,7 @@ func requestMeta(ctx context.Context, call *rpc.Call, deadline time.Time) (wire.
 		}
 	}
 	pairs := rpcwire.AppendID(rpcwire.PairsOf(call.Metadata), rpcstate.OfCall(call).ID.Text(rpcstate.OfCall(call).Reached()))
-	return wire.Meta{Partition: wire.NoPartition, Priority: uint8(rpcwire.PriorityOf(call, served)), User: pairs}, nil
+	return wire.Meta{
+		Partition: wire.NoPartition, Priority: uint8(rpcwire.PriorityOf(call, served)), FromJSON: rpcstate.OfSpec(call.Spec).FromJSON, User: pairs,
+	}, nil
 }

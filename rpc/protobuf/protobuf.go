@@ -6,10 +6,10 @@
 //	var check = rpc.NewMethod[pb.CheckRequest, pb.CheckResponse]("health.Check")
 //
 // A message may also be a field of another type. It is sent in protobuf's own format, so it keeps its oneofs and unknown
-// fields. JSON shows it as base64. Callers without protobuf may send the object that protojson reads, up to 160 KiB.
+// fields. JSON shows it as base64. Callers without protobuf may send that, or the object that protojson reads, up to 160 KiB.
 //
 // A message from gogo/protobuf, or from golang/protobuf before 1.4, is normally sent as msgpack, like any other
-// struct. It uses protobuf's format only where msgpack cannot represent it, for example because it has a oneof.
+// struct, with its unknown fields as bytes. It uses protobuf's format only where msgpack cannot represent it, for example because it has a oneof.
 // Callers without protobuf may send its other fields, by their json tags. If such a message has a map, generate it
 // with stable_marshaler, or a repeated [rpc.IdempotencyKey] may count as a different request.
 //
@@ -66,13 +66,42 @@ type adapter struct {
 	nestedFields *sync.Map // caches nestedFieldsOf
 }
 
-func (adapter) Append(dst []byte, message any) ([]byte, error) {
+func (adapter) Append(dst []byte, message any, limit int) ([]byte, error) {
 	if legacy, ok := message.(protobridge.LegacyMessage); ok {
+		if legacy.XXX_Size() > limit {
+			return dst, wire.ErrTooLarge
+		}
 		b, err := marshalLegacy(legacy)
 		return wire.AppendBin(dst, b), err
 	}
-	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(message.(proto.Message))
+	options := proto.MarshalOptions{Deterministic: true}
+	if options.Size(message.(proto.Message)) > limit {
+		return dst, wire.ErrTooLarge
+	}
+	options.UseCachedSize = true
+	b, err := options.Marshal(message.(proto.Message))
 	return wire.AppendBin(dst, b), err
+}
+
+// IsWireFormat has a choice only for the well-known types, some of which protojson reads from a string. It then requires that
+// data has only the message's fields.
+func (adapter) IsWireFormat(data []byte, message any) bool {
+	m, ok := message.(proto.Message)
+	if !ok || m.ProtoReflect().Descriptor().ParentFile().Package() != "google.protobuf" {
+		return true
+	}
+	descriptor := m.ProtoReflect().Descriptor()
+	if len(data) == 0 {
+		return descriptor.Name() != "Value" // An empty Value is invalid.
+	}
+	for len(data) > 0 {
+		number, _, length := protowire.ConsumeField(data)
+		if length < 0 || descriptor.Fields().ByNumber(number) == nil {
+			return false
+		}
+		data = data[length:]
+	}
+	return true
 }
 
 const (

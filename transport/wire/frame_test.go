@@ -152,6 +152,9 @@ func describeMeta(m *Meta) string {
 	if m.StartBy != 0 || len(m.Replaces) > 0 || m.Resumable {
 		s += fmt.Sprintf(" start-by=%d replaces=%x resumable=%v", m.StartBy, m.Replaces, m.Resumable)
 	}
+	if m.FromJSON {
+		s += " from-json"
+	}
 	if len(m.Key) > 0 {
 		s += fmt.Sprintf(" key=%q", m.Key)
 	}

@@ -37,6 +37,7 @@ const (
 	keyStartBy     = 28 // on retriable attempts: when their lease ends
 	keyReplaces    = 29 // on retries: the abandoned attempts
 	keyResumable   = 30 // on opens: 1 if the caller opens the stream again when it breaks
+	keyFromJSON    = 31 // on requests: 1 if the body was converted from JSON
 )
 
 // NoPartition in Meta.Partition means that the call has no key.
@@ -122,6 +123,7 @@ type Meta struct {
 	Consumed    bool   // the handler has completed the stored message that the call delivers
 	Public      bool   // end users may see the message and the detail of the error
 	Resumable   bool   // the caller opens the stream again when it breaks, so either side may end it to move it
+	FromJSON    bool   // the body was converted from JSON; for a stream, see MarkFromJSON
 	HTTPStatus  uint16 // 0 if it follows from the code
 	StoreTime   uint64 // if the call is refused for its id: Unix milliseconds, or NoStore
 	StartBy     uint64 // the end of a retriable attempt's lease, in microseconds since its sender read the hello; 0 for other calls
@@ -197,6 +199,7 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	number(keyStartBy, m.StartBy)
 	text(keyReplaces, m.Replaces)
 	flag(keyResumable, m.Resumable)
+	flag(keyFromJSON, m.FromJSON)
 	for _, p := range m.User {
 		dst = appendBytes(appendBytes(dst, p.Key), p.Value)
 	}
@@ -288,6 +291,8 @@ func (c *cursor) metaField(m *Meta) {
 		m.Replaces = c.str()
 	case keyResumable:
 		m.Resumable = c.uint() != 0
+	case keyFromJSON:
+		m.FromJSON = c.uint() != 0
 	case keyStoreTime:
 		m.StoreTime = c.uint()
 	case keyAborted:

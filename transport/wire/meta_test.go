@@ -83,7 +83,7 @@ func TestMetaParse(t *testing.T) {
 		err             error
 	}{
 		{"empty", "80", none, nil},
-		{"unknown keys of every type", "87 7b c0 6c c3 6d 93 01 02 03 6e 81 01 02 1f cb 0000000000000000 20 c7 01 05 ff cd 1000 a1 78", none, nil},
+		{"unknown keys of every type", "87 7b c0 6c c3 6d 93 01 02 03 6e 81 01 02 7a cb 0000000000000000 79 c7 01 05 ff cd 1000 a1 78", none, nil},
 		{"reserved keys", "82 06 a1 74 08 c4 01 ff", none, nil},
 		{"no encoding", "81 0c 00", none, nil},
 		{"an encoding", "81 0c 01", "", ErrMalformed},

@@ -231,6 +231,8 @@ func (e *example) set(name, value string) (err error) {
 		*medium[name] = uint32(u)
 	case name == "resumable":
 		m.Resumable = value == "1"
+	case name == "from-json":
+		m.FromJSON = value == "1"
 	case name == "public":
 		m.Public = value == "1"
 	case name == "http-status":

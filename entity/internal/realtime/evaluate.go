@@ -115,7 +115,7 @@ func (rt *Kind) callOf(e *evaluation) (*rpc.Call, error) {
 	if e.Purpose == live.Rerun || e.Purpose == live.Shared {
 		priority = rpc.Sheddable
 	}
-	spec, err := dispatch.Untyped(name, rpc.Idempotent(), rpc.MethodPriority(priority))
+	spec, err := dispatch.Untyped(name, rpc.Idempotent(), rpc.MethodPriority(priority), outbound.FromJSON(e.Target.FromJSON))
 	call := &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: e.Target.Key}, Req: new([]byte(e.Target.Request)), Timeout: rt.kind.TimeoutOf(name)}
 	if len(e.Viewers) > 0 {
 		call.For = &e.Viewers[0]

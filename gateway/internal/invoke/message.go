@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/meshnode/meshnode/gateway/internal/auth"
+	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entityclient/queuerpc"
@@ -24,6 +25,7 @@ func (v *Invoker) Send(ctx context.Context, who *auth.Principal, a Admitted) (id
 		Method:   a.req.Method,
 		Key:      a.req.Dest.Key,
 		Body:     a.req.Body,
+		FromJSON: a.req.Format == format.JSON,
 		Delay:    a.req.Delay,
 		Metadata: a.req.Metadata,
 	})

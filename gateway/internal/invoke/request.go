@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -22,7 +23,8 @@ import (
 type Request struct {
 	Method         string
 	Dest           rpc.Dest
-	Body           []byte // the encoded request; empty if it is absent
+	Format         format.Format // in which the client sends its body
+	Body           []byte        // the encoded request; empty if it is absent
 	Timeout        time.Duration
 	IdempotencyKey string
 	Metadata       map[string]string
@@ -82,8 +84,8 @@ func keyTooLong(key string) error {
 }
 
 // SetBody converts the body that the client has sent.
-func (r *Request) SetBody(in format.Format, body []byte) (err error) {
-	if r.Body, err = in.Encode(body); err != nil {
+func (r *Request) SetBody(body []byte) (err error) {
+	if r.Body, err = r.Format.Encode(body); err != nil {
 		return problem.BadRequest(err.Error())
 	}
 	return nil
@@ -122,7 +124,7 @@ func (r *Request) SetTrace(who *auth.Principal, field, value string) {
 }
 
 func (r *Request) methodOptions() []rpc.MethodOption {
-	opts := []rpc.MethodOption{rpc.MethodPriority(r.Priority)}
+	opts := []rpc.MethodOption{rpc.MethodPriority(r.Priority), outbound.FromJSON(r.Format == format.JSON)}
 	policy := rpc.CallPolicy{Hedge: r.Hedge}
 	if r.Idempotent {
 		opts = append(opts, rpc.Idempotent())

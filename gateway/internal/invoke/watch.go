@@ -37,7 +37,7 @@ func (v *Invoker) AdmitWatch(who *auth.Principal, method, key string, request []
 	if err != nil {
 		return Watch{}, problem.BadRequest(err.Error())
 	}
-	return Watch{live.Target{Method: method, Key: key, Request: string(body)}}, nil
+	return Watch{live.Target{Method: method, Key: key, Request: string(body), FromJSON: true}}, nil
 }
 
 // StartWatch returns the viewer, which the caller closes.

@@ -23,17 +23,16 @@ func (api *API) call(w http.ResponseWriter, r *route.Request) error {
 	if err != nil {
 		return err
 	}
-	admitted, err := api.Invoker.Admit(&r.Who, req)
-	if err != nil {
+	if req.Format, err = requestFormat(r.Header); err != nil {
 		return err
 	}
-	in, err := requestFormat(r.Header)
+	admitted, err := api.Invoker.Admit(&r.Who, req)
 	if err != nil {
 		return err
 	}
 	streamedAs := streamedType(r.Header)
 	streamed := streamedAs != "" && !req.Message
-	out, err := replyFormat(r.Header, in)
+	out, err := replyFormat(r.Header, req.Format)
 	if err != nil && !streamed {
 		return err
 	}
@@ -47,7 +46,7 @@ func (api *API) call(w http.ResponseWriter, r *route.Request) error {
 		return err
 	}
 	defer release()
-	if err := req.SetBody(in, b.data); err != nil {
+	if err := req.SetBody(b.data); err != nil {
 		return err
 	}
 	if err := setIdempotencyKey(req, r.Header); err != nil {

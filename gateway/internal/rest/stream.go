@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/route"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // stream relays an RPC stream: over a WebSocket if the client requests an upgrade, otherwise as server-sent events.
@@ -37,6 +38,12 @@ func (api *API) stream(w http.ResponseWriter, r *route.Request) error {
 	}
 	if id := r.Header.Get(LastEventIDHeader); id != "" && !r.IsWebSocket() {
 		_ = req.SetMetadata(LastEventIDHeader, id) // the name is not reserved
+	}
+	req.Format = format.JSON
+	if r.Method == http.MethodPost {
+		if req.Format, err = requestFormat(r.Header); err != nil {
+			return err
+		}
 	}
 	admitted, err := api.Invoker.AdmitStream(&r.Who, req)
 	if err != nil {
@@ -64,6 +71,9 @@ func (api *API) stream(w http.ResponseWriter, r *route.Request) error {
 	}
 	defer stream.Close()
 	if !r.IsWebSocket() {
+		if req.Format == format.JSON {
+			req.Body = wire.MarkFromJSON(req.Body)
+		}
 		relayAsEvents(w, stream, req.Body)
 		return nil
 	}
@@ -112,18 +122,14 @@ func (api *API) readOnlyMessage(w http.ResponseWriter, r *route.Request, req *in
 		return problem.New(http.StatusNotAcceptable, "a stream is a WebSocket or text/event-stream")
 	}
 	if r.Method != http.MethodPost {
-		return req.SetBody(format.JSON, []byte(r.Query.Get(messageParameter)))
-	}
-	in, err := requestFormat(r.Header)
-	if err != nil {
-		return err
+		return req.SetBody([]byte(r.Query.Get(messageParameter)))
 	}
 	b, err := api.readBody(w, r)
 	if err != nil {
 		return err
 	}
 	defer b.release()
-	return req.SetBody(in, b.data)
+	return req.SetBody(b.data)
 }
 
 // relayAsEvents sends one message on the stream and relays the replies as server-sent events, followed by an

@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // socketStream bridges a WebSocket and an RPC stream. JSON travels in text messages, everything
@@ -39,6 +40,7 @@ func (s *socketStream) upload(ctx context.Context, cancel context.CancelFunc) {
 				s.close(websocket.StatusInvalidFramePayloadData, err.Error())
 				return
 			}
+			msg = wire.MarkFromJSON(msg)
 		}
 		if err := s.stream.Send(msg); err != nil && !errors.Is(err, io.EOF) {
 			e := rpc.AsError(err)

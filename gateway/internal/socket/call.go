@@ -123,7 +123,7 @@ func (line *callLine) parse(who *auth.Principal) (*invoke.Request, error) {
 			}
 		}
 	}
-	req := &invoke.Request{Method: line.Method}
+	req := &invoke.Request{Method: line.Method, Format: format.JSON}
 	if line.Key != nil {
 		_ = req.Set("key", *line.Key) // every key can be parsed
 	}
@@ -159,7 +159,7 @@ func setParameter(req *invoke.Request, who *auth.Principal, name, value string) 
 }
 
 func (s *socket) call(op *operation, who *auth.Principal, line *callLine, req *invoke.Request, admitted invoke.Admitted) ([]byte, error) {
-	if err := req.SetBody(format.JSON, line.Request); err != nil {
+	if err := req.SetBody(line.Request); err != nil {
 		return nil, err
 	}
 	if err := s.awaitTurn(op, req.Method); err != nil {

@@ -25,6 +25,7 @@ const (
 
 	// RestrictedReads excludes release 0.6, whose role read bypasses the access policy, and whose handlers can find another
 	// call's bytes in a request that they have kept. Its new reply fields are sent before it is active too, because 0.6 ignores them.
+	// It lets a workflow's journal record how an input or a signal has arrived.
 	RestrictedReads = 5
 
 	Newest = RestrictedReads

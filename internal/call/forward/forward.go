@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/failure"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -24,7 +25,8 @@ var Method = rpc.NewMethod[Request, Reply]("mesh.Forward", rpc.Requires(rpc.Role
 // one of Keyed, Peer and All names the destination. Without any, the call goes to any node.
 type Request struct {
 	Method     string            `json:"method"`
-	Body       []byte            `json:"body"` // the encoded request
+	Body       []byte            `json:"body"`                // the encoded request
+	FromJSON   bool              `json:"from_json,omitempty"` // Body was converted from JSON
 	Keyed      bool              `json:"keyed,omitempty"`
 	Key        string            `json:"key,omitempty"`
 	Peer       string            `json:"peer,omitempty"`
@@ -62,7 +64,7 @@ func NewRequest(call *rpc.Call, body []byte, priority rpc.Priority) *Request {
 		Policy: call.Dest.Balancer, OwnerOnly: call.OwnerOnly, Priority: priority,
 		Retries: policy.Retries, HedgeUS: int64(policy.Hedge), Spill: policy.Spill,
 		ID: rpcstate.OfCall(call).ID.Text(rpcstate.OfCall(call).Reached()), OwnID: true,
-		Replaces: rpcstate.OfCall(call).Replaces,
+		Replaces: rpcstate.OfCall(call).Replaces, FromJSON: outbound.IsFromJSON(call.Spec),
 	}
 	if policy.Hedge > 0 {
 		req.HedgeUS = max(policy.Hedge.Microseconds(), 1)
@@ -75,7 +77,7 @@ func (r *Request) options() []rpc.MethodOption {
 	if r.HedgeUS > 0 {
 		policy.Hedge = time.Duration(r.HedgeUS) * time.Microsecond
 	}
-	opts := []rpc.MethodOption{rpc.MethodPolicy(policy), rpc.MethodPriority(r.Priority)}
+	opts := []rpc.MethodOption{rpc.MethodPolicy(policy), rpc.MethodPriority(r.Priority), outbound.FromJSON(r.FromJSON)}
 	if r.Idempotent {
 		opts = append(opts, rpc.Idempotent())
 	}

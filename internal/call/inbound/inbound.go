@@ -56,6 +56,9 @@ func (c Call) Refused() bool { return c.state.Refused() }
 // SchemaForwarded reports whether this node serves the call for its key's owner; see outbound.SchemaForward.
 func (c Call) SchemaForwarded() bool { return c.state.SchemaForwarded }
 
+// FromJSON reports whether the request was converted from JSON.
+func (c Call) FromJSON() bool { return c.state.FromJSON() }
+
 // Sender returns the value for admission.Work.Sender. For a member's own call, that is its boot id.
 func (c Call) Sender() uint64 { return c.state.Sender }
 

@@ -25,6 +25,8 @@ type Message struct {
 	Method string `json:"method"`
 	Key    string `json:"key"`
 	Body   []byte `json:"body"` // the encoded request
+	// FromJSON means that Body was converted from JSON.
+	FromJSON bool `json:"from_json,omitempty"`
 	// Timeout is how long delivery is retried after its first failure. 0 means the default.
 	Timeout  time.Duration     `json:"timeout_ns,omitempty"`
 	Delay    time.Duration     `json:"delay_ns,omitempty"` // counts from the commit, on the store's clock

@@ -24,6 +24,15 @@ func ToMailbox() rpc.MethodOption {
 	return func(s *rpc.Spec) { rpcstate.OfSpec(s).Mailbox = true }
 }
 
+// FromJSON declares whether the requests of an untyped method were converted from JSON. Their server then decodes base64
+// where its type has bytes.
+func FromJSON(isJSON bool) rpc.MethodOption {
+	return func(s *rpc.Spec) { rpcstate.OfSpec(s).FromJSON = isJSON }
+}
+
+// IsFromJSON returns the argument of FromJSON.
+func IsFromJSON(spec *rpc.Spec) bool { return rpcstate.OfSpec(spec).FromJSON }
+
 // PlusLatency returns a caller for which the rpc.Timeout of a call to a named member covers only that member's work.
 // The node adds the latency that it has measured, including that of a dial if it needs one. Use it with timeouts
 // that are short enough for distance to matter.

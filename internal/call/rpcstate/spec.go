@@ -9,6 +9,8 @@ type SpecState struct {
 	Deduplicated bool
 	// Mailbox means that they have HandlerState.Mailbox, so they would refuse a call from a handler.
 	Mailbox bool
+	// FromJSON means that the requests were converted from JSON. Only an untyped Spec has it; see wire.Meta.
+	FromJSON bool
 	// Batch is set for an rpc.BatchMethod, whose Spec has the codecs of a batch.List.
 	Batch *batch.Method
 }

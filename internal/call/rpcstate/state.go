@@ -134,28 +134,34 @@ type InfoState struct {
 	// HoldsSlot means that the call has a slot of an admission queue, or runs on behalf of one that has.
 	HoldsSlot bool
 
-	failure failureFlags
+	flags   infoFlags
 	refused bool
 	key     string
 }
 
-// failureFlags share a byte, because one more would put each call into a larger size class.
-type failureFlags uint8
+// infoFlags share a byte, because one more would put each call into a larger size class.
+type infoFlags uint8
 
 const (
-	shed failureFlags = 1 << iota
+	shed infoFlags = 1 << iota
 	crashed
+	fromJSON
 )
 
-// Shed reports whether the call has failed for overload, before any of the application's code has run.
-func (s *InfoState) Shed() bool { return s.failure&shed != 0 }
+// FromJSON reports whether the call has wire.Meta.FromJSON.
+func (s *InfoState) FromJSON() bool { return s.flags&fromJSON != 0 }
 
-func (s *InfoState) MarkShed() { s.failure |= shed }
+func (s *InfoState) MarkFromJSON() { s.flags |= fromJSON }
+
+// Shed reports whether the call has failed for overload, before any of the application's code has run.
+func (s *InfoState) Shed() bool { return s.flags&shed != 0 }
+
+func (s *InfoState) MarkShed() { s.flags |= shed }
 
 // Crashed reports whether the app has crashed during a message or a timer.
-func (s *InfoState) Crashed() bool { return s.failure&crashed != 0 }
+func (s *InfoState) Crashed() bool { return s.flags&crashed != 0 }
 
-func (s *InfoState) MarkCrashed() { s.failure |= crashed }
+func (s *InfoState) MarkCrashed() { s.flags |= crashed }
 
 func (s *InfoState) Key() string { return s.key }
 

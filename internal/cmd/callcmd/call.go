@@ -45,8 +45,8 @@ If an entity's method declares a timeout, that is the default of --timeout.
 
 The request is JSON, given as an argument, as @file, or as - for standard input. It
 is optional, and is sent as msgpack. Numbers without a decimal point or exponent
-become integers, exact up to 64 bits; others become floats. Strings are never decoded
-as base64, even if the method expects bytes.
+become integers, exact up to 64 bits; others become floats. Where a Go method expects
+bytes, give them as base64.
 
 The reply is printed as JSON: binary data as base64, timestamps as RFC 3339, other
 extensions as {"ext":type,"data":base64}, and map keys as strings. A reply that is
@@ -178,7 +178,7 @@ func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (
 	if _, err := dispatch.Untyped(args[0]); err != nil {
 		return nil, cli.Usagef("%s", rpc.AsError(err).Message)
 	}
-	req := &forward.Request{Method: args[0], Idempotent: f.idempotent}
+	req := &forward.Request{Method: args[0], FromJSON: true, Idempotent: f.idempotent}
 	if err := f.destination(cmd, req); err != nil {
 		return nil, err
 	}
@@ -254,7 +254,9 @@ func send(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) e
 	if len(f.id) > callid.MaxLength {
 		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), callid.MaxLength)
 	}
-	m := messages.Message{ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire, Delay: f.after}
+	m := messages.Message{
+		ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, FromJSON: req.FromJSON, Metadata: req.Metadata, Timeout: f.expire, Delay: f.after,
+	}
 	return sendMessage(ctx, a, m, !f.noWait && f.after == 0, f.timeout)
 }
 

@@ -51,6 +51,9 @@ func serveTestMethods(nodes []*node.Node) {
 			return &[]byte{0xc1, 0xff}, nil
 		})
 		rpc.NewMethod[[]byte, []byte]("test.Same").Handle(n, func(_ context.Context, req *[]byte) (*[]byte, error) { return req, nil })
+		rpc.NewMethod[struct{ Data []byte }, string]("test.Text").Handle(n, func(_ context.Context, req *struct{ Data []byte }) (*string, error) {
+			return new(string(req.Data)), nil
+		})
 		rpc.NewMethod[any, any]("test.Picky").Handle(n, func(context.Context, *any) (*any, error) {
 			if n.Name() == "n2" {
 				return nil, rpc.Errorf(rpc.PermissionDenied, "not\non \x1b[31mmy watch")
@@ -188,6 +191,9 @@ func testCallFails(t *testing.T) {
 
 // The request may come from an argument, a file or standard input, or be absent.
 func testRequest(t *testing.T) {
+	if out := meshnode.MustRun(t, "call", "test.Text", "--all", `{"data":"dGVh"}`); strings.Count(out, `"tea"`) != 3 {
+		t.Errorf("base64 in a field in lower case has arrived as %s", out)
+	}
 	file := filepath.Join(t.TempDir(), "request.json")
 	if err := os.WriteFile(file, []byte(`{"from":"file"}`), 0o600); err != nil {
 		t.Fatal(err)

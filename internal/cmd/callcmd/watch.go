@@ -20,7 +20,7 @@ func watch(ctx context.Context, a *cli.App, req *forward.Request) error {
 	}
 	defer c.Close()
 	opened := false
-	for reply, err := range live.Watch(ctx, c, live.Target{Method: req.Method, Key: req.Key, Request: string(req.Body)}) {
+	for reply, err := range live.Watch(ctx, c, live.Target{Method: req.Method, Key: req.Key, Request: string(req.Body), FromJSON: req.FromJSON}) {
 		switch {
 		case err != nil && !opened && !dispatch.IsTransient(rpc.CodeOf(err)):
 			return err

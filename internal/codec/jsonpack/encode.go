@@ -105,7 +105,7 @@ func appendNumber(dst []byte, text string) ([]byte, error) {
 	if strings.ContainsAny(text, ".eE") {
 		f, err := strconv.ParseFloat(text, 64)
 		if err != nil {
-			return nil, fmt.Errorf("number %s does not fit a 64-bit float", text)
+			return nil, fmt.Errorf("number %.40s does not fit a 64-bit float", text)
 		}
 		return wire.AppendFloat64(dst, f), nil
 	}
@@ -114,7 +114,7 @@ func appendNumber(dst []byte, text string) ([]byte, error) {
 	}
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return nil, fmt.Errorf("number %s does not fit 64 bits; write %s.0 for a float", text, text)
+		return nil, fmt.Errorf("number %.40[1]s does not fit 64 bits; write %.40[1]s.0 for a float", text)
 	}
 	return wire.AppendUint(dst, n), nil
 }
@@ -147,7 +147,7 @@ func (p parser) object(dst []byte, depth int) ([]byte, error) {
 			return p.tagged(dst, name, depth)
 		}
 		if _, twice := seen[name]; twice {
-			return nil, fmt.Errorf("the name %q comes twice in one object", name)
+			return nil, fmt.Errorf("the name %.64q comes twice in one object", name)
 		}
 		seen[name] = struct{}{}
 		if pairs, err = p.value(wire.AppendStr(pairs, name), depth); err != nil {

@@ -108,7 +108,7 @@ func (p parser) tagged(dst []byte, tag string, depth int) (_ []byte, err error) 
 		err = errors.New("unknown tag; write a map with such a key as " + mapTag)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%.32s: %w", tag, err)
+		return nil, fmt.Errorf("%.32q: %.200s", tag, err)
 	}
 	if !p.skip('}') {
 		return nil, errNotAlone(tag)
@@ -117,7 +117,7 @@ func (p parser) tagged(dst []byte, tag string, depth int) (_ []byte, err error) 
 }
 
 func errNotAlone(tag string) error {
-	return fmt.Errorf("%.32s must be the only member of its object", tag)
+	return fmt.Errorf("%.32q must be the only member of its object", tag)
 }
 
 // pairs returns the map that an array of pairs stands for.

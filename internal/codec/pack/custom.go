@@ -26,7 +26,8 @@ const (
 	byText
 	byEither // for decoding: strings as text, everything else as binary
 	byProtobuf
-	verbatim // for Raw
+	verbatim          // for Raw
+	refusedExtensions // for encoding; see addUnknownFields
 )
 
 // Raw is one encoded value, which must be valid, or is empty. Unlike every other type it keeps a decoded nil, so a
@@ -145,13 +146,13 @@ func (w *writer) methods(how mechanism, v any) error {
 	if how == byBinary {
 		b, err := v.(encoding.BinaryMarshaler).MarshalBinary()
 		if err == nil {
-			w.dst = wire.AppendBin(w.dst, b)
+			w.dst = wire.AppendBin(w.dst, clip(b, w.dst, w.end))
 		}
 		return err
 	}
 	b, err := v.(encoding.TextMarshaler).MarshalText()
 	if err == nil {
-		w.dst = wire.AppendStr(w.dst, unsafe.String(unsafe.SliceData(b), len(b)))
+		w.dst = appendString(w.dst, unsafe.String(unsafe.SliceData(b), len(b)), w.end)
 	}
 	return err
 }
@@ -184,9 +185,13 @@ func (w *writer) encodeCustom(n *node, p unsafe.Pointer) error {
 	case n.nilValue(p), how == verbatim && len(*(*Raw)(p)) == 0:
 		w.dst = append(w.dst, 0xc0)
 		return nil
+	case how == verbatim && len(*(*Raw)(p)) > w.end-len(w.dst):
+		return wire.ErrTooLarge
 	case how == verbatim:
 		w.dst = append(w.dst, *(*Raw)(p)...)
 		return nil
+	case how == refusedExtensions:
+		return errExtensions
 	case how == byLibrary:
 		out, err := w.types.cfg.Library.Append(w.dst, reflect.NewAt(n.typ, p).Elem(), Bounds{
 			Size: w.end - len(w.dst), Depth: w.maxDepth - w.depth, Sorted: w.sorted,
@@ -196,7 +201,7 @@ func (w *writer) encodeCustom(n *node, p unsafe.Pointer) error {
 		}
 		return err
 	case how == byProtobuf:
-		out, err := protobridge.Linked.Append(w.dst, reflect.NewAt(n.typ, p).Interface())
+		out, err := protobridge.Linked.Append(w.dst, reflect.NewAt(n.typ, p).Interface(), w.end-len(w.dst))
 		if err == nil {
 			w.dst = out
 		}
@@ -228,7 +233,16 @@ func (r *reader) decodeCustom(n *node, p unsafe.Pointer) error {
 		if err != nil {
 			return err
 		}
+		if r.rules&FromJSON != 0 {
+			return r.types.libraryFromJSON(b, reflect.NewAt(n.typ, p).Elem())
+		}
 		return r.types.cfg.Library.Decode(b, reflect.NewAt(n.typ, p).Elem())
+	case how == byBinary && r.atJSONString():
+		return r.binaryFromJSON(reflect.NewAt(n.typ, p))
+	case how == byEither && n.custom.encode == byBinary && r.atJSONString():
+		return r.textOrBinaryFromJSON(n.custom, reflect.NewAt(n.typ, p))
+	case how == byProtobuf && r.atJSONString():
+		return r.protobufFromJSON(n, p)
 	case how == byProtobuf && n.custom.under != nil && r.pos < len(r.buf) && !msgpcode.IsBin(r.buf[r.pos]):
 		return r.decode(n.custom.under, p)
 	case how == byProtobuf:

@@ -81,7 +81,11 @@ func (r *reader) goArray(n *node, p unsafe.Pointer) error {
 	return r.elems(n, p, count)
 }
 
-func (r *reader) bytes(p *[]byte) error {
+func (r *reader) bytes(p *[]byte) (err error) {
+	if r.atJSONString() {
+		*p, err = r.base64()
+		return err
+	}
 	b, err := r.text()
 	switch {
 	case err != nil:
@@ -90,7 +94,7 @@ func (r *reader) bytes(p *[]byte) error {
 		*p = nil
 	case len(b) == 0:
 		*p = []byte{}
-	case r.ownsBuf && len(b) >= minKept && len(b) > cap(r.buf)-cap(r.buf)/4:
+	case r.rules&Owned != 0 && len(b) >= minKept && len(b) > cap(r.buf)-cap(r.buf)/4:
 		*p = slices.Clip(b)
 	default:
 		*p = r.clone(b)
@@ -99,6 +103,9 @@ func (r *reader) bytes(p *[]byte) error {
 }
 
 func (r *reader) byteArray(n *node, into []byte) error {
+	if r.atJSONString() {
+		return r.byteArrayFromJSON(into)
+	}
 	b, err := r.text()
 	if err != nil {
 		return err
@@ -142,20 +149,27 @@ func (r *reader) structure(n *node, p unsafe.Pointer) error {
 	if err := r.open(); err != nil {
 		return err
 	}
+	first := r.pos
 	next := 0 // senders mostly write the fields in order, so the one after the last is tried first
 	for range count {
 		i, start := next, r.pos
-
+		var name []byte
 		if i < len(n.fields) && n.fields[i].head.matches(r.buf[r.pos:]) {
 			r.pos += len(n.fields[i].head.text)
-		} else if i, err = r.name(n); err != nil {
+		} else if i, name, err = r.name(n); err != nil {
 			return err
 		}
-		if i < 0 {
-			err = r.skipField(start)
-		} else {
+		switch {
+		case i >= 0:
 			err = r.field(&n.fields[i], p)
 			next = i + 1
+		case r.rules&AnyCase != 0 && len(n.anyCase.find(name)) > 0:
+			r.pos = start
+			err = r.fieldsInAnyCase(n, p, first, count)
+			r.depth--
+			return err
+		default:
+			err = r.skipField(name)
 		}
 		if err != nil {
 			return err
@@ -165,14 +179,12 @@ func (r *reader) structure(n *node, p unsafe.Pointer) error {
 	return nil
 }
 
-// name reads the name of a field and returns the field's index, or -1 if the struct has no field
-// with that name.
-func (r *reader) name(n *node) (int, error) {
-	name, err := r.text()
-	if err != nil {
-		return 0, err
+// name reads the name of a field. index is -1 if the struct has no field with exactly that name.
+func (r *reader) name(n *node) (index int, name []byte, err error) {
+	if name, err = r.text(); err != nil {
+		return 0, nil, err
 	}
-	return n.find(name), nil
+	return n.find(name), name, nil
 }
 
 // open enters a non-empty array or map and enforces the depth limit.
@@ -207,13 +219,13 @@ func (r *reader) tuple(n *node, p unsafe.Pointer, c byte) error {
 		reflect.NewAt(n.typ, p).Elem().SetZero()
 		return nil
 	}
-	if count != len(n.fields) {
-		return fmt.Errorf("an array of %d where %d fields go", count, len(n.fields))
+	if count != n.count {
+		return fmt.Errorf("an array of %d where %d fields go", count, n.count)
 	}
 	if err := r.open(); err != nil {
 		return err
 	}
-	for i := range n.fields {
+	for i := range count {
 		f := &n.fields[i]
 		if r.pos < len(r.buf) && r.buf[r.pos] == 0xc0 && f.hops != nil && f.at(p) == nil {
 			r.pos++ // belongs to an embedded pointer that was nil

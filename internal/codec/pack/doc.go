@@ -8,7 +8,7 @@
 //		// Request cannot be encoded: err has the path of the field.
 //	}
 //	body, err := codec.Append(nil, &Request{Name: "alice"}, pack.Bounds{Size: 4 << 20})
-//	req, err := codec.Decode(body)
+//	req, err := codec.Decode(body, pack.AnyCase)
 //
 // docs/reference/types.md has the rules: which types can be encoded, in which form, and which forms are
 // accepted for them. Integers are encoded in the shortest form that holds them. Types that encode
@@ -28,7 +28,7 @@
 // *PanicError. It allocates at most 64 MiB, or 64 bytes for each byte of input if that is more;
 // strings, byte slices and the allocations of custom decoders are not counted. It rejects
 // everything that wire.Scan rejects, even in unknown fields. The result shares no memory with the
-// input, except with DecodeOwned.
+// input, unless that is [Owned].
 //
 // # Concurrency
 //

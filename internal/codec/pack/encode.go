@@ -22,7 +22,7 @@ type sliceHeader struct {
 func (n *node) append(dst []byte, p unsafe.Pointer, end int) []byte {
 	switch {
 	case n.op <= opBytes:
-		return n.appendScalar(dst, p)
+		return n.appendScalar(dst, p, end)
 	case n.op == opStruct:
 		return n.appendStruct(dst, p, end)
 	}
@@ -30,7 +30,7 @@ func (n *node) append(dst []byte, p unsafe.Pointer, end int) []byte {
 }
 
 // appendScalar is append for bools, numbers, strings and byte slices.
-func (n *node) appendScalar(dst []byte, p unsafe.Pointer) []byte {
+func (n *node) appendScalar(dst []byte, p unsafe.Pointer, end int) []byte {
 	switch n.op {
 	case opBool:
 		return wire.AppendBool(dst, *(*bool)(p))
@@ -55,9 +55,9 @@ func (n *node) appendScalar(dst []byte, p unsafe.Pointer) []byte {
 	case opFloat64:
 		return wire.AppendFloat64(dst, *(*float64)(p))
 	case opString:
-		return wire.AppendStr(dst, *(*string)(p))
+		return appendString(dst, *(*string)(p), end)
 	default: // opBytes
-		return appendBytes(dst, *(*[]byte)(p))
+		return appendBytes(dst, *(*[]byte)(p), end)
 	}
 }
 
@@ -71,7 +71,7 @@ func (n *node) appendComposite(dst []byte, p unsafe.Pointer, end int) []byte {
 		}
 		return n.elem.append(dst, to, end)
 	case opByteArray:
-		return wire.AppendBin(dst, unsafe.Slice((*byte)(p), n.count))
+		return wire.AppendBin(dst, clip(unsafe.Slice((*byte)(p), n.count), dst, end))
 	case opStrings:
 		return appendStrings(dst, *(*[]string)(p), end)
 	case opSlice:
@@ -100,7 +100,7 @@ func appendStrings(dst []byte, s []string, end int) []byte {
 		if len(dst) > end {
 			break
 		}
-		dst = wire.AppendStr(dst, s[i])
+		dst = appendString(dst, s[i], end)
 	}
 	return dst
 }
@@ -114,17 +114,15 @@ func appendStringMap(dst []byte, m map[string]string, end int) []byte {
 		if len(dst) > end {
 			break
 		}
-		dst = wire.AppendStr(wire.AppendStr(dst, k), v)
+		dst = appendString(appendString(dst, k, end), v, end)
 	}
 	return dst
 }
 
-// appendElems checks the size limit only for lists whose encoding may be larger than their memory.
-// That happens because many strings may share their bytes.
 func (n *node) appendElems(dst []byte, first unsafe.Pointer, count, end int) []byte {
 	dst = wire.AppendArrayHeader(dst, count)
 	for i := range count {
-		if n.mayExpand && len(dst) > end {
+		if len(dst) > end {
 			break
 		}
 		dst = n.elem.append(dst, unsafe.Add(first, uintptr(i)*n.size), end)
@@ -163,7 +161,7 @@ func (n *node) appendStruct(dst []byte, p unsafe.Pointer, end int) []byte {
 		f := &n.fields[i]
 		dst = f.head.append(dst)
 		if at := unsafe.Add(p, f.offset); f.op <= opBytes { // saves a function call
-			dst = f.appendScalar(dst, at)
+			dst = f.appendScalar(dst, at, end)
 		} else {
 			dst = f.append(dst, at, end)
 		}
@@ -210,9 +208,22 @@ func (f *field) omitted(p unsafe.Pointer) bool {
 	return p == nil || f.omit && f.empty(p) || f.zero != nil && f.zero(p)
 }
 
-func appendBytes(dst, b []byte) []byte {
+func appendString(dst []byte, s string, end int) []byte {
+	return wire.AppendStr(dst, clip(s, dst, end))
+}
+
+func appendBytes(dst, b []byte, end int) []byte {
 	if b == nil {
 		return append(dst, 0xc0)
 	}
-	return wire.AppendBin(dst, b)
+	return wire.AppendBin(dst, clip(b, dst, end))
+}
+
+// clip cuts content that would take dst beyond end, so that a huge value is not copied before it is refused. With its
+// header, the rest still exceeds end.
+func clip[T string | []byte](content T, dst []byte, end int) T {
+	if room := end - len(dst); len(content) > room {
+		return content[:max(room, 0)]
+	}
+	return content
 }

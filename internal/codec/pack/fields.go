@@ -68,7 +68,12 @@ func (c *compiler) planStruct(t reflect.Type) (*node, error) {
 			if _, taken := n.index[name]; !taken {
 				n.index[name] = i
 			}
+			n.anyCase.add(name, i)
 		}
+	}
+	n.count = len(n.fields)
+	if err := c.addUnknownFields(n); err != nil {
+		return nil, err
 	}
 	if len(n.fields) <= fewFields && len(n.index) == len(n.fields) {
 		n.index = nil
@@ -81,6 +86,7 @@ func (c *compiler) planStruct(t reflect.Type) (*node, error) {
 
 func (n *node) add(f field) {
 	n.index[f.name] = len(n.fields)
+	n.anyCase.add(f.name, len(n.fields))
 	n.fields = append(n.fields, f)
 	n.bytes = n.bytes || f.bytes
 	n.maps = n.maps || f.maps
@@ -271,16 +277,14 @@ func (n *node) find(name []byte) int {
 	return -1
 }
 
-// ErrUnknownField is wrapped by the errors of a strict codec.
+// ErrUnknownField is wrapped by the errors of the rule Strict.
 var ErrUnknownField = errors.New("unknown field, which may need a newer release")
 
-// skipField skips the value of an unknown field, whose name is at the position start.
-func (r *reader) skipField(start int) error {
+// skipField skips the value of an unknown field.
+func (r *reader) skipField(name []byte) error {
 	const zeros = "\x00\x80\x90\xa0\xc0\xc2" // 0, {}, [], "", nil and false
-	if !r.strict || r.pos == len(r.buf) || strings.IndexByte(zeros, r.buf[r.pos]) >= 0 {
+	if r.rules&Strict == 0 || r.pos == len(r.buf) || strings.IndexByte(zeros, r.buf[r.pos]) >= 0 {
 		return r.skip()
 	}
-	r.pos = start
-	name, _ := r.text() // It was just read.
 	return fmt.Errorf("%.64q: %w", name, ErrUnknownField)
 }

@@ -21,7 +21,11 @@ func (c *compiler) checkLoss(t reflect.Type, custom *customCodec) error {
 		if c.checkOnly && t.NumMethod() > 0 && t != reflect.TypeFor[error]() && !c.types.isImplemented(t) {
 			return fmt.Errorf("the interface %v cannot be decoded; use a struct with a field for each case, or first call rpc.RegisterType for its extension types", t)
 		}
-	case t.Kind() != reflect.Struct || hasFixedEncoding(t):
+	case hasFixedEncoding(t):
+	case t.Kind() != reflect.Struct:
+		if custom == nil { // A list or a map may encode the hidden fields of its elements.
+			return c.checkHiddenData(t)
+		}
 	case c.isRegistered(t):
 		return c.checkHiddenData(t)
 	case custom != nil:

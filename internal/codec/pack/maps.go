@@ -99,6 +99,9 @@ func (r *reader) keyOf(n *node, into reflect.Value) error {
 		*(*any)(into.UnsafePointer()) = key
 		return err
 	}
+	if n.op <= opFloat64 && r.atJSONString() {
+		return r.keyFromJSON(n, into.UnsafePointer())
+	}
 	if err := r.decode(n, into.UnsafePointer()); err != nil {
 		return err
 	}

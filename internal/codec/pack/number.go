@@ -107,6 +107,9 @@ func (r *reader) floatPayload(c byte) (float64, error) {
 
 // float64 decodes a number in any form. An integer must be exactly representable as a float64.
 func (r *reader) float64() (float64, error) {
+	if r.atJSONString() {
+		return r.floatFromJSON()
+	}
 	c, err := r.code()
 	if err != nil {
 		return 0, err
@@ -131,6 +134,10 @@ func (r *reader) float64() (float64, error) {
 // float32 decodes a number in any form. A double is rounded but must be in range. An integer must
 // be exactly representable as a float32.
 func (r *reader) float32() (float32, error) {
+	if r.atJSONString() {
+		f, err := r.floatFromJSON()
+		return float32(f), err
+	}
 	c, err := r.code()
 	if err != nil {
 		return 0, err

@@ -29,11 +29,11 @@ func TestOnlyAValueThatFillsItsInputKeepsIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		input := slices.Concat(encoded, make([]byte, test.spare))
-		decode := codec.Decode
+		var rules Rules
 		if test.isOwned {
-			decode = codec.DecodeOwned
+			rules = Owned
 		}
-		decoded, err := decode(slices.Clip(input)[:len(encoded)])
+		decoded, err := codec.Decode(slices.Clip(input)[:len(encoded)], rules)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -167,7 +167,7 @@ func codecFor[T any](ts *Types) (*typedCodec[T], error) {
 }
 
 func (c *typedCodec[T]) Decode(b []byte) (*T, error) {
-	decoded, err := c.Codec.Decode(b)
+	decoded, err := c.Codec.Decode(b, 0)
 	v, _ := decoded.(*T)
 	return v, err
 }

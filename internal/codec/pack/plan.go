@@ -49,22 +49,22 @@ const (
 // Invariants: op accesses only the memory of one value of typ. A plain node references only plain
 // nodes.
 type node struct {
-	op        op
-	plain     bool // its values nest at most height levels and run no user code
-	bytes     bool // it contains strings or byte slices
-	maps      bool // it contains maps
-	mayExpand bool // a list or map whose encoding can be larger than its memory
-	omits     bool // some of the fields can be omitted
-	asArray   bool // a struct that is sent as an array
-	typ       reflect.Type
-	elem      *node   // of slices, arrays, pointers and maps
-	key       *node   // of maps
-	size      uintptr // of elem's type
-	count     int     // elements of an array
-	height    int     // for a plain node: how many levels of arrays and maps a value has, itself included
-	fields    []field // of structs, in order
-	index     map[string]int
-	custom    *customCodec
+	op      op
+	plain   bool // its values nest at most height levels and run no user code
+	bytes   bool // it contains strings or byte slices
+	maps    bool // it contains maps
+	omits   bool // some of the fields can be omitted
+	asArray bool // a struct that is sent as an array
+	typ     reflect.Type
+	elem    *node   // of slices, arrays, pointers and maps
+	key     *node   // of maps
+	size    uintptr // of elem's type
+	count   int     // elements of an array, or the fields that a struct has in the form of an array
+	height  int     // for a plain node: how many levels of arrays and maps a value has, itself included
+	fields  []field // of structs, in order
+	index   map[string]int
+	anyCase caseIndex
+	custom  *customCodec
 }
 
 // compiler makes the plan of one type.
@@ -204,7 +204,7 @@ func sized(first op, size uintptr) op {
 
 func (c *compiler) planSlice(t reflect.Type) (*node, error) {
 	if t.Elem() == reflect.TypeFor[string]() {
-		return &node{op: opStrings, typ: t, bytes: true, plain: true, mayExpand: true, height: 1}, nil
+		return &node{op: opStrings, typ: t, bytes: true, plain: true, height: 1}, nil
 	}
 	n, err := c.planElem(opSlice, t, 1)
 	if err == nil && n.elem.op == opUint8 {
@@ -244,36 +244,15 @@ func (c *compiler) planElem(o op, t reflect.Type, levels int) (*node, error) {
 		}
 		return nil, err
 	}
-	n := &node{
+	return &node{
 		op: o, typ: t, elem: elem, size: t.Elem().Size(), bytes: elem.bytes, plain: elem.plain, maps: elem.maps,
 		height: elem.height + levels,
-	}
-	n.mayExpand = o != opPointer && (n.size == 0 || !elem.flat())
-	return n, nil
-}
-
-// flat reports whether values of the type contain no pointers to encoded data. Such values cannot
-// share memory, so a list of them has an encoding proportional to its size in memory.
-func (n *node) flat() bool {
-	switch n.op {
-	case opByteArray, opTime:
-		return true
-	case opArray:
-		return n.size > 0 && n.elem.flat()
-	case opStruct:
-		for i := range n.fields {
-			if f := &n.fields[i]; f.hops != nil || !f.plain || !f.flat() {
-				return false
-			}
-		}
-		return true
-	}
-	return n.op <= opFloat64
+	}, nil
 }
 
 func (c *compiler) planMap(t reflect.Type) (*node, error) {
 	if t.Key() == reflect.TypeFor[string]() && t.Elem() == reflect.TypeFor[string]() {
-		return &node{op: opStringMap, typ: t, bytes: true, plain: true, maps: true, mayExpand: true, height: 1}, nil
+		return &node{op: opStringMap, typ: t, bytes: true, plain: true, maps: true, height: 1}, nil
 	}
 	key, err := c.compile(t.Key())
 	if err != nil {
@@ -288,7 +267,6 @@ func (c *compiler) planMap(t reflect.Type) (*node, error) {
 	}
 	n.key = key
 	n.maps = true
-	n.mayExpand = true
 	n.bytes = n.bytes || key.bytes
 	n.plain = n.plain && key.plain
 	n.height = max(n.height, key.height+1)

@@ -26,13 +26,12 @@ const (
 //   - arena[:len(arena)] backs decoded strings and byte slices, and is never written again.
 type reader struct {
 	buf       []byte
-	ownsBuf   bool // see Codec.DecodeOwned
+	rules     Rules
 	pos       int
 	customPos int // offset of the latest value passed to user code
 	depth     int
 	maxDepth  int
 	types     *Types
-	strict    bool // see Codec.Strict
 	pending   int
 	budget    int64 // bytes of memory that may still be allocated; negative if the limit is exceeded
 	arena     []byte

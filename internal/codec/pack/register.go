@@ -24,6 +24,14 @@ func (ts *Types) Register(t reflect.Type) error {
 	return nil
 }
 
+// IgnoreUnexported declares that the fields of t that are not encoded may be lost.
+func (ts *Types) IgnoreUnexported(t reflect.Type) { ts.unexportedIgnored.Store(t, true) }
+
+func (ts *Types) ignoresUnexported(t reflect.Type) bool {
+	_, ok := ts.unexportedIgnored.Load(t)
+	return ok
+}
+
 // hasFixedEncoding reports whether neither methods nor a registration apply to t.
 func hasFixedEncoding(t reflect.Type) bool {
 	return t.Kind() == reflect.Interface || t.Kind() == reflect.Pointer || t == reflect.TypeFor[time.Time]()

@@ -267,7 +267,7 @@ func TestCustomEncodings(t *testing.T) {
 	}
 	v.In = 0
 	text := func(s string) []byte { return wire.AppendStr(nil, s) }
-	bin := func(s string) []byte { return appendBytes(nil, []byte(s)) }
+	bin := func(s string) []byte { return wire.AppendBin(nil, []byte(s)) }
 	for _, c := range []struct {
 		into any
 		b    []byte

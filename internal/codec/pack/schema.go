@@ -53,9 +53,13 @@ func (d *describer) inline(n *node) schema {
 		return schema{"type": "integer", "minimum": 0}
 	case opFloat32, opFloat64:
 		return schema{"type": "number"}
-	case opString, opByteArray:
+	case opString:
 		return schema{"type": "string"}
-	case opBytes, opError:
+	case opByteArray:
+		return schema{"type": "string", "contentEncoding": "base64"}
+	case opBytes:
+		return schema{"type": orNull("string"), "contentEncoding": "base64"}
+	case opError:
 		return schema{"type": orNull("string")}
 	case opTime:
 		return schema{"type": "string", "format": "date-time"}
@@ -74,7 +78,7 @@ func (d *describer) inline(n *node) schema {
 			return schema{"type": "array"}
 		}
 		properties := schema{}
-		for _, f := range n.fields {
+		for _, f := range n.fields[:n.count] {
 			properties[f.name] = d.refer(f.node)
 		}
 		return schema{"type": "object", "properties": properties}

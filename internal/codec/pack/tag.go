@@ -3,6 +3,7 @@ package pack
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"unsafe"
 )
@@ -22,6 +23,9 @@ type tag struct {
 func (c *compiler) tag(f reflect.StructField) (t tag, skip bool, err error) {
 	cfg := &c.types.cfg
 	text := f.Tag.Get(cfg.Tag)
+	if err := checkAgainstLibrary(cfg.Tag, text, f.Anonymous); err != nil {
+		return tag{}, false, err
+	}
 	if text == "" && cfg.Fallback != "" {
 		text = f.Tag.Get(cfg.Fallback)
 	}
@@ -36,8 +40,8 @@ func (c *compiler) tag(f reflect.StructField) (t tag, skip bool, err error) {
 	if !t.tagged {
 		t.name = f.Name
 	}
-	for option := range strings.SplitSeq(options, ",") {
-		switch option = strings.TrimSpace(option); option {
+	for _, option := range splitOptions(options) {
+		switch option {
 		case "omitempty":
 			t.omitEmpty = true
 		case "omitzero":
@@ -48,11 +52,54 @@ func (c *compiler) tag(f reflect.StructField) (t tag, skip bool, err error) {
 			t.asArray = true
 		default:
 			if alias, ok := strings.CutPrefix(option, "alias:"); ok {
-				t.aliases = append(t.aliases, strings.Trim(alias, "'"))
+				t.aliases = append(t.aliases, strings.Trim(strings.TrimSpace(alias), "'"))
 			}
 		}
 	}
 	return t, false, nil
+}
+
+// splitOptions splits at the commas that are not in single quotes.
+func splitOptions(text string) (options []string) {
+	start, quoted := 0, false
+	for i, r := range text {
+		switch {
+		case r == '\'':
+			quoted = !quoted
+		case r == ',' && !quoted:
+			options = append(options, strings.TrimSpace(text[start:i]))
+			start = i + 1
+		}
+	}
+	return append(options, strings.TrimSpace(text[start:]))
+}
+
+// checkAgainstLibrary refuses a tag that means something else to the msgpack library, from which users know these tags. Adopting
+// that meaning would change the name in stored data, and older nodes would read zero.
+func checkAgainstLibrary(key, text string, isEmbedded bool) error {
+	name, options, hasOptions := strings.Cut(text, ",")
+	if hasOptions {
+		options = "," + options
+	}
+	trimmed := strings.TrimSpace(name)
+	meant, kept := "", "'"+name+"'"+options
+	switch {
+	case strings.HasPrefix(text, "'"):
+		return nil
+	case strings.HasPrefix(trimmed, "alias:"):
+		meant = "," + trimmed + options
+		kept += "," + trimmed
+	case trimmed == "-" && text != "-" && text != "-,":
+		meant = "-"
+	case trimmed != name:
+		meant = trimmed + options
+	case isEmbedded && name != "" && slices.Contains(splitOptions(options), "inline"):
+		meant = ",inline"
+	default:
+		return nil
+	}
+	return fmt.Errorf("the tag %[1]s:%[2]q would name this field %[3]q; write %[1]s:%[4]q, or %[1]s:%[5]q to keep data that has that name",
+		key, text, name, meant, kept)
 }
 
 // cutName splits a tag into the name and the options. A name in single quotes may contain commas.

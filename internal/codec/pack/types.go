@@ -47,6 +47,8 @@ type Types struct {
 	registered sync.Map
 	// checked has the types that have passed Check.
 	checked sync.Map
+	// unexportedIgnored has the arguments of IgnoreUnexported.
+	unexportedIgnored sync.Map
 }
 
 func New(cfg Config) *Types { return &Types{cfg: cfg} }
@@ -92,7 +94,10 @@ func (ts *Types) Append(dst []byte, v any, b Bounds) ([]byte, error) {
 
 // Decode decodes b, which must consist of one value, into v, a non-nil pointer. Its errors are
 // those of Codec.Decode.
-func (ts *Types) Decode(b []byte, v any) error {
+func (ts *Types) Decode(b []byte, v any) error { return ts.DecodeWith(b, v, 0) }
+
+// DecodeWith is Decode with other rules.
+func (ts *Types) DecodeWith(b []byte, v any, rules Rules) error {
 	p := reflect.ValueOf(v)
 	if p.Kind() != reflect.Pointer || p.IsNil() {
 		return fmt.Errorf("decoding into %T, which is no pointer to anything", v)
@@ -101,7 +106,7 @@ func (ts *Types) Decode(b []byte, v any) error {
 	if err != nil {
 		return err
 	}
-	r := reader{buf: b, maxDepth: ts.cfg.MaxDepth, types: ts, budget: allowance(len(b))}
+	r := reader{buf: b, rules: rules, maxDepth: ts.cfg.MaxDepth, types: ts, budget: allowance(len(b))}
 	if err := r.guarded(n, p.UnsafePointer()); err != nil {
 		return err
 	}
@@ -143,14 +148,6 @@ type Codec struct {
 	types     *Types
 	allocator Allocator
 	pointer   reflect.Type
-	strict    bool
-}
-
-// Strict returns a codec that fails with ErrUnknownField where c would skip a field, unless its value is zero.
-func (c *Codec) Strict() *Codec {
-	strict := *c
-	strict.strict = true
-	return &strict
 }
 
 // Codec returns the codec of the allocator's type, or an error that says why that cannot be encoded.
@@ -195,21 +192,14 @@ const (
 	inlineArenaInput = 128 // the longest input, in bytes, whose value gets that arena
 )
 
-// Decode decodes b, which must consist of one value. The result does not refer to b. It fails on
+// Decode decodes b, which must consist of one value. The result does not refer to b, unless that is Owned. It fails on
 // malformed input, a type mismatch or the memory limit; errors within a field may be a *PathError.
-func (c *Codec) Decode(b []byte) (any, error) { return c.decode(b, false) }
-
-// DecodeOwned is like Decode, but the caller gives up b. A large []byte refers to b instead of a copy if it fills more than
-// three quarters of b's capacity. So at most one value does, and no small value retains a large buffer.
-func (c *Codec) DecodeOwned(b []byte) (any, error) { return c.decode(b, true) }
-
-func (c *Codec) decode(b []byte, isOwned bool) (any, error) {
+func (c *Codec) Decode(b []byte, rules Rules) (any, error) {
 	var r reader // a composite literal would cost a copy
 	r.buf = b
-	r.ownsBuf = isOwned
+	r.rules = rules
 	r.maxDepth = c.types.cfg.MaxDepth
 	r.types = c.types
-	r.strict = c.strict
 	r.budget = allowance(len(b))
 	var v any
 	v, r.arena = c.allocator.allocate(c.root.bytes && len(b) <= inlineArenaInput)

@@ -242,7 +242,7 @@ func (w *writer) iface(n *node, p unsafe.Pointer) error {
 		return nil
 	}
 	if n.op == opError {
-		w.dst = wire.AppendStr(w.dst, v.Interface().(error).Error())
+		w.dst = appendString(w.dst, v.Interface().(error).Error(), w.end)
 		return nil
 	}
 	return w.any(v.Interface())
@@ -254,7 +254,7 @@ func (w *writer) any(v any) error {
 	case nil:
 		w.dst = append(w.dst, 0xc0)
 	case string:
-		w.dst = wire.AppendStr(w.dst, v)
+		w.dst = appendString(w.dst, v, w.end)
 	case bool:
 		w.dst = wire.AppendBool(w.dst, v)
 	case int:
@@ -264,7 +264,7 @@ func (w *writer) any(v any) error {
 	case float64:
 		w.dst = wire.AppendFloat64(w.dst, v)
 	case []byte:
-		w.dst = appendBytes(w.dst, v)
+		w.dst = appendBytes(w.dst, v, w.end)
 	case []any:
 		return w.follow(func() error { return w.list(v) })
 	case map[string]any:
@@ -337,7 +337,7 @@ func (w *writer) object(m map[string]any) error {
 	}
 	w.dst = wire.AppendMapHeader(w.dst, len(m))
 	for k, v := range m {
-		w.dst = wire.AppendStr(w.dst, k)
+		w.dst = appendString(w.dst, k, w.end)
 		if err := w.any(v); err != nil {
 			return atKey(err, k)
 		}

@@ -14,6 +14,8 @@ type AccessRequest struct {
 	// before Authorize.
 	Message bool   `json:"message,omitempty"`
 	Request []byte `json:"request,omitempty"`
+	// FromJSON means that Request was converted from JSON.
+	FromJSON bool `json:"from_json,omitempty"`
 	// Describe means that a page shows Verdicts.Entity. Index is the stored name of the index for its IndexValue.
 	Describe bool   `json:"describe,omitempty"`
 	Index    string `json:"index,omitempty"`

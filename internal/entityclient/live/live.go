@@ -66,6 +66,8 @@ type Target struct {
 	Method  string
 	Key     string
 	Request string // encoded
+	// FromJSON means that Request was converted from JSON.
+	FromJSON bool `msgpack:",omitempty"`
 }
 
 // Purpose says why a query is evaluated.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -53,7 +54,7 @@ func Send(ctx context.Context, c rpc.Caller, m messages.Message) (id string, err
 	for key, value := range m.Metadata {
 		opts = append(opts, rpc.WithMetadata(key, value))
 	}
-	return rpc.NewMethod[[]byte, []byte](m.Method).Send(ctx, c, &m.Body, opts...)
+	return rpc.NewMethod[[]byte, []byte](m.Method, outbound.FromJSON(m.FromJSON)).Send(ctx, c, &m.Body, opts...)
 }
 
 // Await is rpc.Method.Await for a message to any method. It returns the encoded reply.

@@ -91,6 +91,7 @@ type Entry struct {
 	Refused    bool     `json:"refused,omitempty"` // it has never started, because its branch was canceled
 	Lost       bool     `json:"lost,omitempty"`    // with its process, so the attempt does not count
 	Value      Value    `json:"value,omitempty"`
+	Source     Source   `json:"source,omitempty"` // of Value
 	Error      *Failure `json:"error,omitempty"`
 	Began      int64    `json:"began,omitempty"`    // of a step's attempt
 	Delay      int64    `json:"delay_ms,omitempty"` // until the wait ends, or the next attempt begins

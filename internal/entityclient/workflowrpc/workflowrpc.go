@@ -42,7 +42,12 @@ type Methods struct {
 }
 
 // Of returns the methods of a workflow, whose name must pass entityrpc.CheckKind.
-func Of(name string) Methods {
+func Of(name string) Methods { return methodsOf(name, false) }
+
+// OfJSON is Of for a caller that converts inputs and signals from JSON.
+func OfJSON(name string) Methods { return methodsOf(name, true) }
+
+func methodsOf(name string, fromJSON bool) Methods {
 	name += "."
 	durable := outbound.Deduplicated()
 	method := outbound.ToMailbox()
@@ -50,8 +55,8 @@ func Of(name string) Methods {
 	admin := rpc.Requires(rpc.RoleAdmin)
 	// The queries are unlimited, because they may wait for a Start, which would need their admission slots.
 	return Methods{
-		Start:   rpc.NewMethod[[]byte, Status](name+"Start", durable, method),
-		Signal:  rpc.NewMethod[Signal, Status](name+"Signal", durable, method),
+		Start:   rpc.NewMethod[[]byte, Status](name+"Start", durable, method, outbound.FromJSON(fromJSON)),
+		Signal:  rpc.NewMethod[Signal, Status](name+"Signal", durable, method, outbound.FromJSON(fromJSON)),
 		Cancel:  rpc.NewMethod[Cancel, Status](name+"Cancel", rpc.Strict(), durable, method),
 		Retry:   rpc.NewMethod[Retry, Status](name+"Retry", rpc.Strict(), durable, method, admin),
 		Status:  rpc.NewMethod[struct{}, Status](name+"Status", durable, query, rpc.Unlimited()),

@@ -333,6 +333,7 @@ func (cc *clientCall) writeMeta(m *wire.Meta, t *attempt) {
 	m.Attempt = uint8(min(cc.route.repeats, 255))
 	m.Priority = uint8(cc.priority)
 	m.Origin = cc.origin
+	m.FromJSON = rpcstate.OfSpec(cc.call.Spec).FromJSON
 	m.Replaces = rpcstate.OfCall(cc.call).Replaces
 	m.User = rpcwire.AppendID(rpcwire.PairsOf(cc.call.Metadata), cc.idText())
 	m.Key = unsafeBytes(cc.call.Dest.Key)

@@ -53,6 +53,9 @@ func (s *Server) contextFor(in *mux.Incoming, h *handler, key *Key) *callContext
 	if in.Meta.Origin != wire.Ordinary && s.router.Vouches(in.Peer()) {
 		rpcstate.OfInfo(&ctx.Info).Origin = in.Meta.Origin
 	}
+	if in.Meta.FromJSON {
+		rpcstate.OfInfo(&ctx.Info).MarkFromJSON()
+	}
 	rpcstate.OfInfo(&ctx.Info).SetKey(string(in.Meta.Key))
 	return ctx
 }

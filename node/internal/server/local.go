@@ -167,6 +167,9 @@ func (s *Server) initContext(c *callContext, req *LocalRequest, deadline time.Ti
 	}
 	rpcstate.OfInfo(&c.Info).Sender = senderOf(0, call.For != nil)
 	rpcstate.OfInfo(&c.Info).Origin = req.Origin
+	if rpcstate.OfSpec(call.Spec).FromJSON {
+		rpcstate.OfInfo(&c.Info).MarkFromJSON()
+	}
 	rpcstate.OfInfo(&c.Info).SetKey(call.Dest.Key)
 	if peer := rpcstate.OfCall(call).SchemaForwardPeer; peer != nil {
 		c.Info.Peer, rpcstate.OfInfo(&c.Info).SchemaForwarded = *peer, true

@@ -42,14 +42,18 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 		*c.buffer = append((*c.buffer)[:0], body...)
 		return nil
 	}
-	c.server.guard.Protect(&c.Info, func() (any, error) { return c.h.Spec.Request().Decode(body) }, func(req any, e *rpc.Error) {
+	c.server.guard.Protect(&c.Info, func() (any, error) { return c.decodeRequest(body) }, func(req any, e *rpc.Error) {
 		if c.req = req; e != nil {
-			refused = rpc.Errorf(rpc.InvalidArgument, "request of %s: %s", c.h.Spec.Name(), e.Message)
+			refused = rpc.Errorf(rpc.InvalidArgument, "request of %s: %s", c.h.Spec.Name(), truncateMessage(e.Message))
 			releasePlace(&c.callContext)
 			c.server.stats.Add(stats.BadBodies)
 		}
 	})
 	return refused
+}
+
+func (c *localCall) decodeRequest(body []byte) (any, error) {
+	return c.h.Spec.Request().FromJSON(rpcstate.OfInfo(&c.Info).FromJSON()).Decode(body)
 }
 
 // Run runs the handler, encodes its reply, and delivers the result, even if the handler panics or
@@ -63,7 +67,7 @@ func (c *localCall) Run() {
 	var body *[]byte
 	s.guard.Protect(&c.Info, func() (_ any, err error) {
 		if !decoded {
-			if c.req, err = c.h.Spec.Request().Decode(*c.buffer); err != nil {
+			if c.req, err = c.decodeRequest(*c.buffer); err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 			}
 			decoded = true

@@ -85,10 +85,10 @@ func describeKind(spec *rpc.Spec) string {
 func (s *Server) decodeRequest(spec *rpc.Spec, in *mux.Incoming) (any, error) {
 	var req any
 	var err error
-	if in.OwnsBody() {
-		req, err = spec.Request().DecodeOwned(in.Body)
+	if codec := spec.Request().FromJSON(in.Meta.FromJSON); in.OwnsBody() {
+		req, err = codec.DecodeOwned(in.Body)
 	} else {
-		req, err = spec.Request().Decode(in.Body)
+		req, err = codec.Decode(in.Body)
 	}
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)

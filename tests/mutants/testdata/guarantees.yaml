@@ -1299,3 +1299,13 @@
     - file: transport/mux/relay.go
       old: 'case <-c.carrier.peerLeaving:'
       new: 'case <-c.carrier.closed:'
+
+- name: message-forgets-json
+  why: A stored message seems to need only its body.
+  package: entity/internal/gatewaytest
+  test: TestValuesArriveThroughEveryInterface
+  reports: JSON message
+  edits:
+    - file: entity/internal/kernel/message/message.go
+      old: header.FromJSON = msg.FromJSON
+      new: header.FromJSON = false

@@ -119,7 +119,7 @@ func (k *kind) send(r *runtime.Run, m *appproto.Message) (member string, err err
 			return "reply_to", err
 		}
 	}
-	_, err = r.Send(messages.Message{Method: m.Method, Key: m.Key, Body: m.Request, Delay: m.After}, sender, replyTo)
+	_, err = r.Send(messages.Message{Method: m.Method, Key: m.Key, Body: m.Request, FromJSON: true, Delay: m.After}, sender, replyTo)
 	switch rpc.CodeOf(err) {
 	case rpc.ResourceExhausted:
 		member = "request"

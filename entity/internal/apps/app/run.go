@@ -34,7 +34,7 @@ func (r run) Version(ctx context.Context) (uint64, error) {
 
 // Query calls a query, or searches an index. ctx must derive from the run, so that the call waits for its commits.
 func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error) {
-	spec, err := dispatch.Untyped(query.Method)
+	spec, err := dispatch.Untyped(query.Method, outbound.FromJSON(true))
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Unimplemented, "%v", err)
 	}
@@ -51,7 +51,7 @@ func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error)
 		return nil, err
 	}
 	if realtime.TracksQueries(r.Run) && !query.Independent { // The queries of an inline Authorize are independent.
-		target := live.Target{Method: query.Method, Key: query.Key, Request: string(query.Request)}
+		target := live.Target{Method: query.Method, Key: query.Key, Request: string(query.Request), FromJSON: true}
 		return realtime.Query(ctx, r.Run, live.Call{Target: target, Caller: *sender})
 	}
 	call := &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: query.Key}, Req: &query.Request, Timeout: method.Timeout, For: sender}

@@ -33,8 +33,8 @@ func (h *Host) serveWorkflowLocked(declared appproto.Kind, app appproto.App) err
 		Open:    Opener(h.lifetime, app.Invoke, h.identity(), declared.Name),
 	}
 	if d.HasLimitKey {
-		cfg.LimitKey = func(ctx context.Context, id string, input wf.Value) (string, error) {
-			return cfg.Open(id).(*instance).limitKey(ctx, input)
+		cfg.LimitKey = func(ctx context.Context, id string, start *wf.Entry) (string, error) {
+			return cfg.Open(id).(*instance).limitKey(ctx, start.Value)
 		}
 	}
 	if w := h.workflows[declared.Name]; w != nil {

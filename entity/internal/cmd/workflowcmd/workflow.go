@@ -78,7 +78,7 @@ func withRun(a *cli.App, body func(context.Context, *run, []string) error) func(
 		if _, err := workflows(ctx, c, args[:1]); err != nil {
 			return err
 		}
-		return body(ctx, &run{wf.Of(args[0]), a, c, args[0], args[1]}, args[2:])
+		return body(ctx, &run{wf.OfJSON(args[0]), a, c, args[0], args[1]}, args[2:])
 	})
 }
 

@@ -31,6 +31,8 @@ type Header struct {
 	Size int `msgpack:"z,omitempty"`
 	// ReplyTo is nil unless the sender gets an Outcome.
 	ReplyTo *ReplyTo `msgpack:"p,omitempty"`
+	// FromJSON means that the body was converted from JSON.
+	FromJSON bool `msgpack:"j,omitempty"`
 }
 
 // Encode returns the stored form of h for a new message. Unless h has a Nonce, it gets a random one.

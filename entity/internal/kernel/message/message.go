@@ -62,6 +62,7 @@ func New(msg messages.Message, header Header) (store.Message, error) {
 
 func storedForm(msg *messages.Message, header Header) store.Message {
 	header.Metadata, header.Timeout, header.Size = msg.Metadata, max(msg.Timeout, 0), 1+len(msg.Body)
+	header.FromJSON = msg.FromJSON
 	return store.Message{
 		ID: msg.ID, Target: store.EntityID{Kind: wire.ServiceOf(msg.Method), Key: msg.Key},
 		Method: msg.Method, Body: msg.Body, Header: header.Encode(), Delay: max(msg.Delay, 0), Ordered: msg.Delay <= 0 && !msg.Unordered,

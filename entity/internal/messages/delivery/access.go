@@ -29,7 +29,7 @@ func (s *service) checkSender(ctx context.Context, sender *rpc.Identity, m *mess
 		return nil
 	}
 
-	req := &entityrpc.AccessRequest{Users: []rpc.Identity{*sender}, Method: m.Method, Message: true, Request: m.Body}
+	req := &entityrpc.AccessRequest{Users: []rpc.Identity{*sender}, Method: m.Method, Message: true, Request: m.Body, FromJSON: m.FromJSON}
 	verdicts, err := entityrpc.CheckAccess(kind.Name).Call(ctx, dispatch.IsolatedCaller{Caller: s.caller}, req, rpc.Key(m.Key))
 	if err != nil {
 		return err

@@ -125,7 +125,7 @@ func (a *attempt) awaitVerdict() (v verdict) {
 // returns the rejection. A successor is postponed instead.
 func (a *attempt) deliver(header *message.Header) (rejection *rpc.Error) {
 	m := &a.message
-	spec, err := dispatch.Untyped(m.Method)
+	spec, err := dispatch.Untyped(m.Method, outbound.FromJSON(header.FromJSON))
 	if err != nil {
 		a.record(a.deadLetter(rpc.InvalidArgument, rpc.AsError(err).Message), outcomeDead)
 		return nil

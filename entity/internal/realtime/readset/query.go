@@ -31,7 +31,7 @@ type queryID struct {
 func QueryOf(call *rpc.Call) (Query, error) {
 	body, err := call.Spec.Request().EncodeSorted(nil, call.Req, wire.MaxBody)
 	q := Query{metadata: maps.Clone(call.Metadata)}
-	q.call.Target = live.Target{Method: call.Spec.Name(), Key: call.Dest.Key, Request: string(body)}
+	q.call.Target = live.Target{Method: call.Spec.Name(), Key: call.Dest.Key, Request: string(body), FromJSON: outbound.IsFromJSON(call.Spec)}
 	if call.For != nil {
 		q.call.Caller = *call.For
 	}
@@ -67,7 +67,7 @@ func (q Query) Evaluate(ctx context.Context, n live.Node, allowsCached bool) (*l
 // outcome's versions, so it matches those versions if a later round finds them unchanged.
 func (q Query) replaceResult(ctx context.Context, n live.Node, outcome *live.Outcome) error {
 	target := q.call.Target
-	spec, _ := dispatch.Untyped(target.Method, rpc.Idempotent()) // A declared name is valid.
+	spec, _ := dispatch.Untyped(target.Method, rpc.Idempotent(), outbound.FromJSON(target.FromJSON)) // A declared name is valid.
 	call := &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: target.Key}, Req: new([]byte(target.Request)), Metadata: maps.Clone(q.metadata)}
 	if q.call.Caller != (rpc.Identity{}) {
 		call.For = &q.call.Caller

@@ -131,6 +131,16 @@ func (s *Storage) StoreID() uint64 {
 	return s.state.ID
 }
 
+// ClusterVersion returns the active cluster version, or 0 until it is known.
+func (s *Storage) ClusterVersion() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.state == nil {
+		return 0
+	}
+	return s.state.Version
+}
+
 // FailIfTooOld stops the node if a cluster version or an error shows that its release is too old.
 func (s *Storage) FailIfTooOld(active int, err error) {
 	if err = cmp.Or(clusterversion.Check(active, s.supports), err); errors.Is(err, clusterversion.ErrTooOld) {

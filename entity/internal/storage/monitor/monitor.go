@@ -81,6 +81,8 @@ type Storage interface {
 	FailIfTooOld(active int, err error)
 	// StoreID returns the ID of the latest state.
 	StoreID() uint64
+	// ClusterVersion returns the Version of the latest state.
+	ClusterVersion() int
 	// Refusal returns why the node must not serve a kind, or "" if it may. For the kind "" it returns
 	// why the node must not use its store at all.
 	Refusal(kind string) string

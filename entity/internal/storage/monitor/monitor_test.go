@@ -20,6 +20,7 @@ type loneStorage struct{}
 func (loneStorage) SetStore(agreement.StoreState) {}
 func (loneStorage) FailIfTooOld(int, error)       {}
 func (loneStorage) StoreID() uint64               { return 0 }
+func (loneStorage) ClusterVersion() int           { return 0 }
 func (loneStorage) Refusal(string) string         { return "" }
 
 // Loads and commits queue without bound behind the batches that wait at the gate.

@@ -71,7 +71,7 @@ func (o *callOutcome) startsChild() bool {
 // call sends the message of a call. Its outcome, or for a child workflow its end, comes to the inbox.
 func (t *txn) call(c *machine.Change) error {
 	e := &c.Entry
-	m := messages.Message{ID: e.ID, Method: e.Target.Method, Key: e.Target.Key, Body: e.Value}
+	m := messages.Message{ID: e.ID, Method: e.Target.Method, Key: e.Target.Key, Body: e.Value, FromJSON: t.w.cfg.Load().App}
 	sender := t.w.cfg.Load().Caller
 	if sender != nil {
 		for _, ofChild := range []string{wf.StartOf(e.Target.Workflow), wf.ResultOf(e.Target.Workflow)} {

@@ -53,7 +53,7 @@ type Config struct {
 	Overlap     bool              // a tick of Cron starts a run even while the previous one is open
 	Limit       limit.Limit
 	// LimitKey validates the input of a new run, and returns its key. If it is nil, all runs have the empty key.
-	LimitKey func(ctx context.Context, id string, input wf.Value) (string, error)
+	LimitKey func(ctx context.Context, id string, start *wf.Entry) (string, error)
 	Input    reflect.Type // nil for an app
 	// InputSchema and ResultSchema are JSON Schemas, or empty.
 	InputSchema, ResultSchema json.RawMessage
@@ -66,26 +66,27 @@ type Config struct {
 //
 // Invariant: an execution is in executions from before the commit that starts it, until it has returned.
 type Workflow struct {
-	name          string
-	node          *node.Node
-	ctx           context.Context // done when the node closes
-	maxBody       int             // of a request or reply, in bytes
-	policy        *policy.Enforcer
-	catalog       *entityrpc.Catalog
-	interceptStep rpc.ServerInterceptor // may be nil
-	kind          *hosting.Kind
-	limiter       *limiter.Limiter
-	methods       wf.Methods
-	internal      internalMethods
-	log           zerolog.Logger   // rate-limited
-	workers       *workerpool.Pool // saves growing a stack for each execution and step
-	cfg           atomic.Pointer[Config]
-	steps         stepSlots
-	endedAttempts atomic.Uint64 // see attemptResult.order
-	draining      atomic.Bool
-	shutdown      context.Context    // done, with ErrShutdown, when running steps must stop
-	journals      *membudget.Account // counts those that are being replayed
-	overShare     chan struct{}      // has an element while a replay may exceed the share of journals
+	name           string
+	node           *node.Node
+	ctx            context.Context // done when the node closes
+	maxBody        int             // of a request or reply, in bytes
+	policy         *policy.Enforcer
+	catalog        *entityrpc.Catalog
+	interceptStep  rpc.ServerInterceptor // may be nil
+	clusterVersion func() int
+	kind           *hosting.Kind
+	limiter        *limiter.Limiter
+	methods        wf.Methods
+	internal       internalMethods
+	log            zerolog.Logger   // rate-limited
+	workers        *workerpool.Pool // saves growing a stack for each execution and step
+	cfg            atomic.Pointer[Config]
+	steps          stepSlots
+	endedAttempts  atomic.Uint64 // see attemptResult.order
+	draining       atomic.Bool
+	shutdown       context.Context    // done, with ErrShutdown, when running steps must stop
+	journals       *membudget.Account // counts those that are being replayed
+	overShare      chan struct{}      // has an element while a replay may exceed the share of journals
 
 	reached      map[string]*atomic.Uint64 // by status
 	replays      atomic.Uint64
@@ -110,21 +111,22 @@ func Serve(h *hosting.Host, name string, cfg Config) (_ Served, err error) {
 	n := h.Node
 	env := h.Env
 	w := &Workflow{
-		name:          name,
-		node:          n,
-		ctx:           env.Lifetime,
-		methods:       wf.Of(name),
-		log:           ratelog.Limit(n.Logger(), 5),
-		maxBody:       env.MaxBody,
-		policy:        env.Policy,
-		catalog:       env.Catalog,
-		interceptStep: env.InterceptStep,
-		steps:         stepSlots{processors: admission.NewProcessors(nil)},
-		workers:       new(workerpool.Pool),
-		executions:    map[string]*execution{},
-		active:        map[string]bool{},
-		waiters:       map[string][]chan *wf.Entry{},
-		reached:       map[string]*atomic.Uint64{wf.Queued: {}, wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
+		name:           name,
+		node:           n,
+		ctx:            env.Lifetime,
+		methods:        wf.Of(name),
+		log:            ratelog.Limit(n.Logger(), 5),
+		maxBody:        env.MaxBody,
+		policy:         env.Policy,
+		catalog:        env.Catalog,
+		interceptStep:  env.InterceptStep,
+		clusterVersion: env.Agreement.ClusterVersion,
+		steps:          stepSlots{processors: admission.NewProcessors(nil)},
+		workers:        new(workerpool.Pool),
+		executions:     map[string]*execution{},
+		active:         map[string]bool{},
+		waiters:        map[string][]chan *wf.Entry{},
+		reached:        map[string]*atomic.Uint64{wf.Queued: {}, wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
 	}
 	w.journals = env.Memory.Account(membudget.Workflows)
 	w.overShare = make(chan struct{}, 1)

@@ -121,7 +121,7 @@ func (t *txn) signal(s *wf.Signal) (*wf.Status, error) {
 	if err := t.charge(s.Value); err != nil {
 		return nil, err
 	}
-	t.deliver(machine.Item{Name: s.Name, Value: s.Value, Caller: wf.CallerOf(&t.run.Info().Caller)})
+	t.deliver(machine.Item{Name: s.Name, Value: s.Value, Source: t.source(), Caller: wf.CallerOf(&t.run.Info().Caller)})
 	return &t.Status, nil
 }
 

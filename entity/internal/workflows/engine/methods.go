@@ -174,7 +174,7 @@ func (t *txn) start(input wf.Value) error {
 	if !ok {
 		seed = rand.Text()
 	}
-	first := wf.Entry{Type: wf.EntryStart, Time: t.w.now().Wall, ID: seed, Value: slices.Clone(input), Format: wf.Format}
+	first := wf.Entry{Type: wf.EntryStart, Time: t.w.now().Wall, ID: seed, Value: slices.Clone(input), Source: t.source(), Format: wf.Format}
 	caller := &t.run.Info().Caller
 	first.Caller = wf.CallerOf(caller)
 	if caller.Role == rpc.RoleUser {
@@ -189,9 +189,9 @@ func (t *txn) start(input wf.Value) error {
 	}
 	t.append(&first)
 	if t.w.cfg.Load().Limit.IsSet() {
-		return t.enqueue(input)
+		return t.enqueue(&first)
 	}
-	if _, err := t.limitKeyOf(input); err != nil { // It validates the input.
+	if _, err := t.limitKeyOf(&first); err != nil { // It validates the input.
 		return err
 	}
 	t.execute()

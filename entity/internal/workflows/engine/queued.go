@@ -32,8 +32,8 @@ type slot struct {
 }
 
 // enqueue makes a new or retried run wait for a slot.
-func (t *txn) enqueue(input wf.Value) error {
-	key, err := t.limitKeyOf(input)
+func (t *txn) enqueue(start *wf.Entry) error {
+	key, err := t.limitKeyOf(start)
 	if err != nil {
 		return err
 	}
@@ -49,12 +49,12 @@ func (t *txn) enqueue(input wf.Value) error {
 	return nil
 }
 
-func (t *txn) limitKeyOf(input wf.Value) (string, error) {
+func (t *txn) limitKeyOf(start *wf.Entry) (string, error) {
 	keyOf := t.w.cfg.Load().LimitKey
 	if keyOf == nil {
 		return "", nil
 	}
-	key, err := keyOf(t.run, t.run.Key(), input)
+	key, err := keyOf(t.run, t.run.Key(), start)
 	switch {
 	case err == ErrLost || err == ErrBusy:
 		return "", t.run.Refuse(rpc.Errorf(rpc.Unavailable, "%s cannot check the input: %v", t.w.name, err).After(100 * time.Millisecond))

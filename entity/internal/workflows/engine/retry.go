@@ -83,7 +83,7 @@ func (t *txn) rewind(req *wf.Retry) ([]wf.Repeat, error) {
 	}
 	if !t.w.cfg.Load().Limit.IsSet() {
 		t.resume()
-	} else if err := t.enqueue(journal[0].Value); err != nil {
+	} else if err := t.enqueue(&journal[0]); err != nil {
 		return nil, err
 	}
 	t.publishLifecycle()

@@ -9,10 +9,12 @@ import (
 	"github.com/meshnode/meshnode/entity/internal/kernel/runtime"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/backoff"
+	"github.com/meshnode/meshnode/internal/base/clusterversion"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/messages"
+	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -73,6 +75,18 @@ func (w *Workflow) awaitStart(ctx context.Context, query bool) (mayStart bool) {
 			return true
 		}
 	}
+}
+
+// source returns how the input or the signal of this call has arrived. While a node of the previous release may replay the
+// run, all nodes must decode as that one does.
+func (t *txn) source() wf.Source {
+	switch {
+	case t.w.cfg.Load().App, t.w.clusterVersion() < clusterversion.RestrictedReads:
+		return wf.FromJournal
+	case inbound.Of(t.run.Info()).FromJSON():
+		return wf.FromJSON
+	}
+	return wf.FromMessagePack
 }
 
 // startsNow reports whether m may start a run, and has no delay.

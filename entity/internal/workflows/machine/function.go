@@ -9,6 +9,7 @@ import wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 type Event struct {
 	Op     wf.Op       `json:"op,omitempty"`
 	Value  wf.Value    `json:"value,omitempty"`
+	Source wf.Source   `json:"-"`
 	Bytes  bool        `json:"bytes,omitempty"` // Value is binary, which JSON shows as base64
 	Error  *wf.Failure `json:"error,omitempty"`
 	Time   int64       `json:"time"`

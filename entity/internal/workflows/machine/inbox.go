@@ -15,6 +15,7 @@ type Item struct {
 	Name    string      `json:"name,omitempty"`
 	ID      string      `json:"id,omitempty"`
 	Value   wf.Value    `json:"value,omitempty"`
+	Source  wf.Source   `json:"source,omitempty"` // of a signal
 	Error   *wf.Failure `json:"error,omitempty"`
 	Caller  *wf.Caller  `json:"caller,omitempty"` // of a signal
 	// Row is the key under which the engine has found it.
@@ -24,6 +25,7 @@ type Item struct {
 // takenSignal is what a signal needs, besides its name and its value, to return to the inbox.
 type takenSignal struct {
 	seq    int64
+	source wf.Source
 	caller *wf.Caller
 }
 
@@ -106,7 +108,7 @@ func (m *Machine) Resolve(now Instant) bool {
 	}
 	if o, q := m.firstSignaled(); o != nil && (m.closed || inTime(&q.items[0])) {
 		it := shift(&q.items)
-		m.record(now, o, wf.Entry{Type: wf.EntryResult, Value: it.Value, Seq: it.Seq, Caller: it.Caller}).Item = it
+		m.record(now, o, wf.Entry{Type: wf.EntryResult, Value: it.Value, Source: it.Source, Seq: it.Seq, Caller: it.Caller}).Item = it
 		return true
 	}
 	if expired != nil {

@@ -190,7 +190,7 @@ func (m *Machine) observe(e *wf.Entry) {
 	if e.Type != wf.EntryResult && e.Type != wf.EntryStart {
 		return
 	}
-	event := Event{Op: e.Op, Value: e.Value, Bytes: wire.IsBin(e.Value), Time: e.Time, Caller: e.Caller}
+	event := Event{Op: e.Op, Value: e.Value, Source: e.Source, Bytes: wire.IsBin(e.Value), Time: e.Time, Caller: e.Caller}
 	if e.Type == wf.EntryStart {
 		m.startedBy = e.Caller
 	}
@@ -201,7 +201,7 @@ func (m *Machine) observe(e *wf.Entry) {
 	m.events = append(m.events, event)
 	m.closed = m.closed || e.Op.Type() == wf.OpClose
 	if e.Seq != 0 {
-		m.taken[e.Op] = takenSignal{e.Seq, e.Caller}
+		m.taken[e.Op] = takenSignal{e.Seq, e.Source, e.Caller}
 	}
 }
 

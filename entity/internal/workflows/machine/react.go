@@ -189,7 +189,8 @@ func (m *Machine) end(now Instant, out *Outcome) error {
 
 	for _, u := range out.Unread {
 		if signal, ok := m.taken[u.Op]; ok && len(u.Value) > 0 && CheckValue(u.Value) == nil {
-			m.changes = append(m.changes, Change{Action: Restore, Item: &Item{Seq: signal.seq, Name: u.Op.Name(), Value: u.Value, Caller: signal.caller}})
+			item := &Item{Seq: signal.seq, Name: u.Op.Name(), Value: u.Value, Source: signal.source, Caller: signal.caller}
+			m.changes = append(m.changes, Change{Action: Restore, Item: item})
 		}
 	}
 	m.record(now, nil, e)

@@ -217,7 +217,7 @@ func PlanRetry(now Instant, journal []wf.Entry, from string) (*RetryPlan, error)
 				repeat.PreviousID = before.of(repeat.Op)
 			}
 		case kind == wf.OpSignal && repeat.Outcome == wf.Completed && len(s.result.Value) > 0:
-			signal := &Item{Seq: s.result.Seq, Name: repeat.Op.Name(), Value: s.result.Value, Caller: s.result.Caller}
+			signal := &Item{Seq: s.result.Seq, Name: repeat.Op.Name(), Value: s.result.Value, Source: s.result.Source, Caller: s.result.Caller}
 			plan.Changes = append(plan.Changes, Change{Action: Restore, Item: signal})
 		}
 		plan.Repeats = append(plan.Repeats, repeat)

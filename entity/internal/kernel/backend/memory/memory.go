@@ -20,6 +20,7 @@ import (
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
@@ -307,7 +308,7 @@ func (e *entity) deleteLocked() {
 func (b *Backend) notify(ctx context.Context, m *store.Message) {
 	var header message.Header
 	_ = rpc.Decode(m.Header, &header) // message.New has encoded it, and checked the method's name
-	spec, _ := dispatch.Untyped(m.Method)
+	spec, _ := dispatch.Untyped(m.Method, outbound.FromJSON(header.FromJSON))
 	_ = dispatch.IsolatedCaller{Caller: b.cfg.Node}.Invoke(context.WithoutCancel(ctx), &rpc.Call{
 		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Metadata: header.Metadata, For: header.Caller, OneWay: true,
 		Timeout: b.timeoutOf(ctx, m.Method),
