@@ -14,7 +14,8 @@ type Config struct {
 	Access Access
 	// Limits caps the resources that clients can use.
 	Limits Limits
-	// Logger receives errors and an audit line per request that Protect admits. Zero logs nothing.
+	// Logger receives errors and an audit line per request that Protect admits.
+	// The zero value writes warnings and errors to slog.Default(), and zerolog.Nop() is silent.
 	Logger zerolog.Logger
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entityclient/chunks"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/observability/slogbridge"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -25,6 +26,9 @@ type Gateway struct {
 // New returns a gateway that makes its calls through n. It can be served before n has started;
 // until then calls fail and /readyz reports the reason.
 func New(n *node.Node, cfg Config) *Gateway {
+	if isSimulated := extension.Of(n).Hooks != nil; !isSimulated {
+		cfg.Logger = slogbridge.OrDefault(cfg.Logger)
+	}
 	return newGateway(n, cfg, cfg.Access.issuers(cfg.Logger))
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/observability/slogbridge"
 	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/meshnode/meshnode/membership/member"
@@ -78,7 +79,8 @@ type Config struct {
 
 	// Network opens the sockets. The default is transport.System.
 	Network transport.Network
-	// Logger reports joins, failures and rejected peers. The zero value logs nothing.
+	// Logger reports joins, failures and rejected peers.
+	// The zero value writes warnings and errors to slog.Default(), and zerolog.Nop() is silent.
 	Logger zerolog.Logger
 }
 
@@ -129,6 +131,7 @@ func (cfg *Config) gossipKeys() [][]byte {
 // [ErrGossipKeyMismatch] if the cluster rejects this member, [transport.ErrSecret] if the seeds have another secret, and [ErrProtocolMismatch] if the seeds are
 // nodes of package node, which admit only other nodes.
 func Join(ctx context.Context, cfg Config) (*Cluster, error) {
+	cfg.Logger = slogbridge.OrDefault(cfg.Logger)
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}

@@ -123,7 +123,7 @@ type Config struct {
 	Interceptors Interceptors
 	// Network provides the sockets. Nil: the operating system.
 	Network transport.Network
-	// Logger receives the node's log. Zero: nothing is logged.
+	// Logger receives the node's log. Zero: warnings and errors go to slog.Default(). zerolog.Nop() is silent.
 	Logger zerolog.Logger
 }
 

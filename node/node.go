@@ -19,6 +19,7 @@ import (
 	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/internal/observability/slogbridge"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/membership"
@@ -101,6 +102,9 @@ func New(cfg Config) (*Node, error) {
 	isSimulated := sim.Network != nil
 	if isSimulated && cfg.Secret == "" {
 		cfg.Insecure = true
+	}
+	if !isSimulated {
+		cfg.Logger = slogbridge.OrDefault(cfg.Logger)
 	}
 	cfg.Limits.Memory = cmp.Or(cfg.Limits.Memory, defaultMemory(sim.Hooks != nil))
 	cfg, err := cfg.withDefaults()

@@ -187,7 +187,8 @@ func (n *core) broadcastLeave(cluster *gossip.Cluster) {
 	ctx, cancel := context.WithTimeout(n.ctx, leaveTimeout)
 	defer cancel()
 	if err := cluster.Leave(ctx); err != nil {
-		n.log.Warn().Err(err).Msg("failed to broadcast the leave")
+		// With few members, the repetitions of gossip can outlast leaveTimeout. A member that has missed them all warns itself.
+		n.log.Info().Err(err).Msg("the broadcast of the leave has not finished")
 	}
 }
 

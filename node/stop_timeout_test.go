@@ -233,7 +233,7 @@ func (l *stopHarness) stops(least, most time.Duration) {
 	if cut := least > 0 && !strings.HasSuffix(l.t.Name(), "memory"); cut != errors.Is(err, context.DeadlineExceeded) || err != nil && !strings.Contains(err.Error(), "drain timeout of 7s") {
 		l.t.Errorf("Stop returns %v", err)
 	}
-	if strings.Contains(l.cluster.log("b").String(), "failed to broadcast the leave") {
+	if strings.Contains(l.cluster.log("b").String(), "the broadcast of the leave has not finished") {
 		l.t.Error("the others were not told")
 	}
 	if ready, why := l.b.Ready(); ready || why != "it has stopped" {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"reflect"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -71,6 +72,9 @@ func (c Config) withDefaults() (Config, error) {
 	c.Nodes = cmp.Or(c.Nodes, defaultNodes)
 	if c.Nodes < 0 || c.Nodes > maxNodes {
 		return c, fmt.Errorf("sim: %d nodes; want 1 to %d", c.Nodes, maxNodes)
+	}
+	if reflect.ValueOf(c.Logger).IsZero() { // Clients would use slog.Default().
+		c.Logger = zerolog.Nop()
 	}
 	c.Link = cmp.Or(c.Link, DefaultLink())
 	c.Stagger = cmp.Or(c.Stagger, defaultStagger)

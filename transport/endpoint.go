@@ -7,6 +7,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/observability/slogbridge"
 	"github.com/meshnode/meshnode/transport/mux"
 )
 
@@ -23,7 +24,8 @@ type Config struct {
 	TLS *TLS
 	// Network opens the sockets. The default is System.
 	Network Network
-	// Logger reports rejected connections and failed handlers. The zero value logs nothing.
+	// Logger reports rejected connections and failed handlers.
+	// The zero value writes warnings and errors to slog.Default(), and zerolog.Nop() is silent.
 	Logger zerolog.Logger
 
 	Limits
@@ -61,6 +63,7 @@ const (
 // NewEndpoint returns an endpoint that can dial at once, and accepts connections after Listen. It
 // fails if a name or a limit is invalid. The caller must call Close.
 func NewEndpoint(cfg Config) (*Endpoint, error) {
+	cfg.Logger = slogbridge.OrDefault(cfg.Logger)
 	inner := mux.Config{Name: cfg.Name, Cluster: cfg.Cluster, TLS: cfg.TLS, Network: cfg.Network, Logger: cfg.Logger, Limits: mux.Limits(cfg.Limits)}
 	if cfg.Handler != nil {
 		inner.Handler = mux.OwningFunc(func(in *mux.Incoming) { cfg.Handler.ServeCall((*Incoming)(in)) })

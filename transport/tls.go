@@ -1,6 +1,9 @@
 package transport
 
-import "github.com/meshnode/meshnode/transport/mtls"
+import (
+	"github.com/meshnode/meshnode/internal/observability/slogbridge"
+	"github.com/meshnode/meshnode/transport/mtls"
+)
 
 // TLS holds the credentials with which one process authenticates all its connections, using mutual TLS 1.3. Create
 // it with [NewTLS]. The credentials are reloaded while the process runs, and apply from the next handshake. A TLS
@@ -26,7 +29,7 @@ type TLS = mtls.TLS
 //	// as before if they have not changed. It is never called concurrently.
 //	Load    func() (*Credentials, error)
 //	Recheck time.Duration // minimum interval between calls of Load; 0: one second
-//	Logger  zerolog.Logger
+//	Logger  zerolog.Logger // zero: warnings and errors go to slog.Default()
 //
 //	// Identities maps a name in a certificate to "node", "admin", "call" or
 //	// "read". The name is a DNS name, a URI such as a SPIFFE ID, or "cn:" and
@@ -51,7 +54,10 @@ type Credentials = mtls.Credentials
 
 // NewTLS loads the credentials and checks that the certificate is currently valid and signed by one
 // of the CAs.
-func NewTLS(cfg TLSConfig) (*TLS, error) { return mtls.New(cfg) }
+func NewTLS(cfg TLSConfig) (*TLS, error) {
+	cfg.Logger = slogbridge.OrDefault(cfg.Logger)
+	return mtls.New(cfg)
+}
 
 // CredentialFiles returns a TLSConfig.Load that reads PEM files: the certificate with any
 // intermediates, its private key, and the trusted CAs.

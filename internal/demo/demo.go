@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
@@ -52,7 +54,10 @@ func MainWithData(size int, serve Setup, run func(context.Context, *Cluster) err
 }
 
 func runNode(ctx context.Context, dir string, seeds []string, serve Setup) error {
-	n, err := node.New(node.Config{Name: filepath.Base(dir), Cluster: "demo", Zone: os.Getenv("DEMO_ZONE"), Seeds: seeds, Profile: membership.Local})
+	n, err := node.New(node.Config{
+		Name: filepath.Base(dir), Cluster: "demo", Zone: os.Getenv("DEMO_ZONE"), Seeds: seeds, Profile: membership.Local,
+		Logger: zerolog.Nop(), // An example narrates the crashes that it causes.
+	})
 	if err != nil {
 		return err
 	}
@@ -82,7 +87,7 @@ func runCluster(ctx context.Context, size int, run func(context.Context, *Cluste
 			return err
 		}
 	}
-	if c.Client, err = client.Dial(ctx, c.addrs[0], client.Config{Timeout: time.Minute}); err != nil {
+	if c.Client, err = client.Dial(ctx, c.addrs[0], client.Config{Timeout: time.Minute, Logger: zerolog.Nop()}); err != nil {
 		return err
 	}
 	defer c.Close()

@@ -30,6 +30,7 @@ import (
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/internal/clock"
 	"github.com/meshnode/meshnode/entity/store/internal/upgrade"
+	"github.com/meshnode/meshnode/internal/observability/slogbridge"
 )
 
 // ErrUnsupported means that the servers cannot give the guarantees of a store, or hold one in another format.
@@ -49,7 +50,7 @@ type Config struct {
 	// Database holds the collections. Clusters that share servers need different ones. It has 1 to 63 letters,
 	// digits, hyphens and underscores. The default is that of the URL, or else "meshnode".
 	Database string
-	// Logger receives the failures of background work. The zero value discards them.
+	// Logger receives the failures of background work. The zero value writes them to slog.Default().
 	Logger zerolog.Logger
 }
 
@@ -144,7 +145,7 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, err
 	}
 
-	s := &Store{log: cfg.Logger, syncing: make(chan struct{}, 1), slowReads: make(chan []docID, maxSlowReads)}
+	s := &Store{log: slogbridge.OrDefault(cfg.Logger), syncing: make(chan struct{}, 1), slowReads: make(chan []docID, maxSlowReads)}
 	opts.SetAppName(appPrefix + name).
 		SetReadConcern(readconcern.Majority()).
 		SetWriteConcern(&writeconcern.WriteConcern{W: "majority", Journal: new(true)}).

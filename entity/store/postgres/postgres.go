@@ -24,6 +24,7 @@ import (
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/entity/store/internal/password"
 	"github.com/meshnode/meshnode/entity/store/internal/upgrade"
+	"github.com/meshnode/meshnode/internal/observability/slogbridge"
 )
 
 // ErrNewerSchema means that a later release has migrated the tables so far that this one cannot use them.
@@ -47,7 +48,7 @@ type Config struct {
 	// Schema holds the tables. Clusters that share a database need different ones. It has 1 to 63
 	// lower-case letters, digits, hyphens and underscores. The default is "meshnode".
 	Schema string
-	// Logger receives failures of background pruning. The zero value discards them.
+	// Logger receives failures of background pruning. The zero value writes them to slog.Default().
 	Logger zerolog.Logger
 }
 
@@ -106,7 +107,7 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 	}
 	s := &Store{
 		schema:   `"` + schema + `"`,
-		log:      cfg.Logger,
+		log:      slogbridge.OrDefault(cfg.Logger),
 		cfg:      cfg,
 		clock:    clockSync{lock: make(chan struct{}, 1)},
 		failover: failover{acked: map[uint32]uint64{}},

@@ -55,7 +55,7 @@ func (a *App) Dial(ctx context.Context) (*client.Client, error) {
 			return nil, err
 		}
 	}
-	c, err := client.Dial(ctx, a.Addr, client.Config{Secret: a.secretText, TLS: security, ProbeTimeout: time.Second / 2})
+	c, err := client.Dial(ctx, a.Addr, client.Config{Secret: a.secretText, TLS: security, ProbeTimeout: time.Second / 2, Logger: zerolog.Nop()})
 	switch {
 	case err == nil:
 		return c, nil

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/internal/base/freeport"
@@ -242,6 +243,7 @@ func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
 	if err := c.start(); err != nil {
 		return errors.Join(err, cleanup())
 	}
+	credentials.Logger = zerolog.Nop() // The table shows the nodes that are down.
 	w := &watcher{credentials: credentials, hasStore: f.isFullBuild(), procs: c.all, clients: make([]*client.Client, len(c.all))}
 	defer func() {
 		w.close()

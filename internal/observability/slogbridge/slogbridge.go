@@ -1,4 +1,5 @@
-package node
+// Package slogbridge writes the lines of a zerolog logger through log/slog.
+package slogbridge
 
 import (
 	"bytes"
@@ -7,19 +8,28 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"time"
 
 	"github.com/rs/zerolog"
 )
 
-// FromSlog returns a logger whose lines go to log, with their levels and fields. It is for
-// Config.Logger, and for the loggers of other packages of this module.
-//
-//	node.Config{Logger: node.FromSlog(slog.Default())}
-func FromSlog(log *slog.Logger) zerolog.Logger { return zerolog.New(&slogWriter{log.Handler()}) }
+// To returns a logger whose lines go to log, with their levels and fields.
+func To(log *slog.Logger) zerolog.Logger {
+	return zerolog.New(&slogWriter{func() *slog.Logger { return log }})
+}
+
+// OrDefault returns log, unless that is zero. It then returns a logger whose warnings and errors go to slog.Default(),
+// even if the application sets that later.
+func OrDefault(log zerolog.Logger) zerolog.Logger {
+	if !reflect.ValueOf(log).IsZero() {
+		return log
+	}
+	return zerolog.New(&slogWriter{slog.Default}).Level(zerolog.WarnLevel)
+}
 
 // slogWriter turns lines of JSON, as zerolog writes them, into records.
-type slogWriter struct{ to slog.Handler }
+type slogWriter struct{ to func() *slog.Logger }
 
 func (w *slogWriter) Write(line []byte) (int, error) { return w.WriteLevel(zerolog.NoLevel, line) }
 
@@ -32,14 +42,15 @@ func (w *slogWriter) WriteLevel(level zerolog.Level, line []byte) (n int, err er
 	}()
 	ctx := context.Background()
 	at := slogLevel(level)
-	if !w.to.Enabled(ctx, at) {
+	handler := w.to().Handler()
+	if !handler.Enabled(ctx, at) {
 		return len(line), nil
 	}
 	r := slog.NewRecord(time.Now(), at, "", 0)
 	if err := readLine(&r, line); err != nil {
 		r.Message = string(line)
 	}
-	return len(line), w.to.Handle(ctx, r)
+	return len(line), handler.Handle(ctx, r)
 }
 
 func slogLevel(level zerolog.Level) slog.Level {

@@ -57,7 +57,11 @@ func (d *Driver) drainResult(late bool) (progress <-chan struct{}, err error) {
 	busy := holds || slices.ContainsFunc(d.machine.partitions, func(s partition) bool { return s.phase == dropping })
 	switch {
 	case holds && d.table.Len() == 0 && d.deadOwner == "" && !d.cfg.Cluster().Successor:
-		d.cfg.Log.Warn().Msg("no other member serves the service; its state is discarded")
+		if d.cfg.Cluster().Ends {
+			d.cfg.Log.Info().Msg("the whole cluster stops; the service's state is discarded")
+		} else {
+			d.cfg.Log.Warn().Msg("no other member serves the service; its state is discarded")
+		}
 		return nil, nil
 	case busy && !late:
 		if d.progress == nil {

@@ -41,6 +41,8 @@ type Cluster struct {
 	Changed <-chan struct{} // closed when there is a newer Cluster
 	// Successor says that another member may own partitions soon: it is joining, standing by, or not verified.
 	Successor bool
+	// Ends says that no other member of the cluster stays, whatever it serves.
+	Ends bool
 }
 
 // Config configures a Driver. All fields but Rate and Takeovers are required.
