@@ -132,3 +132,32 @@ func TestProxyToAnOpenPortMakesNoAdmins(t *testing.T) {
 		l.WantStatus(503, "POST", dev+"/v1/call/cart.Add?key=alice", testgateway.SignedIn("alice", "X-Forwarded-For", "192.0.2.1")...)
 	})
 }
+
+// Entra ID lists up to 200 groups in a token, beside about 2 KB of other claims and the signature.
+func TestTokenWithManyGroups(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := testgateway.New(t, 2, gateway.Config{})
+		private, public := l.ServeUsers(gateway.Config{}, "cart.Add")
+		tokenWith := func(groups int) string {
+			ids := slices.Repeat([]string{"01234567-89ab-cdef-0123-456789abcdef"}, groups)
+			return testgateway.DevToken(map[string]any{"sub": "alice", "groups": ids, "other": strings.Repeat("x", 1500)})
+		}
+		for _, url := range []string{private, public} {
+			for key := range 8 { // Both nodes own some.
+				add := fmt.Sprint(url, "/v1/call/cart.Add?key=alice/", key)
+				a := l.WantStatus(200, "POST", add, "Authorization", "Bearer "+tokenWith(200))
+				if claims := testgateway.Decoded[testgateway.Basket](t, a).Caller.Claims; strings.Count(claims, "01234567-") != 200 {
+					t.Errorf("the handler got %d bytes of claims", len(claims))
+				}
+			}
+			l.WantStatus(401, "POST", url+"/v1/call/cart.Add?key=alice", "Authorization", "Bearer "+tokenWith(280))
+		}
+	})
+	testcluster.Run(t, func(t *testing.T) {
+		longest := testgateway.DevToken(map[string]any{"sub": "alice", "other": strings.Repeat("x", 12_110)})
+		if spare := 16<<10 - len(longest); spare < 0 || spare > 24 {
+			t.Fatalf("the token has %d bytes", len(longest))
+		}
+		testgateway.NewSockets(t, nil, gateway.Limits{}).Greet(longest)
+	})
+}

@@ -17,8 +17,8 @@ import (
 
 const (
 	helloTimeout = 5 * time.Second
-	maxHello     = 16 << 10 // bytes in the first line
-	maxEnvelope  = maxHello // bytes of a call's line outside its request
+	maxHello     = 20 << 10 // bytes in the first line, which must hold the longest token of a user
+	maxEnvelope  = 16 << 10 // bytes of a call's line outside its request
 )
 
 type helloLine struct {

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	maxToken   = 8 << 10
+	maxToken   = 16 << 10    // Entra ID lists up to 200 groups, in about 12 KB
 	maxSubject = 255         // the limit of OpenID Connect
 	clockSkew  = time.Minute // for nbf only: a token is never used after its exp
 	// minReload is the pause between two loads of the keys, however many unknown key ids arrive.
@@ -74,7 +74,7 @@ func (v *Verifier) Failing() bool { return v.keys.Load().failed }
 // Verify returns the user of a valid token.
 func (v *Verifier) Verify(ctx context.Context, token string) (User, error) {
 	if len(token) > maxToken {
-		return User{}, errors.New("the token is longer than 8 KiB")
+		return User{}, errors.New("the token is longer than 16 KiB")
 	}
 	signed, err := jose.ParseSignedCompact(token, []jose.SignatureAlgorithm{
 		jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,

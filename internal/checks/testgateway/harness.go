@@ -32,7 +32,7 @@ const (
 	CloseTimeout  = 5 * time.Second
 	FrameSize     = 64 << 10
 	MaxFraming    = 16 << 10
-	MaxHello      = 16 << 10
+	MaxHello      = 20 << 10
 	MaxLineRate   = 1000
 	MaxOperations = 1024
 )
