@@ -6,7 +6,9 @@ import os
 import queue
 import subprocess
 import sys
+import tempfile
 import unittest
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -116,7 +118,7 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
         async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             self.reader, self.writer = reader, writer
             self.addCleanup(writer.close)
-            await reader.readline()
+            self.hello = json.loads(await reader.readline())["hello"]
             self.write(self.greeting)
             self.greeted.set()
 
@@ -237,6 +239,16 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
         self.greeting = {"close": {"reason": "wrong-secret"}}
         with self.assertLogs("meshnode"), self.assertRaisesRegex(ConnectionError, "wrong-secret"):
             await serving(kind, secret="s", socket=self.socket).__aenter__()
+
+    async def test_the_file_of_a_secret_may_have_a_byte_order_mark(self) -> None:
+        self.greeting = {"close": {"reason": "wrong-secret"}}
+        for encoding in ("utf-8", "utf-16-le", "utf-16-be"):
+            with tempfile.TemporaryDirectory() as directory:
+                path = Path(directory, "secret")
+                path.write_bytes("\ufeffclé".encode(encoding))
+                with self.assertLogs("meshnode"), self.assertRaises(ConnectionError):
+                    await serving(kind, secret=f"@{path}", socket=self.socket).__aenter__()
+            self.assertEqual(self.hello["secret"], "clé")
 
     async def test_an_absent_node_holds_up_neither_startup_nor_shutdown(self) -> None:
         with self.assertLogs("meshnode") as logs:

@@ -75,7 +75,7 @@ export async function serve(
   }
   const app = new App(entities, interceptors);
   const worker = Number(process.env.MESHNODE_APP_WORKER) || undefined;
-  const text = secret.startsWith("@") ? readFileSync(secret.slice(1), "utf8") : secret;
+  const text = secret.startsWith("@") ? readText(secret.slice(1)) : secret;
   const dialer = new Dialer(app, socket, helloOf(app, text, worker));
   await new Promise<void>((resolve, reject) => dialer.start(resolve).then(resolve, reject));
   const closed = dialer.stopped.then(); // a promise without a handler yet
@@ -148,4 +148,11 @@ function endpoint(address: string): NetConnectOpts {
     );
   }
   return { host, port: Number(port), noDelay: true };
+}
+
+/** Honours a byte order mark, as the node does for the same file. */
+function readText(path: string): string {
+  const data = readFileSync(path);
+  const utf16: Record<string, string> = { fffe: "utf-16le", feff: "utf-16be" };
+  return new TextDecoder(utf16[data.toString("hex", 0, 2)] ?? "utf-8").decode(data);
 }

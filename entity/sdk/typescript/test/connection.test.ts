@@ -1,8 +1,10 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { cpSync } from "node:fs";
+import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { Socket } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { type TestContext, test } from "node:test";
 import { Client, entity } from "meshnode";
 import { serve } from "meshnode/node";
@@ -48,6 +50,20 @@ test("the hello has the JSON Schemas that the libraries can express", async (t) 
     { name: "B" },
     { name: "C", query: true, request_schema: { $schema: request_schema.$schema } },
   ]);
+});
+
+test("the file of a secret may have a byte order mark", async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), "secret-"));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const path = join(directory, "secret");
+  const utf16 = () => Buffer.from("\ufeffclé", "utf16le");
+  for (const data of [Buffer.from("\ufeffclé"), utf16(), utf16().swap16()]) {
+    writeFileSync(path, data);
+    const { accept, options } = await listen(t);
+    const serving = serve(x, { ...options, secret: `@${path}` });
+    const [{ hello }] = await Promise.all([accept(), serving]);
+    assert.equal(hello.secret, "clé");
+  }
 });
 
 test("events wait behind the window, and precede the result", async (t) => {

@@ -1,4 +1,5 @@
 import asyncio
+import codecs
 import os
 import signal
 import threading
@@ -20,6 +21,13 @@ _FATAL = ("wrong-secret", "unsupported-protocol", "invalid-hello")
 _MIN_BACKOFF = 0.05
 _MAX_BACKOFF = 1.0
 _MAX_STARTUP_DELAY = 5.0
+
+
+def _read_text(path: str) -> str:
+    """Honour a byte order mark, as the node does for the same file."""
+    data = Path(path).read_bytes()
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return data.decode("utf-16" if is_utf16 else "utf-8-sig")
 
 
 def serve(
@@ -127,7 +135,7 @@ class _Dialer:
             )
         hello = present(
             protocol=2,
-            secret=Path(secret[1:]).read_text() if secret.startswith("@") else secret,
+            secret=_read_text(secret[1:]) if secret.startswith("@") else secret,
             worker=int(os.environ.get("MESHNODE_APP_WORKER") or 0) or None,
             kinds=[entity._manifest() for entity in entities],
         )
