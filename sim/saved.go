@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/sim/internal/record"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
@@ -36,7 +37,7 @@ func runSaved(t *testing.T) {
 }
 
 func runInSubprocess(t *testing.T, test, file string) error {
-	text, err := os.ReadFile(filepath.Join(packageDir, file))
+	text, err := textfile.Read(filepath.Join(packageDir, file))
 	if err != nil {
 		return err
 	}

@@ -26,8 +26,8 @@ func TestConfigErrors(t *testing.T) {
 		"command: python3 app.py":                "line 1: command: want a list",
 		"config: other.yaml":                     "line 1: config: unknown setting",
 		"name: a\n---\nname: b":                  "line 3: want only one document",
-		"---\n---\npolicy: p":                    "line 2: want only one document",
-		"http-token: |s3cret\n":                  "line 1: invalid header",
+		"---\n---\nweight: 0":                    "line 3: weight", // not ignored
+		"http-token: |s3cret\n":                  "line 1: did not find expected",
 		strings.Repeat("[", 99):                  "nested too deeply",
 		strings.Repeat("- ", 99):                 "nested too deeply",
 		"- a":                                    "line 1: want NAME: VALUE",

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
@@ -23,12 +24,14 @@ const maxJSON = 64 << 20
 // newer release may have added. If the input is not a consistent result, the error wraps
 // [ErrNotResult]. Read errors are returned unchanged.
 func Load(from io.Reader) (*scenario.Result, error) {
-	text, err := io.ReadAll(io.LimitReader(from, maxJSON+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(text) > maxJSON {
+	text, err := textfile.ReadAll(from, maxJSON)
+	switch {
+	case errors.Is(err, textfile.ErrTooLong):
 		return nil, fmt.Errorf("%w: more than %d MiB", ErrNotResult, maxJSON>>20)
+	case errors.Is(err, textfile.ErrEncoding):
+		return nil, fmt.Errorf("%w: %w", ErrNotResult, err)
+	case err != nil:
+		return nil, err
 	}
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(text, &fields); err != nil {

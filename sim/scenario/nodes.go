@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"go.yaml.in/yaml/v4"
 )
 
 // Nodes selects nodes: numbers, names and ranges ("3", "n003", "0-4"), "first", "last", parts of all ("1/3", the
@@ -29,44 +31,20 @@ func NodeNames(indices []int) (names []string) {
 	return names
 }
 
-// UnmarshalYAML reads a scalar or a list.
-func (n *Nodes) UnmarshalYAML(decode func(any) error) error {
-	var v any
-	if err := decode(&v); err != nil {
-		return err
-	}
-	list, ok := v.([]any)
-	if !ok {
-		list = []any{v}
-	}
-	*n = nil
-	for _, one := range list {
-		word := strings.TrimSpace(fmt.Sprint(one))
-		if _, err := pick(word, 1<<16, 1<<16, nil, nil); err != nil {
-			return err
-		}
-		*n = append(*n, word)
-	}
-	return nil
-}
-
 // MarshalYAML writes a scalar for a single word, and a list otherwise.
-func (n Nodes) MarshalYAML() ([]byte, error) {
+func (n Nodes) MarshalYAML() (any, error) {
+	list := &yaml.Node{Kind: yaml.SequenceNode, Style: yaml.FlowStyle}
+	for _, word := range n {
+		scalar := &yaml.Node{Kind: yaml.ScalarNode, Value: word}
+		if strings.ContainsAny(word, ":/") {
+			scalar.Style = yaml.DoubleQuotedStyle
+		}
+		list.Content = append(list.Content, scalar)
+	}
 	if len(n) == 1 {
-		return []byte(quoted(n[0])), nil
+		return list.Content[0], nil
 	}
-	words := make([]string, len(n))
-	for i, w := range n {
-		words[i] = quoted(w)
-	}
-	return []byte("[" + strings.Join(words, ", ") + "]"), nil
-}
-
-func quoted(word string) string {
-	if _, err := strconv.Atoi(word); err == nil || !strings.ContainsAny(word, ":/") {
-		return word
-	}
-	return strconv.Quote(word)
+	return list, nil
 }
 
 // resolve returns the indices that n selects among count nodes, in ascending order. A number or a name may also

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
-	"github.com/goccy/go-yaml"
-	"github.com/goccy/go-yaml/lexer"
-	"github.com/goccy/go-yaml/token"
+	"go.yaml.in/yaml/v4"
 
+	"github.com/meshnode/meshnode/internal/base/yamltree"
 	"github.com/meshnode/meshnode/sim/internal/options"
 	"github.com/meshnode/meshnode/sim/simnet"
 )
@@ -22,105 +22,27 @@ import (
 // and, if known, the line.
 var ErrScenario = errors.New("bad scenario")
 
-// maxFile is the largest size of a scenario file, in bytes.
-const maxFile = 1 << 20
-
 // Parse reads and validates a scenario in YAML. Unknown fields, wrong types and out-of-range values
 // are errors that wrap ErrScenario.
 func Parse(r io.Reader) (*Scenario, error) {
-	s, err := read[Scenario](r)
+	root, err := readTree(r)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrScenario, err)
+	}
+	return scenarioOf(root)
+}
+
+func scenarioOf(root *yaml.Node) (*Scenario, error) {
+	s, err := decode[Scenario](root)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrScenario, err)
 	}
 	return s, s.Validate()
 }
 
-// read decodes a file with one YAML document. Its error names the line.
-func read[T any](r io.Reader) (*T, error) {
-	text, err := io.ReadAll(io.LimitReader(r, maxFile+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(text) > maxFile {
-		return nil, fmt.Errorf("more than %d bytes", maxFile)
-	}
-	if isTooDeep(text) {
-		return nil, errors.New("it is nested too deeply")
-	}
-	value := new(T)
-	if err := decode(text, value); err != nil {
-		return nil, withPosition(err, text, func(changed []byte) error { return decode(changed, new(T)) })
-	}
-	return value, nil
-}
-
-// isTooDeep protects the parser, whose memory grows with the square of the depth.
-func isTooDeep(text []byte) bool {
-	const (
-		maxFlowDepth = 32
-		maxColumn    = 200 // of an entry of a block
-	)
-	depth := 0
-	for _, t := range lexer.Tokenize(string(text)) {
-		switch t.Type {
-		case token.SequenceStartType, token.MappingStartType:
-			depth++
-		case token.SequenceEndType, token.MappingEndType:
-			depth = max(depth-1, 0)
-		}
-		if depth > maxFlowDepth || depth == 0 && t.Indicator == token.BlockStructureIndicator && t.Position.Column > maxColumn {
-			return true
-		}
-	}
-	return false
-}
-
-func decode(text []byte, into any) error {
-	dec := yaml.NewDecoder(bytes.NewReader(text), yaml.Strict(), yaml.DisallowUnknownField())
-	if err := dec.Decode(into); errors.Is(err, io.EOF) {
-		return errors.New("it is empty")
-	} else if err != nil {
-		return errors.New(yaml.FormatError(err, false, false))
-	}
-	if err := dec.Decode(new(any)); !errors.Is(err, io.EOF) {
-		return errors.New("more than one document")
-	}
-	return nil
-}
-
-// withPosition adds the line to an error of decode.
-//
-// The error of an unmarshaler has no position, but quotes the bad value. The same text may be valid elsewhere, as 5 is for
-// nodes but not for a duration. So each occurrence is marked in turn, until the error quotes the mark.
-func withPosition(err error, file []byte, decode func([]byte) error) error {
-	var line, column int
-	if n, _ := fmt.Sscanf(err.Error(), "[%d:%d]", &line, &column); n == 2 {
-		_, what, _ := strings.Cut(err.Error(), "] ")
-		return fmt.Errorf("line %d, column %d: %s", line, column, what)
-	}
-	parts := strings.SplitN(err.Error(), `"`, 3)
-	if len(parts) < 3 || parts[1] == "" {
-		return err
-	}
-	const mark = "x"
-	value := parts[1]
-	marked := parts[0] + `"` + value + mark + `"` + parts[2]
-	for end, tries := 0, maxFile/len(file); tries > 0; tries-- {
-		next := bytes.Index(file[end:], []byte(value))
-		if next < 0 {
-			break
-		}
-		end += next + len(value)
-		if again := decode(slices.Concat(file[:end], []byte(mark), file[end:])); again != nil && again.Error() == marked {
-			return fmt.Errorf("line %d: %w", 1+bytes.Count(file[:end], []byte("\n")), err)
-		}
-	}
-	return err
-}
-
 // Write writes the scenario as YAML that Parse can read.
 func (s *Scenario) Write(w io.Writer) error {
-	text, err := yaml.MarshalWithOptions(s, yaml.Indent(2), yaml.IndentSequence(true), yaml.UseLiteralStyleIfMultiline(true))
+	text, err := encode(s)
 	if err != nil {
 		return err
 	}
@@ -222,65 +144,62 @@ func (l *Link) Apply(to *simnet.Link) {
 // nodes, workload.rate or timeline.0.at, and VALUE is YAML. The file must be valid both with and
 // without the overrides.
 func ParseWith(text []byte, set []string) (*Scenario, error) {
-	s, err := Parse(bytes.NewReader(text))
+	root, err := readTree(bytes.NewReader(text))
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrScenario, err)
+	}
+	s, err := scenarioOf(root)
 	if err != nil || len(set) == 0 {
 		return s, err
 	}
-	var doc any
-	if err := yaml.UnmarshalWithOptions(text, &doc, yaml.UseOrderedMap()); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrScenario, err)
-	}
 	for _, one := range set {
-		key, value, ok := strings.Cut(one, "=")
+		key, text, ok := strings.Cut(one, "=")
 		if !ok || key == "" {
 			return nil, fmt.Errorf("%w: %q; want KEY=VALUE, such as workload.rate=500", ErrScenario, one)
 		}
-		var v any
-		if err := yaml.UnmarshalWithOptions([]byte(value), &v, yaml.UseOrderedMap()); err != nil {
-			return nil, fmt.Errorf("%w: the value of %s is not valid YAML: %q", ErrScenario, key, value)
+		value, err := yamltree.Parse(text)
+		if err != nil {
+			return nil, fmt.Errorf("%w: the value of %s is not valid YAML: %q", ErrScenario, key, text)
 		}
-		if doc, err = put(doc, strings.Split(key, "."), v); err != nil {
+		if root, err = put(root, strings.Split(key, "."), cmp.Or(value, new(yaml.Node))); err != nil {
 			return nil, fmt.Errorf("%w: %s: %w", ErrScenario, key, err)
 		}
 	}
-	changed, err := yaml.Marshal(doc)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrScenario, err)
-	}
-	s, err = Parse(bytes.NewReader(changed))
-	if err != nil {
+	if s, err = scenarioOf(root); err != nil {
 		return nil, fmt.Errorf("with %s: %w", strings.Join(set, ", "), err)
 	}
 	return s, nil
 }
 
-// put returns doc with the value at path replaced. It adds missing mappings.
-func put(doc any, path []string, value any) (any, error) {
+// put returns a copy of n with the value at path replaced, because an alias may share n. It adds missing mappings.
+func put(n *yaml.Node, path []string, value *yaml.Node) (_ *yaml.Node, err error) {
 	if len(path) == 0 {
 		return value, nil
 	}
-	if doc == nil {
-		doc = yaml.MapSlice{}
-	}
-	switch d := doc.(type) {
-	case yaml.MapSlice:
-		for i := range d {
-			if fmt.Sprint(d[i].Key) == path[0] {
-				inner, err := put(d[i].Value, path[1:], value)
-				d[i].Value = inner
-				return d, err
+	n = resolveAlias(n)
+	changed := &yaml.Node{Kind: yaml.MappingNode, Line: n.Line, Column: n.Column}
+	var at int
+	switch {
+	case n.Kind == yaml.SequenceNode:
+		if at, err = strconv.Atoi(path[0]); err != nil || at < 0 || at >= len(n.Content) {
+			return nil, fmt.Errorf("%q is not an index in a list of %d", path[0], len(n.Content))
+		}
+		changed.Kind = yaml.SequenceNode
+		changed.Content = slices.Clone(n.Content)
+	case n.Kind == yaml.MappingNode || isAbsent(n):
+		old := new(yaml.Node)
+		for _, e := range entriesOf(n) {
+			if e.key.Value == path[0] {
+				old = e.value
+			} else {
+				changed.Content = append(changed.Content, e.key, e.value)
 			}
 		}
-		inner, err := put(nil, path[1:], value)
-		return append(d, yaml.MapItem{Key: path[0], Value: inner}), err
-	case []any:
-		var i int
-		if _, err := fmt.Sscanf(path[0], "%d", &i); err != nil || i < 0 || i >= len(d) {
-			return nil, fmt.Errorf("%q is not an index in a list of %d", path[0], len(d))
-		}
-		inner, err := put(d[i], path[1:], value)
-		d[i] = inner
-		return d, err
+		changed.Content = append(changed.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: path[0]}, old)
+		at = len(changed.Content) - 1
+	default:
+		return nil, fmt.Errorf("%q is not a part of %.64q", path[0], n.Value)
 	}
-	return nil, fmt.Errorf("%q is not a part of %v", path[0], doc)
+	changed.Content[at], err = put(changed.Content[at], path[1:], value)
+	return changed, err
 }

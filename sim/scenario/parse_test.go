@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/goccy/go-yaml"
 )
 
 func TestParseErrors(t *testing.T) {
@@ -24,7 +22,7 @@ func TestParseErrors(t *testing.T) {
 		{"name: x\nnodes: many\nduration: 10s\n", "line 2"},
 		{good + "noodles: 3\n", `line 4, column 1: unknown field "noodles"`},
 		{good + "nodes: 5\n", "line 4"},
-		{good + "---\nname: y\n", "more than one document"},
+		{good + "---\nname: y\n", "line 5: want only one document"},
 		{"nodes: 4\nduration: 10s\n", "no name"},
 		{"name: x\nnodes: 0\nduration: 10s\n", "nodes: 0"},
 		{"name: x\nnodes: 4\nduration: soon\n", "line 3"},
@@ -95,11 +93,12 @@ func TestNodes(t *testing.T) {
 		{`"zone:b"`, []int{1, 4, 7}},
 		{`["zone:a", last]`, []int{0, 3, 6, 8}},
 	} {
-		var n Nodes
-		if err := yaml.Unmarshal([]byte(c.text), &n); err != nil {
+		s, err := ParseWith([]byte("{name: x, nodes: 9, zones: [a, b, c], duration: 1s}"), []string{"services.a=" + c.text})
+		if err != nil {
 			t.Errorf("%s: %v", c.text, err)
 			continue
 		}
+		n := s.Services["a"]
 		got, err := n.resolve(9, 9, zone, nil)
 		if err != nil || !slices.Equal(got, c.want) {
 			t.Errorf("%s is %v, %v; want %v", c.text, got, err, c.want)

@@ -71,19 +71,20 @@ func (s *Scenario) Plan() (p Plan, err error) {
 	if err = s.checkFields(); err != nil {
 		return p, err
 	}
-	if p.Services, err = s.resolveServices(); err != nil {
+	existing := s.population()
+	if p.Events, err = s.events(existing); err != nil {
 		return p, fmt.Errorf("%w: %w", ErrScenario, err)
 	}
-	if p.Events, err = s.events(); err != nil {
+	if p.Services, err = s.resolveServices(); err != nil {
 		return p, fmt.Errorf("%w: %w", ErrScenario, err)
 	}
 	for i, l := range s.Links {
 		rnd := rand.New(rand.NewPCG(s.Seed, ^uint64(i))) // the timeline uses the streams from 0 up
 		ev := Event{Do: "link", Fault: &Fault{To: l.To, Link: l.Link, OneWay: l.OneWay}}
-		if ev.Nodes, err = l.From.resolve(s.Nodes, s.nodesBefore(0), s.zoneOf, rnd); err != nil {
+		if ev.Nodes, err = l.From.resolve(s.Nodes, existing.before(0), s.zoneOf, rnd); err != nil {
 			return p, fmt.Errorf("%w: links: from: %w", ErrScenario, err)
 		}
-		if ev.To, err = l.To.resolve(s.Nodes, s.nodesBefore(0), s.zoneOf, rnd); err != nil {
+		if ev.To, err = l.To.resolve(s.Nodes, existing.before(0), s.zoneOf, rnd); err != nil {
 			return p, fmt.Errorf("%w: links: to: %w", ErrScenario, err)
 		}
 		p.Links = append(p.Links, ev)
@@ -107,13 +108,16 @@ type Event struct {
 
 // events expands the timeline into events in chronological order. Random selectors are resolved
 // from the seed.
-func (s *Scenario) events() ([]Event, error) {
+func (s *Scenario) events(existing population) ([]Event, error) {
 	var events []Event
 	for i := range s.Timeline {
 		f := &s.Timeline[i]
-		some, err := s.expand(f, rand.New(rand.NewPCG(s.Seed, uint64(i))))
+		some, err := s.expand(f, existing.before(f.At), rand.New(rand.NewPCG(s.Seed, uint64(i))))
 		if err == nil {
 			err = s.checkShopEvent(i)
+		}
+		if err == nil && len(events)+len(some) > maxTimelineEvents {
+			err = fmt.Errorf("the timeline has more than %d events", maxTimelineEvents)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("timeline[%d] (%s at %v): %w", i, f.Do, f.At, err)
@@ -124,10 +128,12 @@ func (s *Scenario) events() ([]Event, error) {
 	return events, nil
 }
 
-// maxEvents is the maximum number of events that one fault may expand to.
-const maxEvents = 10_000
+const (
+	maxEvents         = 10_000 // that one fault may expand to
+	maxTimelineEvents = 100_000
+)
 
-func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
+func (s *Scenario) expand(f *Fault, existing int, rnd *rand.Rand) ([]Event, error) {
 	k, ok := faultKinds()[f.Do]
 	switch {
 	case !ok, !k.isAllowedIn(s):
@@ -156,11 +162,11 @@ func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
 	if err := cmp.Or(f.Link.check("link"), f.checkOutage()); err != nil {
 		return nil, err
 	}
-	nodes, err := f.Nodes.resolve(s.Nodes, s.nodesBefore(f.At), s.zoneOf, rnd)
+	nodes, err := f.Nodes.resolve(s.Nodes, existing, s.zoneOf, rnd)
 	if err != nil {
 		return nil, err
 	}
-	to, err := f.To.resolve(s.Nodes, s.nodesBefore(f.At), s.zoneOf, rnd)
+	to, err := f.To.resolve(s.Nodes, existing, s.zoneOf, rnd)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +175,7 @@ func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
 		base := f.At.D() + f.Every.D()*time.Duration(n)
 		switch {
 		case f.Do == "add":
-			for k := range f.Count {
+			for k := range min(f.Count, maxEvents+1) {
 				events = append(events, Event{At: base + f.Each.D()*time.Duration(k), Do: f.Do, Fault: f})
 			}
 		case f.Each > 0:
@@ -186,21 +192,33 @@ func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
 	return events, nil
 }
 
-// nodesBefore counts the nodes and clients that exist before a time of the script.
-func (s *Scenario) nodesBefore(at Duration) int {
-	count := s.Nodes + s.Workload.Clients
+// population is the number of nodes and clients over the time of the script.
+type population struct {
+	initial int
+	joins   []Duration // ascending; incomplete if the timeline has too many events
+}
+
+func (s *Scenario) population() population {
+	p := population{initial: s.Nodes + s.Workload.Clients}
 	for _, f := range s.Timeline {
-		if f.Do != "add" || f.Count < 1 {
+		if f.Do != "add" || f.Count < 1 || len(p.joins) > maxTimelineEvents {
 			continue
 		}
 		for i := range min(max(f.Times, 1)*f.Count, maxEvents) {
-			if f.At+f.Every*Duration(i/f.Count)+f.Each*Duration(i%f.Count) < at {
-				count++
-			}
+			p.joins = append(p.joins, f.At+f.Every*Duration(i/f.Count)+f.Each*Duration(i%f.Count))
 		}
 	}
-	return count
+	slices.Sort(p.joins)
+	return p
 }
+
+func (p population) before(at Duration) int {
+	joined, _ := slices.BinarySearch(p.joins, at)
+	return p.initial + joined
+}
+
+// nodesBefore counts the nodes and clients that exist before a time of the script.
+func (s *Scenario) nodesBefore(at Duration) int { return s.population().before(at) }
 
 func newEvent(at time.Duration, f *Fault, nodes, to []int) Event {
 	a := Event{At: at, Do: f.Do, Nodes: nodes, To: to, Fault: f}

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goccy/go-yaml"
+	"go.yaml.in/yaml/v4"
 )
 
 // Schedule is one run of a Go test that uses package sim. "meshnode sim test" saves it in the test's ScheduleDir.
@@ -47,7 +47,11 @@ func ScheduleDir(test string) string {
 
 // ParseSchedule reads and validates a schedule in YAML.
 func ParseSchedule(r io.Reader) (*Schedule, error) {
-	s, err := read[Schedule](r)
+	root, err := readTree(r)
+	if err != nil {
+		return nil, err
+	}
+	s, err := decode[Schedule](root)
 	switch {
 	case err != nil:
 		return nil, err
@@ -93,7 +97,7 @@ func (s *Schedule) CheckFit(nodes int, kinds, dependencies []string) error {
 func (s *Schedule) String() string {
 	head := *s
 	head.Timeline = nil
-	text, _ := yaml.Marshal(head) // All its types can be encoded.
+	text, _ := encode(head) // All its types can be encoded.
 	if len(s.Timeline) == 0 {
 		return string(text)
 	}
@@ -104,7 +108,10 @@ func (s *Schedule) String() string {
 func FormatTimeline(timeline []Fault) string {
 	var lines strings.Builder
 	for _, f := range timeline {
-		text, _ := yaml.MarshalWithOptions(f, yaml.Flow(true)) // All its types can be encoded.
+		var fault yaml.Node
+		_ = fault.Encode(f) // All its types can be encoded.
+		fault.Style = yaml.FlowStyle
+		text, _ := encode(&fault)
 		fmt.Fprintf(&lines, "  - %s\n", bytes.TrimSpace(text))
 	}
 	return lines.String()

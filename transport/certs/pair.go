@@ -11,6 +11,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/meshnode/meshnode/internal/base/textfile"
 )
 
 // ErrExists means that a file already exists.
@@ -60,11 +62,11 @@ func (p *Pair) Certificate() (*x509.Certificate, error) {
 
 // ReadFiles reads a PEM certificate and its key, and checks that they match.
 func ReadFiles(certFile, keyFile string) (*Pair, error) {
-	cert, err := os.ReadFile(certFile)
+	cert, err := textfile.Read(certFile)
 	if err != nil {
 		return nil, err
 	}
-	key, err := os.ReadFile(keyFile)
+	key, err := textfile.Read(keyFile)
 	if err != nil {
 		return nil, err
 	}

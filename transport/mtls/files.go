@@ -7,13 +7,10 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"sync"
-)
 
-// maxCredentialFile is the largest file that is accepted, in bytes.
-const maxCredentialFile = 1 << 20
+	"github.com/meshnode/meshnode/internal/base/textfile"
+)
 
 // CredentialFiles returns a Config.Load that reads PEM files; see transport.CredentialFiles.
 //
@@ -43,8 +40,8 @@ func (f *credentialFiles) load() (*Credentials, error) {
 	same := f.creds != nil || f.err != nil
 	for i, path := range f.paths {
 		var err error
-		if text[i], err = readCredential(path); err != nil {
-			return nil, err
+		if text[i], err = textfile.Read(path); err != nil {
+			return nil, fmt.Errorf("transport: %w", err)
 		}
 		same = same && bytes.Equal(text[i], f.text[i])
 	}
@@ -53,22 +50,6 @@ func (f *credentialFiles) load() (*Credentials, error) {
 		f.creds, f.err = f.parse()
 	}
 	return f.creds, f.err
-}
-
-func readCredential(path string) ([]byte, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, fmt.Errorf("transport: %w", err)
-	}
-	defer file.Close() //nolint:errcheck // only read
-	text, err := io.ReadAll(io.LimitReader(file, maxCredentialFile+1))
-	if err != nil {
-		return nil, fmt.Errorf("transport: %w", err)
-	}
-	if len(text) > maxCredentialFile {
-		return nil, fmt.Errorf("transport: %s is longer than %d bytes; it should hold PEM", path, maxCredentialFile)
-	}
-	return text, nil
 }
 
 func (f *credentialFiles) parse() (*Credentials, error) {

@@ -13,13 +13,14 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
+
+	"github.com/meshnode/meshnode/internal/base/textfile"
 )
 
 const (
@@ -42,7 +43,7 @@ func (s Source) Check() error {
 // File reads a JWKS, or public keys in PEM.
 func File(path string) Source {
 	return Source{maxAge: minReload, load: func() ([]jose.JSONWebKey, error) {
-		text, err := os.ReadFile(path)
+		text, err := textfile.Read(path)
 		if err != nil {
 			return nil, err
 		}

@@ -93,8 +93,9 @@ func (c *claims) has(name, text string) bool {
 
 func (c *claims) satisfy(wanted map[string]string) bool {
 	for name, want := range wanted {
-		isFlag := want == "true" || want == "false"
-		if !c.has(name, want) && (!isFlag || !slices.Contains(c.values(name), any(want == "true"))) {
+		isTrue := strings.EqualFold(want, "true") // YAML also has True and TRUE
+		isFlag := isTrue || strings.EqualFold(want, "false")
+		if !c.has(name, want) && (!isFlag || !slices.Contains(c.values(name), any(isTrue))) {
 			return false
 		}
 	}

@@ -6,11 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/config"
@@ -91,7 +91,7 @@ func testPolicy(a *cli.App, path string, caller rpc.Identity, use policy.Use) er
 	if path == "" {
 		return cli.Usagef("want --policy FILE")
 	}
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return cli.Usagef("%w", err) // not status 1, which means denied
 	}

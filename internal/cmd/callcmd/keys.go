@@ -1,7 +1,6 @@
 package callcmd
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/render"
 )
@@ -21,6 +21,7 @@ const maxKey = 1 << 20
 
 // keyReader reads a file of keys line by line. It holds only one line in memory.
 type keyReader struct {
+	name  string
 	in    io.ReadCloser
 	size  int64        // total bytes; 0: unknown
 	read  atomic.Int64 // bytes read so far
@@ -30,7 +31,7 @@ type keyReader struct {
 // openKeys opens a file of keys. - means standard input.
 func openKeys(a *cli.App, path string) (*keyReader, error) {
 	if path == "-" {
-		return &keyReader{in: io.NopCloser(a.Stdin)}, nil
+		return &keyReader{name: cli.InputName(path), in: io.NopCloser(a.Stdin)}, nil
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -40,7 +41,7 @@ func openKeys(a *cli.App, path string) (*keyReader, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	r := &keyReader{in: f}
+	r := &keyReader{name: cli.InputName(path), in: f}
 	if info.Mode().IsRegular() {
 		r.size = info.Size()
 	}
@@ -55,28 +56,25 @@ func (r *keyReader) Read(b []byte) (int, error) {
 }
 
 // each calls fn for every non-empty line, without its line ending, and then closes the file. It
-// stops early if ctx is canceled, fn fails or a line exceeds maxKey.
+// stops early if ctx is canceled, fn fails, or a line exceeds maxKey or is not text.
 func (r *keyReader) each(ctx context.Context, fn func(key string) error) (err error) {
 	defer func() { err = errors.Join(err, r.in.Close()) }()
-	lines := bufio.NewScanner(r)
-	lines.Buffer(make([]byte, 64<<10), maxKey)
-	n := 0
-	for ; lines.Scan(); n++ {
-		if len(lines.Bytes()) == 0 {
+	for line, err := range textfile.Lines(r, maxKey) {
+		if err != nil {
+			return fmt.Errorf("%s: %w", r.name, err)
+		}
+		if len(line) == 0 {
 			r.empty++
 			continue
 		}
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := fn(lines.Text()); err != nil {
+		if err := fn(string(line)); err != nil {
 			return err
 		}
 	}
-	if errors.Is(lines.Err(), bufio.ErrTooLong) {
-		return fmt.Errorf("line %d is longer than a key can be (%d bytes)", n+1, maxKey)
-	}
-	return lines.Err()
+	return nil
 }
 
 const progressInterval = 100 * time.Millisecond

@@ -128,7 +128,7 @@ func TestKeyReader(t *testing.T) {
 		{"", nil, 0},
 		{"\n\r\n", nil, 2},
 		{"a\nb\r\n\nc", []string{"a", "b", "c"}, 1},
-		{" a \n\x00\n", []string{" a ", "\x00"}, 0},
+		{" a \n\x01\n", []string{" a ", "\x01"}, 0},
 	} {
 		r := &keyReader{in: io.NopCloser(strings.NewReader(c.text))}
 		var keys []string

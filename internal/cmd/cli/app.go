@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/render"
 	"github.com/meshnode/meshnode/transport/mtls"
 )
@@ -28,7 +29,7 @@ const (
 // App holds the standard streams and the values of the flags that most commands share.
 type App struct {
 	Stdin          io.Reader
-	Stdout, Stderr io.Writer
+	Stdout, Stderr io.Writer              // Execute wraps Stderr in render.Notes
 	Executable     func() (string, error) // returns the path of the meshnode binary, to start child processes
 	// SetLogLevel sets the minimum level of all loggers of the process. It is nil if the process runs
 	// several commands.
@@ -46,6 +47,8 @@ type App struct {
 // Execute runs the subcommand of root that args select, prints any error, and returns the exit
 // status.
 func (a *App) Execute(ctx context.Context, root *cobra.Command, args []string) int {
+	a.Stderr = render.Notes(a.Stderr)
+	root.SetErr(a.Stderr)
 	args = append([]string{}, args...) // cobra would replace nil with os.Args
 	if len(args) > 0 && args[0] == "--version" {
 		args[0] = "version"
@@ -100,16 +103,33 @@ func (a *App) PrintLines(lines ...string) error {
 	return nil
 }
 
-// ReadArg returns the contents of the file for "@file", standard input for "-", and otherwise arg
+// maxArg limits the JSON of a request in a file, in bytes. That may be much longer than the request.
+const maxArg = 16 << 20
+
+// ReadArg returns the text of the file for "@file", standard input for "-", and otherwise arg
 // itself.
-func (a *App) ReadArg(arg string) ([]byte, error) {
+func (a *App) ReadArg(arg string) ([]byte, error) { return a.readArg(arg, maxArg) }
+
+func (a *App) readArg(arg string, limit int) ([]byte, error) {
 	switch {
 	case arg == "-":
-		return io.ReadAll(a.Stdin)
+		text, err := textfile.ReadAll(a.Stdin, limit)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", InputName(arg), err)
+		}
+		return text, nil
 	case len(arg) > 1 && arg[0] == '@':
-		return os.ReadFile(arg[1:])
+		return textfile.ReadUpTo(arg[1:], limit)
 	}
 	return []byte(arg), nil
+}
+
+// InputName returns how an error names a path that may be "-".
+func InputName(path string) string {
+	if path == "-" {
+		return "standard input"
+	}
+	return path
 }
 
 // ReadSecret is ReadArg for a key or token. It rejects the bare name of a file, which would otherwise
@@ -118,7 +138,7 @@ func (a *App) ReadSecret(arg string) ([]byte, error) {
 	if info, err := os.Stat(arg); err == nil && !info.IsDir() {
 		return nil, Usagef("the value is the name of a file; put @ before it to read that file")
 	}
-	text, err := a.ReadArg(arg)
+	text, err := a.readArg(arg, textfile.MaxSize)
 	if err != nil && generatedKey.MatchString(arg) { // The error would quote it.
 		return nil, Usagef("the value after @ looks like a secret, and names no file; leave out the @, or give the name of the file")
 	}
@@ -197,7 +217,6 @@ func NewRoot(a *App, groups ...Group) *cobra.Command {
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return flagError(err) })
 	root.SetIn(a.Stdin)
 	root.SetOut(a.Stdout)
-	root.SetErr(a.Stderr)
 	documentEnv(root)
 	return root
 }

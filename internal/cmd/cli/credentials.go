@@ -1,12 +1,13 @@
 package cli
 
 import (
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/internal/base/textfile"
 )
 
 // The files in the directory of --credentials.
@@ -55,7 +56,7 @@ func applyCredentials(cmd *cobra.Command) error {
 	if dir == "" {
 		return nil
 	}
-	addrs, err := os.ReadFile(filepath.Join(dir, AddrFile))
+	addrs, err := textfile.Read(filepath.Join(dir, AddrFile))
 	if err != nil {
 		return Usagef("--credentials: %w; want the directory admin that 'meshnode config generate' writes", err)
 	}

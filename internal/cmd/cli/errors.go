@@ -104,7 +104,7 @@ func (a *App) report(cmd *cobra.Command, err error) int {
 	switch {
 	case f.Logged:
 	case a.JSON():
-		_ = json.NewEncoder(a.Stderr).Encode(map[string]ErrorJSON{"error": f.toJSON()})
+		_ = json.NewEncoder(render.JSONWriter(a.Stderr)).Encode(map[string]ErrorJSON{"error": f.toJSON()})
 	case errors.Is(err, context.Canceled):
 		fmt.Fprintf(a.Stderr, "%s: interrupted\n", path)
 	default:
@@ -130,7 +130,7 @@ func (f *Failure) toJSON() ErrorJSON {
 		code = e.Code
 		message = e.Message
 	}
-	return ErrorJSON{Code: code.String(), Message: message, NotExecuted: f.notExecuted}
+	return ErrorJSON{Code: code.String(), Message: render.Shorten(message), NotExecuted: f.notExecuted}
 }
 
 func unknownCommand(parent *cobra.Command, name string) error {

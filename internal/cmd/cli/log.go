@@ -44,12 +44,40 @@ func (f *LogFlags) JSON(w io.Writer) bool {
 }
 
 func (f *LogFlags) Logger(w io.Writer) zerolog.Logger {
-	out := w
+	out := render.JSONWriter(w)
 	if !f.JSON(w) {
-		out = zerolog.ConsoleWriter{Out: w, NoColor: !render.UseColor(w), TimeFormat: "15:04:05.000"}
+		out = ConsoleWriter(w)
 	}
 	// zerolog's own timestamp has only second resolution, unless a global variable is changed.
 	return zerolog.New(out).Level(f.Level).Hook(zerolog.HookFunc(func(e *zerolog.Event, _ zerolog.Level, _ string) {
 		e.Str(zerolog.TimestampFieldName, time.Now().Format(logTime))
 	}))
+}
+
+// ConsoleWriter formats log events for people. Only its own colors are escape sequences.
+func ConsoleWriter(w io.Writer) zerolog.ConsoleWriter {
+	return zerolog.ConsoleWriter{
+		Out: render.Raw(w), NoColor: !render.UseColor(w), TimeFormat: "15:04:05.000",
+		FormatPrepare: func(event map[string]any) error {
+			disarm(event)
+			return nil
+		},
+	}
+}
+
+// disarm makes the strings of a decoded JSON value short and inert. It changes maps and slices in place.
+func disarm(value any) any {
+	switch value := value.(type) {
+	case string:
+		return render.Inert(render.Shorten(value))
+	case []any:
+		for i, element := range value {
+			value[i] = disarm(element)
+		}
+	case map[string]any:
+		for key, element := range value {
+			value[key] = disarm(element)
+		}
+	}
+	return value
 }

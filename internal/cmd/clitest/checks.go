@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/spf13/pflag"
 
@@ -117,4 +119,20 @@ func (p Program) CheckHelp(t *testing.T, want []string) {
 			t.Errorf("the overview lacks %s", name)
 		}
 	}
+}
+
+// MustStayInert runs a command, and fails the test if its output has a control character or is large.
+func (p Program) MustStayInert(t *testing.T, args ...string) {
+	t.Helper()
+	r := p.Run(t, "", args...)
+	isActive := func(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '\t' || r == '\u202e' }
+	if out := r.Stdout + r.Stderr; !utf8.ValidString(out) || strings.ContainsFunc(out, isActive) || len(r.Stderr) > 20<<10 {
+		t.Errorf("%.60q prints %d bytes: %.300q", args, len(out), out)
+	}
+}
+
+// Hostile returns arguments that a terminal would act on, if a command echoed them.
+func Hostile() []string {
+	const escapes = "\x1b[2J\x1b]0;x\a\u009b2J\x9b2J\r\u202e"
+	return []string{escapes, strings.Repeat(escapes, 4000)}
 }

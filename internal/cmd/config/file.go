@@ -5,7 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goccy/go-yaml/ast"
+	"go.yaml.in/yaml/v4"
+
+	"github.com/meshnode/meshnode/internal/base/yamltree"
 )
 
 const (
@@ -25,13 +27,13 @@ type File struct {
 // Parse parses a mapping from names to scalars or lists of scalars, in which "dev" may be another such mapping.
 // The text may be empty.
 func Parse(text string) (f File, err error) {
-	body, err := parseDocument(text)
+	body, err := yamltree.Parse(text)
 	if err != nil || body == nil {
 		return f, err
 	}
 	if section := cutEntry(body, "dev"); section != nil {
 		f.HasDev = true
-		if section.Type() != ast.NullType {
+		if !yamltree.IsNull(section) {
 			if f.Dev, err = settingsOf(section); err != nil {
 				return f, err
 			}
@@ -51,15 +53,14 @@ func (f File) Expand(path string) {
 }
 
 // cutEntry removes an entry from a mapping, and returns its value or nil.
-func cutEntry(n ast.Node, name string) ast.Node {
-	mapping, ok := n.(*ast.MappingNode)
-	if !ok {
+func cutEntry(n *yaml.Node, name string) *yaml.Node {
+	if n.Kind != yaml.MappingNode {
 		return nil
 	}
-	for i, entry := range mapping.Values {
-		if entry.Key.GetToken().Value == name {
-			mapping.Values = slices.Delete(mapping.Values, i, i+1)
-			return entry.Value
+	for i := 0; i < len(n.Content); i += 2 {
+		if value := n.Content[i+1]; n.Content[i].Value == name {
+			n.Content = slices.Delete(n.Content, i, i+2)
+			return value
 		}
 	}
 	return nil

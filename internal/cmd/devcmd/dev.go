@@ -302,7 +302,7 @@ func newCluster(ctx context.Context, a *cli.App, reserved *freeport.Set, f *devF
 		}
 	}
 	if f.verbose {
-		c.echo = a.Stderr
+		c.echo = render.Raw(a.Stderr)
 	}
 	return c, nil
 }

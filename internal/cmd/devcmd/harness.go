@@ -8,6 +8,7 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/config"
@@ -33,7 +34,9 @@ func (f *devFlags) harnessConfig(a *cli.App, cmd *cobra.Command) (cfg HarnessCon
 		return cfg, err
 	}
 
-	output := zerolog.ConsoleWriter{Out: a.Stderr, NoColor: true, PartsExclude: []string{zerolog.TimestampFieldName}}
+	output := cli.ConsoleWriter(a.Stderr)
+	output.NoColor = true
+	output.PartsExclude = []string{zerolog.TimestampFieldName}
 	cfg = HarnessConfig{
 		Faults:   f.faults,
 		Memory:   f.memoryLimit,
@@ -45,7 +48,7 @@ func (f *devFlags) harnessConfig(a *cli.App, cmd *cobra.Command) (cfg HarnessCon
 		return cfg, cli.Usagef("--harness: %w", err)
 	}
 	if f.policy != "" {
-		text, err := os.ReadFile(f.policy)
+		text, err := textfile.Read(f.policy)
 		if err != nil {
 			return cfg, fmt.Errorf("cannot read the policy: %w", err)
 		}

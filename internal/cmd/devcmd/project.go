@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/config"
 	"github.com/meshnode/meshnode/internal/cmd/render"
@@ -31,7 +32,7 @@ const projectFile = config.FileName
 // load applies the project's file, and then --test, which must never touch the project's data.
 func (f *devFlags) load(a *cli.App, cmd *cobra.Command) error {
 	path := cmp.Or(f.project, projectFile)
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		hasNoProject := f.project == "" && errors.Is(err, fs.ErrNotExist)
 		if !hasNoProject {
@@ -178,7 +179,7 @@ func runProgram(ctx context.Context, a *cli.App, cmd *cobra.Command, f *devFlags
 	if files == nil {
 		return cli.Usagef("--program requires --watch, as in --watch .")
 	}
-	child := &sidecar.Child{Command: shellArgs(f.program), Env: os.Environ(), Out: a.Stdout, Err: a.Stderr}
+	child := &sidecar.Child{Command: shellArgs(f.program), Env: os.Environ(), Out: a.Stdout, Err: render.Raw(a.Stderr)}
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	ctx, cancel := context.WithCancel(ctx)

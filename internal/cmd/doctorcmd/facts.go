@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"strconv"
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/nodeinfo"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
@@ -55,7 +55,7 @@ func gather(ctx context.Context, c rpc.Caller, clientCert string, timeout rpc.Ca
 		return nil, err
 	}
 	f := &facts{now: time.Now(), hasTLS: clientCert != ""}
-	text, _ := os.ReadFile(clientCert) // if there is one, the connection has just used it
+	text, _ := textfile.Read(clientCert) // if there is one, the connection has just used it
 	if all := nodeinfo.Certificates(text); len(all) > 0 {
 		f.clientValidity = nodeinfo.Validity{Start: all[0].NotBefore, Expiry: all[0].NotAfter}
 	}

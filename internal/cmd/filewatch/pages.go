@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/meshnode/meshnode/internal/base/textfile"
 )
 
 // maxSourceBytes limits the files that are searched for names. A larger one may name any file.
@@ -80,7 +82,7 @@ func entryNames(command string) map[string]bool {
 	var manifest struct {
 		Scripts map[string]string `json:"scripts"`
 	}
-	if text, err := os.ReadFile("package.json"); err == nil {
+	if text, err := textfile.Read("package.json"); err == nil {
 		_ = json.Unmarshal(text, &manifest) // a malformed file has no scripts
 	}
 	names := map[string]bool{}

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/config"
 	"github.com/meshnode/meshnode/membership/member"
@@ -52,15 +53,15 @@ type host struct {
 func loadInventory(dir string) (*inventory, error) {
 	inv := &inventory{Project: config.FileName}
 	path := filepath.Join(dir, inventoryFile)
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		inv.isNew = true
 		return inv, checkUnused(dir)
 	}
-	if err == nil {
-		err = json.Unmarshal(text, inv)
-	}
 	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(text, inv); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return inv, nil

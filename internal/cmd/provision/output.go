@@ -5,6 +5,8 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+
+	"github.com/meshnode/meshnode/internal/base/textfile"
 )
 
 // output collects files in memory, so that invalid input leaves the directory as it was.
@@ -36,7 +38,7 @@ func (o *output) contents(name string) []byte {
 func (o *output) write() ([]string, error) {
 	changed := []string{}
 	for _, f := range o.files {
-		if old, err := os.ReadFile(o.path(f.name)); err == nil && bytes.Equal(old, f.data) {
+		if old, err := textfile.Read(o.path(f.name)); err == nil && bytes.Equal(old, f.data) {
 			continue
 		}
 		if err := replaceFile(o.path(f.name), f.data); err != nil {

@@ -3,13 +3,13 @@ package provision
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/config"
 )
@@ -32,8 +32,10 @@ type project struct {
 }
 
 func loadProject(file string, validate func(text string) error, devFlags []string) (*project, error) {
-	text, err := os.ReadFile(file)
-	if err != nil {
+	text, err := textfile.Read(file)
+	if textfile.IsInvalid(err) {
+		return nil, cli.Usagef("%w", err)
+	} else if err != nil {
 		return nil, cli.Usagef("%w; run this in a project of 'meshnode init', or write that file with a line such as 'command: [python3, app.py]'", err)
 	}
 	parsed, err := config.Parse(string(text))

@@ -2,10 +2,10 @@ package provision
 
 import (
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/config"
 )
 
@@ -19,7 +19,7 @@ type restart struct {
 func restarts(out *output, inv *inventory) (all []restart) {
 	for _, h := range inv.Hosts {
 		name := h.Name + "/" + config.FileName
-		old, err := os.ReadFile(out.path(name))
+		old, err := textfile.Read(out.path(name))
 		if err != nil {
 			continue // a new host
 		}

@@ -9,10 +9,10 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"os"
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/transport/certs"
@@ -52,10 +52,12 @@ func loadSecrets(out *output, inv *inventory, validate Validators) (*secrets, er
 		{tokensFile, []byte(newTokens)},
 	} {
 		name := secretsDir + "/" + f.name
-		contents[f.name], err = os.ReadFile(out.path(name))
+		contents[f.name], err = textfile.Read(out.path(name))
 		if inv.isNew && errors.Is(err, fs.ErrNotExist) {
 			contents[f.name] = f.data
 			out.add(name, f.data)
+		} else if textfile.IsInvalid(err) {
+			return nil, err
 		} else if err != nil {
 			return nil, fmt.Errorf("%w; restore it from your backup, because the running nodes would reject a new one", err)
 		}
@@ -118,8 +120,10 @@ func (s *secrets) addAdmin(out *output, renew bool) error {
 
 // current returns an existing certificate, or nil if it is missing, damaged, from another CA or due for renewal.
 func (s *secrets) current(certFile, keyFile string) *x509.Certificate {
-	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
-	if err != nil || pair.Leaf.CheckSignatureFrom(s.caCert) != nil || time.Until(pair.Leaf.NotAfter) < renewBefore {
+	certText, certErr := textfile.Read(certFile)
+	keyText, keyErr := textfile.Read(keyFile)
+	pair, err := tls.X509KeyPair(certText, keyText)
+	if errors.Join(certErr, keyErr, err) != nil || pair.Leaf.CheckSignatureFrom(s.caCert) != nil || time.Until(pair.Leaf.NotAfter) < renewBefore {
 		return nil
 	}
 	return pair.Leaf

@@ -13,6 +13,9 @@ import (
 // TerminalSize returns the size of the terminal that stream writes to, or 80x24 if the size is
 // unknown. ok is false if stream is not a terminal.
 func TerminalSize(stream any) (columns, rows int, ok bool) {
+	if w, ok := stream.(io.Writer); ok {
+		stream = Raw(w)
+	}
 	f, isFile := stream.(*os.File)
 	if !isFile || !term.IsTerminal(int(f.Fd())) {
 		return 0, 0, false
@@ -46,7 +49,7 @@ func Columns(stream any) int {
 // nothing unless w is a terminal.
 func Progress(w io.Writer, line string) {
 	if columns, _, ok := TerminalSize(w); ok {
-		fmt.Fprintf(w, "\r%s\x1b[K", Truncate(line, columns-1))
+		fmt.Fprintf(Raw(w), "\r%s\x1b[K", Truncate(Inert(line), columns-1))
 	}
 }
 
@@ -92,7 +95,7 @@ func (c *Canvas) Draw(lines []Line, columns, rows int) error {
 	var b strings.Builder
 	widths := make([]int, len(lines))
 	for i, line := range lines {
-		text := Truncate(line.Text, columns-1)
+		text := Truncate(Inert(line.Text), columns-1)
 		widths[i] = len([]rune(text))
 		if c.Color && line.Color != "" {
 			text = line.Color + text + reset

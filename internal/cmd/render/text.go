@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 	"unicode/utf8"
 )
 
@@ -135,39 +134,6 @@ func Wrap(text string, columns int) []string {
 		line = strings.TrimLeft(line+" "+word, " ")
 	}
 	return append(lines, line)
-}
-
-// OneLine makes untrusted text safe to print: it replaces unprintable characters with spaces and
-// collapses white space.
-func OneLine(text string) string {
-	return strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
-}
-
-// Inert replaces the control characters that a terminal would act on, except newlines and tabs.
-func Inert(text string) string {
-	return strings.Map(func(r rune) rune {
-		if isActive(r) {
-			return utf8.RuneError
-		}
-		return r
-	}, text)
-}
-
-// InertJSON is Inert for JSON text. It escapes those characters, so the value stays the same.
-func InertJSON(text string) string {
-	var b strings.Builder
-	for _, r := range text {
-		if isActive(r) {
-			fmt.Fprintf(&b, `\u%04x`, r)
-		} else {
-			b.WriteRune(r)
-		}
-	}
-	return b.String()
-}
-
-func isActive(r rune) bool {
-	return unicode.IsControl(r) && r != '\n' && r != '\t' || unicode.Is(unicode.Bidi_Control, r)
 }
 
 // ProgressBar draws a fraction in [0, 1] as a fixed-width bar with an end mark.

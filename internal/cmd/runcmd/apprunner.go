@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/freeport"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/filewatch"
+	"github.com/meshnode/meshnode/internal/cmd/render"
 	"github.com/meshnode/meshnode/internal/cmd/sidecar"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -53,7 +54,7 @@ func openApp(ctx context.Context, f *AppFlags, a *cli.App, n *node.Node, serveEn
 	n.SetAppStatus(admin.AppStatus{Reason: sidecar.Starting})
 	s := &appRunner{files: files}
 	for i := 1; i <= f.workers && len(f.command) > 0; i++ {
-		w := &sidecar.Child{Command: f.command, Worker: i, Out: a.Stdout, Err: a.Stderr, Logger: cfg.Logger}
+		w := &sidecar.Child{Command: f.command, Worker: i, Out: a.Stdout, Err: render.Raw(a.Stderr), Logger: cfg.Logger}
 		if f.workers > 1 {
 			w.Logger = cfg.Logger.With().Int("worker", i).Logger()
 		}

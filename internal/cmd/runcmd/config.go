@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/config"
 )
@@ -46,7 +47,7 @@ func (f *runFlags) load(cmd *cobra.Command) error {
 		c.sources[commandSetting] = fromFlag
 	}
 	if c.path != "" {
-		text, err := os.ReadFile(c.path)
+		text, err := textfile.Read(c.path)
 		if err != nil {
 			return fmt.Errorf("--config: %w", err)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/duration"
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/nodeinfo"
 	"github.com/meshnode/meshnode/internal/control/keyring"
 	"github.com/meshnode/meshnode/node"
@@ -42,13 +43,13 @@ func (f *runFlags) describeTLS(info *nodeinfo.Info) {
 	if f.tls.CA == "" {
 		return
 	}
-	text, _ := os.ReadFile(f.tls.CA) // an unreadable file has no certificates
+	text, _ := textfile.Read(f.tls.CA) // an unreadable file has no certificates
 	bundle := nodeinfo.Certificates(text)
 	if len(bundle) == 0 {
 		info.Invalid = append(info.Invalid, f.tls.CA)
 		return
 	}
-	chain, _ := os.ReadFile(f.tls.Cert) // Load reports an unreadable file
+	chain, _ := textfile.Read(f.tls.Cert) // Load reports an unreadable file
 	info.AddCertificate("tls-ca", nodeinfo.NextCAToRenew(bundle, nodeinfo.Certificates(chain)))
 	if _, err := f.tls.Load(zerolog.Nop()); err != nil {
 		info.Invalid = append(info.Invalid, f.tls.Cert+" with "+f.tls.Key)
@@ -64,7 +65,7 @@ func (f *runFlags) describeGossipKey(ctx context.Context, n *node.Node, info *no
 	if stat, err := os.Stat(path); err == nil && !stat.Mode().IsRegular() && !stat.IsDir() {
 		return // a pipe can be read only once
 	}
-	text, _ := os.ReadFile(path) // an unreadable file has no key
+	text, _ := textfile.Read(path) // an unreadable file has no key
 	keys, err := parseGossipKeys(string(text))
 	if err != nil {
 		info.Invalid = append(info.Invalid, path)

@@ -2,9 +2,9 @@ package runcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
-	"os"
 	"reflect"
 	"slices"
 	"sync"
@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/config"
 	"github.com/meshnode/meshnode/node"
@@ -34,6 +35,7 @@ type watchedFile struct {
 	keyPath    string                  // for a certificate, its key, which is reloaded with it
 	text       string                  // initial contents
 	apply      func(text string) error // grants nothing new if it fails
+	revoke     func(text string)       // gets the contents in place of apply if they are not UTF-8; may be nil
 
 	reloaded atomic.Pointer[string] // the contents of the latest successful reload
 	failing  atomic.Bool            // the latest reload has failed
@@ -41,11 +43,11 @@ type watchedFile struct {
 
 // read returns the contents of the file, followed by those of keyPath.
 func (f *watchedFile) read() (string, error) {
-	text, err := os.ReadFile(f.path)
+	text, err := textfile.Read(f.path)
 	if err != nil || f.keyPath == "" || f.keyPath == f.path {
 		return string(text), err
 	}
-	key, err := os.ReadFile(f.keyPath)
+	key, err := textfile.Read(f.keyPath)
 	return string(text) + "\n" + string(key), err
 }
 
@@ -121,6 +123,8 @@ func (r *Reloader) watch(ctx context.Context, f *watchedFile) {
 func (r *Reloader) reload(f *watchedFile, text string, err error) {
 	if err == nil {
 		err = f.apply(text)
+	} else if f.revoke != nil && errors.Is(err, textfile.ErrEncoding) {
+		f.revoke(text)
 	}
 	f.failing.Store(err != nil)
 	if err != nil {
@@ -194,7 +198,7 @@ func (f *runFlags) openPolicy(n *node.Node, cfg *node.Config) (*watchedFile, err
 	if f.policy == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(f.policy)
+	text, err := textfile.Read(f.policy)
 	if err != nil {
 		return nil, fmt.Errorf("--policy: %w", err)
 	}

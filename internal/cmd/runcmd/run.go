@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/proxy"
+	"github.com/meshnode/meshnode/internal/cmd/render"
 	"github.com/meshnode/meshnode/internal/cmd/sidecar"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
@@ -114,7 +115,7 @@ func runNode(ctx context.Context, a *cli.App, f *runFlags) error {
 	}
 	err = runConfig(ctx, a, f, &cfg)
 	if err != nil && f.log.JSON(a.Stderr) && !cli.IsUsage(err) {
-		cfg.Logger.Error().Err(err).Msg("node failed")
+		cfg.Logger.Error().Str("error", render.Shorten(err.Error())).Msg("node failed")
 		return &cli.Failure{Err: err, Logged: true}
 	}
 	return err

@@ -25,6 +25,7 @@ func parseTokens(text string, minBare int) ([]gateway.Token, error) {
 		return []gateway.Token{{Name: "token", Role: rpc.RoleCall, Secret: words[0]}}, nil
 	}
 	var tokens []gateway.Token
+	secrets := map[string]bool{}
 	for i, line := range strings.Split(text, "\n") {
 		words := strings.Fields(line)
 		if len(words) == 0 || words[0][0] == '#' {
@@ -44,12 +45,13 @@ func parseTokens(text string, minBare int) ([]gateway.Token, error) {
 			err = fmt.Errorf("names that start with %s are reserved for the apps of members", dispatch.AppPrefix)
 		case len(words[2]) < minSecret:
 			err = fmt.Errorf("the secret is shorter than %d characters", minSecret)
-		case slices.ContainsFunc(tokens, func(t gateway.Token) bool { return t.Secret == words[2] }):
+		case secrets[words[2]]:
 			err = errors.New("an earlier line has the same secret")
 		}
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", i+1, err)
 		}
+		secrets[words[2]] = true
 		tokens = append(tokens, gateway.Token{Name: words[1], Role: role, Secret: words[2], MetricsOnly: metricsOnly})
 	}
 	if len(tokens) == 0 {
@@ -61,14 +63,19 @@ func parseTokens(text string, minBare int) ([]gateway.Token, error) {
 // newTokenFile returns the file of --http-token, whose reloads call set. An invalid file adds and changes no
 // token, but revokes those that it no longer lists, or lists with a lesser role.
 func newTokenFile(path, text string, current []gateway.Token, set func([]gateway.Token)) *watchedFile {
-	return &watchedFile{flag: "http-token", path: path, text: text, apply: func(text string) error {
+	revoke := func(text string) {
+		current = slices.DeleteFunc(slices.Clone(current), func(t gateway.Token) bool { return !listsToken(text, t) })
+		set(current)
+	}
+	return &watchedFile{flag: "http-token", path: path, text: text, revoke: revoke, apply: func(text string) error {
 		tokens, err := parseTokens(text, minSecret)
 		if err != nil {
-			tokens = slices.DeleteFunc(slices.Clone(current), func(t gateway.Token) bool { return !listsToken(text, t) })
+			revoke(text)
+			return err
 		}
 		current = tokens
 		set(tokens)
-		return err
+		return nil
 	}}
 }
 

@@ -124,6 +124,23 @@ func TestInvalidTokenFileStillRevokes(t *testing.T) {
 	}
 }
 
+func TestTokenFileInAnotherEncodingStillRevokes(t *testing.T) {
+	const text = "admin ops " + adminSecret + "\nread prom " + readSecret
+	path := filepath.Join(t.TempDir(), "tokens")
+	n, err := node.New(node.Config{Name: "a"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	tokens, _ := parseTokens(text, 0)
+	file := newTokenFile(path, text, tokens, func(next []gateway.Token) { tokens = next })
+	writeFile(t, path, "# r\xe9voqu\xe9\nadmin new 0123456789abcdef\nread prom "+readSecret)
+	next, err := file.read()
+	if NewReloader(n).reload(file, next, err); len(tokens) != 1 || tokens[0].Name != "prom" || !file.failing.Load() {
+		t.Errorf("got %v; want only prom, and a failed reload", tokens)
+	}
+}
+
 func TestHTTPCertReload(t *testing.T) {
 	dir, renewed := issueCerts(t), issueCerts(t)
 	simtime.Test(t, func(t *testing.T) {

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/render"
 	"github.com/meshnode/meshnode/sim/exact"
@@ -142,7 +142,7 @@ func scenarioText(name string) ([]byte, error) {
 	if text, err := scenario.Source(name); err == nil {
 		return text, nil
 	}
-	text, err := os.ReadFile(name)
+	text, err := textfile.Read(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, cli.Usagef("%q is neither a file nor a built-in scenario: %s", name, strings.Join(scenario.Names(), ", "))
 	}

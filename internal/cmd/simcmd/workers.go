@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/internal/cmd/cli"
+	"github.com/meshnode/meshnode/internal/cmd/render"
 	"github.com/meshnode/meshnode/sim/runner"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
@@ -42,7 +43,7 @@ func startWorkers(a *cli.App, n int) (*workerPool, error) {
 	for range n {
 		w := &worker{cmd: exec.Command(self, "sim", "worker")}
 		w.cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
-		w.cmd.Stderr = a.Stderr
+		w.cmd.Stderr = render.Raw(a.Stderr)
 		if w.in, err = w.cmd.StdinPipe(); err != nil {
 			return nil, err
 		}

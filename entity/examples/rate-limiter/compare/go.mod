@@ -9,6 +9,8 @@ require (
 	github.com/redis/rueidis v1.0.80
 )
 
+require golang.org/x/text v0.44.0 // indirect
+
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/go-json-experiment/json v1.27.2 // indirect

@@ -2,17 +2,18 @@ package archive
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math"
-	"os"
 	"strings"
 
 	"filippo.io/age"
 
 	"github.com/meshnode/meshnode/entity/internal/storage/backup"
+	"github.com/meshnode/meshnode/internal/base/textfile"
 )
 
 const ageMagic = "age-encryption.org/"
@@ -56,12 +57,11 @@ func readIdentities(path string) ([]age.Identity, error) {
 	if strings.HasPrefix(path, "AGE-SECRET-KEY-") {
 		return nil, errors.New("--identity: want the name of a file, not the key itself")
 	}
-	f, err := os.Open(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("--identity: %w", err)
 	}
-	defer f.Close()
-	identities, err := age.ParseIdentities(f)
+	identities, err := age.ParseIdentities(bytes.NewReader(text))
 	if err != nil {
 		return nil, fmt.Errorf("--identity: %s is not a private key from age-keygen", path)
 	}

@@ -2,6 +2,7 @@ package entitycmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -81,7 +82,7 @@ func newExport(a *cli.App) *cobra.Command {
 			err = fromCluster(cmd, args)
 		}
 		if err != nil && !render.IsTerminal(a.Stdout) { // A pipeline hides the exit status.
-			transfer.WriteFailure(a.Stdout, err)
+			transfer.WriteFailure(render.JSONWriter(a.Stdout), errors.New(render.Shorten(err.Error())))
 		}
 		return err
 	}
@@ -90,13 +91,15 @@ func newExport(a *cli.App) *cobra.Command {
 
 func export(ctx context.Context, a *cli.App, from io.Reader, s stored.Selection) (transfer.Counts, error) {
 	progress := showProgress(a, "read")
-	if render.IsTerminal(a.Stdout) { // The output would continue the line of the progress.
+	out := a.Stdout
+	if render.IsTerminal(out) { // The output would continue the line of the progress.
+		out = render.JSONWriter(out)
 		progress = func(transfer.Counts) {}
 	}
 	if err := transfer.Begin.Write(a.Stdout); err != nil {
 		return transfer.Counts{}, err
 	}
-	counts, err := transfer.Export(ctx, from, s, a.Stdout, progress)
+	counts, err := transfer.Export(ctx, from, s, out, progress)
 	if err == nil {
 		err = transfer.End.Write(a.Stdout)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity/internal/maintenance/transfer"
 	"github.com/meshnode/meshnode/entity/internal/pace"
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/migration"
 	"github.com/meshnode/meshnode/internal/cmd/render"
@@ -78,6 +79,9 @@ func newImport(a *cli.App) *cobra.Command {
 		}
 		report, err := transfer.Import(ctx, t.client, file, o)
 		render.Progress(a.Stderr, "")
+		if textfile.IsInvalid(err) {
+			err = cli.Failf(rpc.InvalidArgument, "%s: %w", cli.InputName(cmd.Flags().Arg(1)), err)
+		}
 		if report == nil {
 			fmt.Fprintln(a.Stderr, "nothing was imported")
 			return err

@@ -79,6 +79,6 @@ func (t *target) printEvent(e *entityrpc.Event) error {
 	case e.Type == entityrpc.TypeGap:
 		return t.app.PrintLines(line.ID + "  gap: events may be missing, or the entity was deleted")
 	}
-	fmt.Fprint(t.app.Stdout, line.ID, "  ")
+	fmt.Fprint(t.app.Stdout, render.Inert(line.ID), "  ")
 	return t.app.PrintJSONLine(line.Data)
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/meshnode/meshnode/entity/store/postgres"
 	"github.com/meshnode/meshnode/internal/base/duration"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/cmd/cli"
 	"github.com/meshnode/meshnode/internal/cmd/config"
 	"github.com/meshnode/meshnode/internal/cmd/datadir"
@@ -270,7 +271,7 @@ func (f *storeFlags) checkPasswordFile() error {
 	if f.passwordFile == "" {
 		return nil
 	}
-	text, err := os.ReadFile(f.passwordFile)
+	text, err := textfile.Read(f.passwordFile)
 	if err != nil {
 		return fmt.Errorf("--store-password-file: %w", err)
 	}

@@ -96,7 +96,7 @@ func (c *checkCommand) checkBackup(ctx context.Context, _ *cobra.Command, _ []st
 
 func (c *checkCommand) run(ctx context.Context, check func(context.Context, replaycheck.Config) (*replaycheck.Report, error)) error {
 	var report *replaycheck.Report
-	err := withApp(ctx, c.command, c.app.Stderr, func(ctx context.Context, code replaycheck.Code) (err error) {
+	err := withApp(ctx, c.command, render.Raw(c.app.Stderr), func(ctx context.Context, code replaycheck.Code) (err error) {
 		render.Progress(c.app.Stderr, "reading the open runs")
 		defer render.Progress(c.app.Stderr, "")
 		report, err = check(ctx, replaycheck.Config{Code: code, Only: c.only, Progress: showProgress(c.app)})

@@ -1,7 +1,6 @@
 package transfer
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"crypto/rand"
@@ -11,13 +10,13 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshnode/meshnode/entity/internal/kernel/rows"
 	"github.com/meshnode/meshnode/entity/internal/maintenance/importer"
 	"github.com/meshnode/meshnode/entity/store"
+	"github.com/meshnode/meshnode/internal/base/textfile"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -67,16 +66,16 @@ func read(in io.Reader, kind *entityrpc.Kind, prefix string, yield func(*part) e
 		stopped = yield(p)
 		return stopped
 	}}
-	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, maxLine)
 	var err error
 	number := 0
-	for err == nil && lines.Scan() {
+	for line, readErr := range textfile.Lines(in, maxLine) {
+		if readErr != nil {
+			return nil, readErr
+		}
 		number++
-		err = r.add(bytes.TrimSpace(lines.Bytes()))
-	}
-	if err == nil && lines.Err() != nil {
-		return nil, fmt.Errorf("cannot read line %d, which may have up to %d bytes: %w", number+1, maxLine, lines.Err())
+		if err = r.add(bytes.TrimSpace(line)); err != nil {
+			break
+		}
 	}
 	if err == nil && r.open {
 		err = errCutOff
@@ -103,8 +102,8 @@ func (r *reader) add(data []byte) error {
 	switch err := decoder.Decode(&l); {
 	case err != nil:
 		return fmt.Errorf("want one JSON object per line, as 'jq -c' writes: %w", err)
-	case decoder.InputOffset() != int64(len(data)) || !utf8.Valid(data):
-		return errors.New("want one JSON object per line, in UTF-8")
+	case decoder.InputOffset() != int64(len(data)):
+		return errors.New("want one JSON object per line")
 	case l.Error != nil:
 		return fmt.Errorf("the export has failed, so repeat it: %.256q", *l.Error)
 	case l.Export == Begin && r.open:

@@ -3,9 +3,10 @@ package password
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"sync"
+
+	"github.com/meshnode/meshnode/internal/base/textfile"
 )
 
 // MaxLogins limits the logins for one connection. It allows both passwords, and then the first one again, because the database
@@ -35,7 +36,7 @@ func Open(path string) (*File, error) {
 }
 
 func read(path string) (string, error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	password := strings.TrimRight(string(text), "\r\n")
 	if err == nil && password == "" {
 		err = fmt.Errorf("the password file %s is empty", path)
