@@ -20,6 +20,8 @@ const (
 	maxKey   = 1024 // bytes
 	// maxTagDirectives protects the library, which compares each with all others.
 	maxTagDirectives = 100
+	// maxCommas protects it too: it takes over 1 KB for each element in brackets.
+	maxCommas = 100_000
 	// maxExpanded limits the nodes plus the bytes of their values, with each alias replaced. A file of 1 MiB exceeds it
 	// only through aliases.
 	maxExpanded = 4 << 20
@@ -35,9 +37,11 @@ func Parse(text string) (root *yaml.Node, err error) {
 			root, err = nil, errors.New("it is not valid YAML")
 		}
 	}()
-	if parts := strings.SplitN(text, "%TAG", maxTagDirectives+2); len(parts) > maxTagDirectives+1 {
-		line := 1 + strings.Count(text, "\n") - strings.Count(parts[len(parts)-1], "\n")
+	if line := lineOfExcess(text, "%TAG", maxTagDirectives); line > 0 {
 		return nil, fmt.Errorf("line %d: want at most %d %%TAG directives", line, maxTagDirectives)
+	}
+	if line := lineOfExcess(text, ",", maxCommas); line > 0 {
+		return nil, fmt.Errorf("line %d: want at most %d commas; write a long list with one item per line", line, maxCommas)
 	}
 	loader, err := yaml.NewLoader(strings.NewReader(text), yaml.WithPlugin(loaderlimits.New(loaderlimits.DepthFunc(checkDepth))))
 	if err != nil {
@@ -62,6 +66,15 @@ func Parse(text string) (root *yaml.Node, err error) {
 			return nil, err
 		}
 	}
+}
+
+// lineOfExcess returns the line of the first occurrence of token beyond limit, or 0.
+func lineOfExcess(text, token string, limit int) int {
+	parts := strings.SplitN(text, token, limit+2)
+	if len(parts) <= limit+1 {
+		return 0
+	}
+	return 1 + strings.Count(text, "\n") - strings.Count(parts[len(parts)-1], "\n")
 }
 
 // IsNull reports whether n is null, ~ or left empty.

@@ -16,3 +16,9 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestHugeListInBracketsIsRefusedBeforeItIsParsed(t *testing.T) {
+	if _, err := Parse("[" + strings.Repeat("a,", 500_000) + "]"); err == nil || !strings.Contains(err.Error(), "line 1: want at most 100000 commas") {
+		t.Errorf("got %v", err)
+	}
+}

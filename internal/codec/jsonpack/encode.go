@@ -37,6 +37,9 @@ func fromJSON(text []byte, exact bool) ([]byte, error) {
 
 // syntaxError returns the first syntax error in text, which explains more than a limit that precedes it.
 func syntaxError(text []byte) error {
+	if bytes.HasPrefix(text, []byte("\ufeff")) {
+		return errors.New("it starts with a byte order mark; send UTF-8 without one")
+	}
 	var raw json.RawMessage
 	err := json.Unmarshal(text, &raw)
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {

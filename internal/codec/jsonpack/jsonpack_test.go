@@ -57,6 +57,7 @@ func TestFromJSONErrors(t *testing.T) {
 		{`1e400`, "does not fit a 64-bit float"},
 		{`{"a":1,"a":2}`, `"a" comes twice`},
 		{"\"\xff\"", "not UTF-8"},
+		{"\ufeff{}", "byte order mark"},
 		{deep, "deeper than 64"},
 	} {
 		if got, err := FromJSON([]byte(c.text)); err == nil || !strings.Contains(err.Error(), c.want) {

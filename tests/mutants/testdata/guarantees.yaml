@@ -1309,3 +1309,23 @@
     - file: entity/internal/kernel/message/message.go
       old: header.FromJSON = msg.FromJSON
       new: header.FromJSON = false
+
+- name: invalid-text-is-replaced
+  why: The decoder of UTF-8 seems to be the right fallback.
+  package: internal/base/textfile
+  test: TestOtherEncodingsAreRefused
+  reports: 'cp1252: <nil>'
+  edits:
+    - file: internal/base/textfile/textfile.go
+      old: unicode.BOMOverride(transform.Nop)
+      new: unicode.UTF8BOM.NewDecoder()
+
+- name: undecodable-tokens-revoke-nothing
+  why: A file in another encoding seems to be as unreadable as a missing one.
+  package: internal/cmd/runcmd
+  test: TestTokenFileInAnotherEncodingStillRevokes
+  reports: want only prom
+  edits:
+    - file: internal/cmd/runcmd/reload.go
+      old: errors.Is(err, textfile.ErrEncoding)
+      new: errors.Is(err, textfile.ErrTooLong)
