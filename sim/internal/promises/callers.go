@@ -45,7 +45,7 @@ func (p *process) run() {
 		(*caller).writeRegisters, (*caller).useCache, (*caller).raiseCounters, (*caller).followFeed, (*caller).pingPeers,
 		(*caller).writeQuorums, (*caller).makeSlowCalls, (*caller).useColdKeys, (*caller).sendBatches,
 	}
-	for i, loop := range append(loops, p.poolLoops()...) {
+	for i, loop := range append(append(loops, p.poolLoops()...), (*caller).appendToLogs) {
 		go loop(&caller{process: p, ctx: ctx, rnd: rand.New(rand.NewPCG(p.cfg.Scenario.Seed, uint64(p.id<<16|i)))})
 	}
 	select {

@@ -3,7 +3,7 @@
 //
 // services.go has the simple services, and callers.go what each node does with them. pool.go has a service under load, with
 // the scenario's options, jobs.go a shard group, cache.go a cache, and batch.go a second pool with
-// large bodies. twins.go sends some keyed calls as items of a batch method.
+// large bodies. twins.go sends some keyed calls as items of a batch method, and batchorder.go sends long batches.
 // links.go watches the network, and conditions.go decides from the scenario's faults when a promise applies.
 package promises
 
@@ -50,6 +50,7 @@ const (
 	invTakeover   = "no-lone-takeover"
 	invOmission   = "no-false-exit"
 	invPriority   = "priorities-hold"
+	invBatchOrder = "batch-items-keep-order"
 )
 
 // Invariants describes what the workload checks.
@@ -77,6 +78,7 @@ func Invariants() []scenario.CheckCount {
 		{Invariant: invRecovery, Meaning: "15 s after the faults and hold-downs, no call fails, and the median latency is at most twice the earlier one plus 50 ms"},
 		{Invariant: invIsolation, Meaning: "below capacity, a fault of a caller fails no other caller's calls"},
 		{Invariant: invPriority, Meaning: "a sheddable batch that fills the memory gets no critical call of another method rejected"},
+		{Invariant: invBatchOrder, Meaning: "without rpc.Idempotent, a batch's items of one key run in order, at most once, and never if they fail as not executed"},
 	}
 }
 
@@ -102,6 +104,7 @@ type Workload struct {
 	started    chan struct{} // closed by Start
 	ended      chan struct{} // closed by Stop
 	twins      twins
+	appends    appendHistory
 	booting    sync.Map // a node's index → its *process, from Configure until Setup
 
 	mu        sync.Mutex

@@ -18,7 +18,7 @@ const (
 	cacheService    = "cache"    // a cache over a database, which compares epochs
 	counterService  = "counter"  // values that are handed off with their keys
 	feedService     = "feed"     // passes values to the streams that follow their key
-	replicaService  = "replica"  // answers quorums and slow calls
+	replicaService  = "replica"  // answers quorums, slow calls and long batches
 	jobsService     = "jobs"     // a shard group; see jobs.go
 )
 
@@ -44,6 +44,7 @@ func (p *process) serve() {
 		{counterService, func() { p.serveCounters(raiseCounter) }},
 		{feedService, p.serveFeed},
 		{replicaService, func() { putReplica.Handle(p.node, p.serveReplica) }},
+		{replicaService, p.serveAppends},
 		{jobsService, p.serveJobs},
 		{options.PoolService, p.servePool},
 	} {
