@@ -76,9 +76,10 @@ func (m BatchMethod[Req, Reply]) Handle(r Registrar, fn func(ctx context.Context
 
 // Call sends each item to the owner of its key, and returns one result for each, in order. Errors are *Error.
 //
-// It sends one request to each owner, or several if that would exceed 1,000 items or 256 KiB. An item is sent only together with
-// the earlier items of its key, or after their outcome. The items of an unreachable owner, or of moving keys, are grouped again,
-// and get the redirects, failover and retries of a keyed call. An error that the handler returns for an item is not retried.
+// It sends one request to each owner, or several if that would exceed 1,000 items, 256 KiB or the owner's MaxBody. An item is sent
+// only together with the earlier items of its key, or after their outcome. If that outcome is unknown, the item fails as not
+// executed. The items of an unreachable owner, or of moving keys, are grouped again, and get the redirects, failover and retries of
+// a keyed call. An error that the handler returns for an item is not retried.
 // A client that depends on its contact node always sends one call for each key.
 //
 // The timeout applies to the whole batch. The replies of one request must fit into Limits.Transport.MaxBody; otherwise the largest

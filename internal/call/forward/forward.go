@@ -52,6 +52,8 @@ type Request struct {
 	OwnID bool `json:"own_id,omitempty"`
 	// Replaces identifies the attempts that the sender has abandoned; see wire.Meta.
 	Replaces []byte `json:"replaces,omitempty"`
+	// ManyKeys is rpcstate.CallState.ManyKeys. A node that ignores it lets the call wait for its partition.
+	ManyKeys bool `json:"many_keys,omitempty"`
 }
 
 // NewRequest returns the request that forwards call, whose encoded request is body.
@@ -64,7 +66,7 @@ func NewRequest(call *rpc.Call, body []byte, priority rpc.Priority) *Request {
 		Policy: call.Dest.Balancer, OwnerOnly: call.OwnerOnly, Priority: priority,
 		Retries: policy.Retries, HedgeUS: int64(policy.Hedge), Spill: policy.Spill,
 		ID: rpcstate.OfCall(call).ID.Text(rpcstate.OfCall(call).Reached()), OwnID: true,
-		Replaces: rpcstate.OfCall(call).Replaces, FromJSON: outbound.IsFromJSON(call.Spec),
+		Replaces: rpcstate.OfCall(call).Replaces, FromJSON: outbound.IsFromJSON(call.Spec), ManyKeys: rpcstate.OfCall(call).ManyKeys,
 	}
 	if policy.Hedge > 0 {
 		req.HedgeUS = max(policy.Hedge.Microseconds(), 1)
@@ -147,6 +149,7 @@ func (r *Request) Call() (*rpc.Call, error) {
 		return nil, err
 	}
 	rpcstate.OfCall(call).Replaces = r.Replaces
+	rpcstate.OfCall(call).ManyKeys = r.ManyKeys
 	if r.ID == "" && !r.OwnID {
 		return call, nil
 	}

@@ -24,6 +24,9 @@ type CallState struct {
 	PlusLatency bool
 	// Resumable is wire.Meta.Resumable. It is set by Follow and outbound.Resumable.
 	Resumable bool
+	// ManyKeys marks a keyed request of a batch that has items of other keys. If its partition stays closed, it fails with
+	// NotOwner instead of waiting.
+	ManyKeys bool
 	// Origin is set by outbound.Background. Otherwise the node derives it.
 	Origin wire.Origin
 	// Loss is set by the delivery of a message, which counts crashes in the store. The call is then not

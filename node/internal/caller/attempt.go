@@ -61,6 +61,9 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 	if rpcstate.OfCall(cc.call).Attempts != nil && !dedup.IsRefusal(err) {
 		cc.observe(&t, start, f, owner, err)
 	}
+	if f == redirect && owner == t.name && rpcstate.OfCall(cc.call).ManyKeys { // see isHeld
+		return done, "", err
+	}
 	return f, owner, err
 }
 

@@ -3,23 +3,21 @@ package caller
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"sync"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/call/batch"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/call/visibility"
-	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// A batch has no retry loop of its own. Its items take up to two steps, and each request is an ordinary clientCall:
+// The items of a batch take up to two steps (batchsend.go). Each request is an ordinary clientCall, which makes the retries:
 //
 //  1. A request for many keys makes one attempt at their owner (batchrequest.go). The owner runs the items that it may serve
 //     at once, and redirects the others (server/batch.go). So no healthy key waits for another.
@@ -28,6 +26,10 @@ import (
 //     also runs the other items that it may serve in the same role, and redirects the rest. Those repeat this step in smaller groups.
 //
 // The items of a key share a request. If they do not fit into one, they skip the first step, and are sent in order.
+//
+// A batch sends a request again only if it has failed for being part of a batch. It splits a request that is too large for a
+// server, or whose other keys would wait for the partition of the first. It delays one that its own other requests have
+// crowded out (batchwindow.go).
 
 const (
 	// maxRequestBytes limits a request with several items, so that it does not hold up the other calls of its connection.
@@ -54,7 +56,6 @@ type batchCall struct {
 	call   *rpc.Call
 	method *batch.Method
 	route  BatchRoute
-	limit  int // of a request, in bytes
 
 	requests   sync.WaitGroup
 	keyedSlots chan struct{}
@@ -75,22 +76,24 @@ type batchItem struct {
 func (c *Caller) Batch(ctx context.Context, call *rpc.Call, route BatchRoute) error {
 	b := &batchCall{
 		caller: c, call: call, method: rpcstate.OfSpec(call.Spec).Batch, route: route,
-		limit: min(maxRequestBytes, c.codec.Limit), keyedSlots: make(chan struct{}, maxKeyedCalls),
+		keyedSlots: make(chan struct{}, maxKeyedCalls),
 	}
 	reqs, ok := b.method.Requests(call.Req)
 	if !ok {
 		return finalError(call, rpc.Errorf(rpc.InvalidArgument, "%s is a batch method, and cannot send a %T", call.Spec.Name(), call.Req))
 	}
-	deadline, _, _ := rpcwire.DeadlineOf(ctx, call, c.cfg.Calls.Timeout, c.router.Started)
+	deadline, _, began := rpcwire.DeadlineOf(ctx, call, c.cfg.Calls.Timeout, c.router.Started)
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 
 	items := b.encode(reqs)
 	for owner, owned := range b.groupByOwner(items) {
-		b.start(ctx, owner, owned)
+		batchSender{batchCall: b, owner: owner, limit: min(maxRequestBytes, c.codec.Limit)}.start(ctx, owned)
 	}
 	b.requests.Wait()
-	call.Reply = b.method.TypedResults(b.decode(items))
+	results := b.decode(items)
+	b.count(results, c.router.Now()-began)
+	call.Reply = b.method.TypedResults(results)
 	return nil
 }
 
@@ -132,155 +135,6 @@ func (b *batchCall) groupByOwner(items []batchItem) map[string][]*batchItem {
 	return groups
 }
 
-// start packs the items of one owner into requests, and starts those.
-func (b *batchCall) start(ctx context.Context, owner string, items []*batchItem) {
-	send := func(request []*batchItem) { b.spawn(func() { b.sendToOwner(ctx, owner, request) }) }
-	if owner != "" && b.countFitting(items) == len(items) {
-		send(items)
-		return
-	}
-	var request []*batchItem
-	var size int
-	for _, ofKey := range groupByKey(items) {
-		if owner == "" || len(ofKey) > batch.MaxItems || sizeOf(ofKey) > b.limit {
-			b.startKeyed(ctx, ofKey, History{})
-			continue
-		}
-		if size += sizeOf(ofKey); size > b.limit || len(request)+len(ofKey) > batch.MaxItems {
-			send(request)
-			request = nil
-			size = sizeOf(ofKey)
-		}
-		request = append(request, ofKey...)
-	}
-	if len(request) > 0 {
-		send(request)
-	}
-}
-
-// spawn runs f on a reused goroutine, because growing a new stack costs as much as a dozen items.
-func (b *batchCall) spawn(f func()) {
-	b.requests.Add(1)
-	b.caller.workers.Go(func() {
-		defer b.requests.Done()
-		f()
-	})
-}
-
-// countFitting returns how many of the first items fit into one request. That is at least one.
-func (b *batchCall) countFitting(items []*batchItem) int {
-	count := min(len(items), batch.MaxItems)
-	size := 0
-	for i := range count {
-		if size += sizeOf(items[i : i+1]); size > b.limit {
-			return max(i, 1)
-		}
-	}
-	return count
-}
-
-func sizeOf(items []*batchItem) (size int) {
-	for _, item := range items {
-		size += batch.Overhead + len(item.body)
-	}
-	return size
-}
-
-// groupByKey sorts items, and returns those of each key in their order.
-func groupByKey(items []*batchItem) (groups [][]*batchItem) {
-	slices.SortStableFunc(items, func(a, b *batchItem) int { return strings.Compare(a.key, b.key) })
-	first := 0
-	for i := range items {
-		if i+1 == len(items) || items[i+1].key != items[i].key {
-			groups = append(groups, items[first:i+1])
-			first = i + 1
-		}
-	}
-	return groups
-}
-
-// sendToOwner takes the first step, and starts the second.
-func (b *batchCall) sendToOwner(ctx context.Context, owner string, items []*batchItem) {
-	call := b.newRequest(items, rpc.Dest{Kind: rpc.ToPeer, Peer: owner})
-	cc := clientCall{caller: b.caller, call: call, stats: b.caller.stats.Methods.OfSpec(call.Spec)}
-	err := finalError(call, cc.run(ctx))
-	past := cc.history()
-	remaining := items
-	if err != nil || call.Reply != nil {
-		remaining = record(items, call, err, past)
-	}
-	b.regroup(ctx, remaining, past, len(remaining))
-}
-
-// regroup starts the second step for the rest of one request. A group takes no further key once it has maxItems.
-func (b *batchCall) regroup(ctx context.Context, items []*batchItem, past History, maxItems int) {
-	b.caller.stats.AddN(stats.RegroupedItems, uint64(len(items)))
-	placement := b.caller.router.View().Of(b.call.Spec.ServiceID())
-	groups := map[[2]string][]*batchItem{}
-	for _, ofKey := range groupByKey(items) {
-		var owners [2]string
-		copy(owners[:], placement.Owners(placement.Table.Partition(ofKey[0].key), routing.MaxOwners))
-		groups[owners] = append(groups[owners], ofKey...)
-		if len(groups[owners]) >= maxItems {
-			b.startKeyed(ctx, groups[owners], past)
-			delete(groups, owners)
-		}
-	}
-	for _, group := range groups {
-		b.startKeyed(ctx, group, past)
-	}
-}
-
-// startKeyed takes the second step for a group. The items of several keys must fit into one request.
-func (b *batchCall) startKeyed(ctx context.Context, items []*batchItem, past History) {
-	b.keyedSlots <- struct{}{}
-	b.spawn(func() {
-		var redirected []*batchItem
-		latest := past
-		for rest := items; len(rest) > 0; {
-			next := rest[:b.countFitting(rest)]
-			rest = rest[len(next):]
-			latest = past
-			redirected = b.sendKeyed(ctx, next, &latest)
-		}
-		<-b.keyedSlots
-		if len(redirected) > 0 { // Halving them bounds the rounds, even if each serves only its first key.
-			b.regroup(ctx, redirected, latest, (len(redirected)+1)/2)
-		}
-	})
-}
-
-// sendKeyed makes one call for the key of the first item. That key's items always get their outcome.
-func (b *batchCall) sendKeyed(ctx context.Context, items []*batchItem, past *History) (redirected []*batchItem) {
-	key := items[0].key
-	call := b.newRequest(items, rpc.Dest{Kind: rpc.ToKey, Key: key})
-	past.applyTo(call)
-	before := *past
-	err := b.route.SendKeyed(ctx, call, past)
-	past.isReached = call.Spec.Idempotent() // A contact node does not report its retries.
-	return slices.DeleteFunc(record(items, call, err, before), func(item *batchItem) bool {
-		if item.key == key {
-			item.err = dispatch.MarkNotExecuted(rpc.Errorf(rpc.InvalidArgument, "an item of %s has another key than %.128q on node %s; "+
-				"the key function must use only fields that are sent, and be the same everywhere", call.Spec.Name(), key, call.Peer), !before.isReached)
-		}
-		return item.err != nil
-	})
-}
-
-func (b *batchCall) newRequest(items []*batchItem, dest rpc.Dest) *rpc.Call {
-	list := make(batch.List, len(items))
-	for i, item := range items {
-		list[i] = item.body
-	}
-	call := &rpc.Call{
-		Spec: b.call.Spec, Dest: dest, Req: &list, Metadata: maps.Clone(b.call.Metadata),
-		OwnerOnly: b.call.OwnerOnly, Priority: b.call.Priority, HasPriority: b.call.HasPriority, For: b.call.For,
-	}
-	rpcstate.OfCall(call).Attempts = rpcstate.OfCall(b.call).Attempts
-	rpcstate.OfCall(call).Independent = rpcstate.OfCall(b.call).Independent
-	return call
-}
-
 // record stores the result of a request in its items, and returns those that the server has redirected.
 func record(items []*batchItem, call *rpc.Call, err error, past History) (redirected []*batchItem) {
 	var answers batch.List
@@ -304,6 +158,31 @@ func record(items []*batchItem, call *rpc.Call, err error, past History) (redire
 		item.isRetried = past.isReached
 	}
 	return redirected
+}
+
+// recordKeyed is record for a keyed call. The items of its own key always get their outcome.
+func recordKeyed(items []*batchItem, call *rpc.Call, err error, past History) (redirected []*batchItem) {
+	key := call.Dest.Key
+	return slices.DeleteFunc(record(items, call, err, past), func(item *batchItem) bool {
+		if item.key == key {
+			item.err = dispatch.MarkNotExecuted(rpc.Errorf(rpc.InvalidArgument, "an item of %s has another key than %.128q on node %s; "+
+				"the key function must use only fields that are sent, and be the same everywhere", call.Spec.Name(), key, call.Peer), !past.isReached)
+		}
+		return item.err != nil
+	})
+}
+
+// count records the batch in the metrics of calls. Its requests do not count.
+func (b *batchCall) count(results []batch.Result, took time.Duration) {
+	if len(results) == 0 { // An interceptor has removed all items.
+		return
+	}
+	methods := &b.caller.stats.Methods
+	counters := methods.OfEnded(methods.OfSpec(b.call.Spec), b.call.Spec, rpc.CodeOf(results[0].Err))
+	counters.RecordBatch(results, took)
+	if trace := stats.TraceOf(b.call.Metadata); trace != "" {
+		counters.Took.SetExemplar(took, trace, time.Now())
+	}
 }
 
 // decode runs on the caller's goroutine, because a decoder may be application code.

@@ -27,8 +27,6 @@ func (cc *clientCall) toOwnerOfMany(ctx context.Context) error {
 		o, _, err = cc.send(ctx, attempt{name: name, peer: p, partition: wire.NoPartition, canFailOver: cc.mayFailOver(v)})
 	}
 	switch {
-	case o == done && cc.limit > 0 && len(cc.body) > cc.limit: // The owner has a lower limit than this node.
-		return nil
 	case o == done:
 		return err
 	case o == ambiguous:
@@ -78,8 +76,8 @@ func (cc *clientCall) runAfter(ctx context.Context, past *History) error {
 	return err
 }
 
-// sendKeyed is a node's BatchRoute.SendKeyed.
-func (c *Caller) sendKeyed(ctx context.Context, call *rpc.Call, past *History) error {
+// sendRequest sends one request of a batch. It is also a node's BatchRoute.SendKeyed.
+func (c *Caller) sendRequest(ctx context.Context, call *rpc.Call, past *History) error {
 	cc := clientCall{caller: c, call: call, stats: c.stats.Methods.OfSpec(call.Spec)}
 	return finalError(call, cc.runAfter(ctx, past))
 }

@@ -200,7 +200,7 @@ func (c *Caller) dispatch(ctx context.Context, call *rpc.Call) error {
 	}
 	defer c.calls.Leave()
 	if IsBatch(call) {
-		return c.Batch(ctx, call, BatchRoute{IsDirect: true, SendKeyed: c.sendKeyed})
+		return c.Batch(ctx, call, BatchRoute{IsDirect: true, SendKeyed: c.sendRequest})
 	}
 	cc := clientCall{caller: c, call: call, stats: c.stats.Methods.OfSpec(call.Spec)}
 	if err := cc.run(ctx); err != nil {

@@ -139,9 +139,10 @@ func (cc *clientCall) setDeadline(ctx context.Context) {
 }
 
 // record counts a call that has ended, unless it delivers a message or a timer. Those have metrics of their own. They
-// routinely wait for a slot or return to the store, so a backlog would look like slow and failing calls.
+// routinely wait for a slot or return to the store, so a backlog would look like slow and failing calls. A batch counts its
+// items instead of its requests.
 func (cc *clientCall) record(err error) {
-	if cc.origin == wire.Background || cc.origin == wire.Batched {
+	if cc.origin == wire.Background || cc.origin == wire.Batched || IsBatch(cc.call) {
 		return
 	}
 	took := cc.finishedAt - cc.began

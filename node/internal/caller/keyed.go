@@ -124,6 +124,9 @@ func (cc *clientCall) awaitPartition(ctx context.Context, v *routing.View, again
 	defer cc.endWait(cc.beginWait())
 	ctx, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
+	if rpcstate.OfCall(cc.call).ManyKeys && server.StaysClosed(ctx, v, again) { // see isHeld
+		return done, "", rpc.Errorf(rpc.NotOwner, "node %s is not ready to serve the partition", cc.caller.cfg.Name)
+	}
 	err := server.AwaitPartition(ctx, v, again)
 	cc.waited += max(cc.caller.router.Now()-start, 1) // not 0, so that the call is counted once
 	if err != nil {

@@ -37,7 +37,7 @@ type batchRequest struct {
 	admitted  []batch.Item
 	positions []int // of the admitted items in answers
 	permits   []handoff.Permit
-	closed    map[uint32]bool // the partitions whose gate has turned an item away
+	closed    map[uint32]bool // the partitions of the redirected items
 }
 
 // batchKey is the context key of a handler's *batchRequest.
@@ -78,7 +78,29 @@ func (s *Server) serveBatch(ctx *callContext, h *handler, entries batch.List) (a
 			return nil, err
 		}
 	}
+	if r.answers.Size() > s.codec.Limit { // That is only an upper bound.
+		if size := len(r.answers.Append(nil)); size > s.codec.Limit {
+			return nil, visibility.Hide(replyTooLong(size, s.codec.Limit))
+		}
+	}
+	r.countAnswers()
 	return &r.answers, nil
+}
+
+// countAnswers counts the items by their codes, except the redirected ones. handlerTimer counts those of a request that fails.
+func (r *batchRequest) countAnswers() {
+	var succeeded uint64
+	for _, answer := range r.answers {
+		switch answer[0] {
+		case batch.Succeeded:
+			succeeded++
+		case batch.Failed:
+			if e, err := rpcwire.DecodeItemError(answer[1:]); err == nil {
+				r.h.stats.Served.Add(e.Code)
+			}
+		}
+	}
+	r.h.stats.Served.AddN(rpc.OK, succeeded)
 }
 
 // decode returns the items with their keys. It answers those that are invalid, or that the access policy denies.
@@ -86,20 +108,12 @@ func (r *batchRequest) decode(entries batch.List) []batch.Item {
 	s, name := r.server, r.h.Spec.Name()
 	items := make([]batch.Item, len(entries))
 	for i, entry := range entries {
-		item := &items[i]
-		refused := s.guard.Try("decoder or key function", name, func() (err error) {
-			if item.Req, err = r.h.batch.Request.Decode(entry); err != nil {
-				return rpc.Errorf(rpc.InvalidArgument, "request of %s: %v", name, err)
-			}
-			if item.Key = r.h.batch.Key(item.Req); len(item.Key) > wire.MaxKey {
-				return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; want at most %d", len(item.Key), wire.MaxKey)
-			}
-			return nil
-		})
+		var refused *rpc.Error
+		items[i], refused = s.decodeItem(r.h, entry)
 		if refused != nil {
 			s.stats.Add(stats.BadBodies)
 		} else if r.h.Spec.Role() == rpc.RoleCall {
-			refused = s.Policy.Check(r.Info.Caller, name, item.Key)
+			refused = s.Policy.Check(r.Info.Caller, name, items[i].Key)
 		}
 		if refused != nil { // An earlier attempt may have run at a node with other code or another policy.
 			r.answers[i] = rpcwire.EncodeItemError(dispatch.MarkNotExecuted(refused, r.Info.Attempt == 0))
@@ -108,15 +122,33 @@ func (r *batchRequest) decode(entries batch.List) []batch.Item {
 	return items
 }
 
+// decodeItem returns an item with its request and its key.
+func (s *Server) decodeItem(h *handler, entry []byte) (item batch.Item, refused *rpc.Error) {
+	refused = s.guard.Try("decoder or key function", h.Spec.Name(), func() (err error) {
+		if item.Req, err = h.batch.Request.Decode(entry); err != nil {
+			return rpc.Errorf(rpc.InvalidArgument, "request of %s: %v", h.Spec.Name(), err)
+		}
+		if item.Key = h.batch.Key(item.Req); len(item.Key) > wire.MaxKey {
+			return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; want at most %d", len(item.Key), wire.MaxKey)
+		}
+		return nil
+	})
+	return item, refused
+}
+
 // admit adds the item at a position to those that run, or redirects it.
 func (r *batchRequest) admit(position int, item batch.Item) {
 	item.Partition = r.view.Table.Partition(item.Key)
 	switch {
 	case r.first != nil && item.Key == r.first.Key:
 		item.Epoch = r.first.Epoch
-	case r.mayRun(item.Partition):
+	case !r.closed[item.Partition] && r.mayRun(item.Partition):
 		item.Epoch = r.h.epochs.Current(item.Partition)
 	default:
+		if r.closed == nil {
+			r.closed = map[uint32]bool{}
+		}
+		r.closed[item.Partition] = true
 		r.answers[position] = []byte{batch.Redirected}
 		return
 	}
@@ -152,15 +184,11 @@ func (r *batchRequest) ownersBefore(partition uint32) []string {
 // enter reports whether this node owns a partition, and has got its permit if the service hands off state.
 func (r *batchRequest) enter(partition uint32) bool {
 	service := r.h.Spec.ServiceID()
-	if r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name || r.closed[partition] {
+	if r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name {
 		return false
 	}
 	key := Key{Keyed: true, Partition: partition}
 	if opened := r.server.EnterPartition(service, &key); opened != nil {
-		if r.closed == nil {
-			r.closed = map[uint32]bool{}
-		}
-		r.closed[partition] = true
 		return false
 	}
 	if key.permit != (handoff.Permit{}) {

@@ -80,7 +80,7 @@ func answeredByApplication(info *rpc.Info) bool {
 // run runs and times a handler under Guard.Protect, and passes the outcome to done.
 func (s *Server) run(ctx *callContext, h *handler, req any, done func(reply any, e *rpc.Error)) {
 	var timer handlerTimer
-	timer.begin(s, h, &ctx.Info)
+	timer.begin(s, h, &ctx.Info, req)
 	s.guard.Protect(&ctx.Info, func() (any, error) { return s.handle(ctx, h, req) }, func(reply any, e *rpc.Error) {
 		timer.stop(e)
 		done(reply, e)
@@ -154,7 +154,7 @@ func (c *inboundCall) execute() (any, error) {
 		return nil, err
 	}
 	c.decoded = true
-	c.timer.begin(c.server, c.h, &c.ctx.Info)
+	c.timer.begin(c.server, c.h, &c.ctx.Info, req)
 	reply, err := c.server.handleInSlot(c.ctx, c.in, c.h, req, len(c.in.Body))
 	if err != nil || c.in.OneWay() {
 		return nil, err
@@ -213,9 +213,14 @@ type handlerTimer struct {
 	info   *rpc.Info
 	start  time.Duration
 	trace  string // trace ID, if the call is sampled
+	items  int    // of a batch's request
 }
 
-func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info) {
+// begin takes the decoded request, or nil.
+func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info, req any) {
+	if entries, isBatch := req.(*batch.List); isBatch {
+		t.items = len(*entries)
+	}
 	t.server = s
 	t.h = h
 	t.info = info
@@ -248,7 +253,14 @@ func (t *handlerTimer) stop(e *rpc.Error) {
 			counters.Running.SetExemplar(elapsed, t.trace, time.Now())
 		}
 	}
-	if count := counters.Served.Add(code); t.info.Keyed && t.h.hotKeys.Sampled(count) && !rpcstate.OfInfo(t.info).Counted {
+	calls := uint64(1)
+	if t.h.batch != nil {
+		if e == nil { // see countAnswers
+			return
+		}
+		calls = uint64(t.items)
+	}
+	if count := counters.Served.AddN(code, calls); t.info.Keyed && t.h.hotKeys.Sampled(count) && !rpcstate.OfInfo(t.info).Counted {
 		if t.h.Spec.IsStream() { // a stream is mostly idle, so its duration is not load
 			elapsed = 0
 		}

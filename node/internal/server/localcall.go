@@ -63,7 +63,7 @@ func (c *localCall) Run() {
 	s := c.server
 	decoded := c.req != nil
 	var timer handlerTimer
-	timer.begin(s, c.h, &c.Info)
+	timer.begin(s, c.h, &c.Info, c.req)
 	var body *[]byte
 	s.guard.Protect(&c.Info, func() (_ any, err error) {
 		if !decoded {
@@ -71,7 +71,7 @@ func (c *localCall) Run() {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 			}
 			decoded = true
-			timer.begin(s, c.h, &c.Info)
+			timer.begin(s, c.h, &c.Info, c.req)
 		}
 		reply, err := s.handleInSlot(&c.callContext, nil, c.h, c.req, int(c.bytes))
 		if err != nil || c.waiter == nil {

@@ -187,7 +187,7 @@ func (s *Server) admitOwned(in *mux.Incoming, h *handler, key *Key) bool {
 				s.stats.Add(stats.HeldCalls)
 			}
 		}
-		if !s.awaitPartitionRemote(in, v, opened) {
+		if h.batch != nil && s.returnsGroup(in, h, v, opened) || !s.awaitPartitionRemote(in, v, opened) {
 			return false
 		}
 		if s.router.Paused(time.Now()) {

@@ -70,7 +70,7 @@ var counters = [counterCount]struct{ name, help string }{
 	RelayedCalls:         {"relayed_calls", "Outgoing calls that another member relayed. An increase means that this node cannot connect to a live member; meshnode doctor names the link."},
 	Spills:               {"spills", "Outgoing calls that bypassed an overloaded owner. An increase means hot keys or a slow owner."},
 	SpillsServed:         {"spills_served", "Calls that this node served for an overloaded owner. An increase means hot keys or a slow owner."},
-	BatchItemsServed:     {"batch_items_served", "Items that this node has passed to the handlers of batch methods. The metrics of calls count their requests."},
+	BatchItemsServed:     {"batch_items_served", "Items that this node has passed to the handlers of batch methods."},
 	RegroupedItems:       {"batch_items_regrouped", "Items of this node's batches that were grouped and sent again, because their owner was unreachable, or their key was moving."},
 	Hedges:               {"hedges", "Hedged attempts, sent while a slow first attempt was still in flight. An increase means slow responses."},
 	HedgesWon:            {"hedges_won", "Hedged attempts that responded before the first attempt. An increase means that hedging reduces latency."},

@@ -18,7 +18,7 @@ func (ms *Methods) Collect(s *metrics.Sink) {
 	all := ms.sorted()
 	const (
 		calls     = "meshnode_calls_total"
-		callsHelp = "Calls by method and code. The role client counts outgoing calls, once each regardless of retries, but no deliveries of messages or timers; the role server counts calls served by this node's handlers. An increase of codes other than OK means failures."
+		callsHelp = "Calls by method and code. The role client counts outgoing calls, once each regardless of retries, but no deliveries of messages or timers; the role server counts calls served by this node's handlers. Each item of a batch counts as a call. An increase of codes other than OK means failures."
 	)
 	s.Family(calls, callsHelp, "role", "method", "code", "destination")
 	for _, m := range all {

@@ -11,6 +11,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/meshnode/meshnode/internal/call/batch"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -32,8 +33,11 @@ const (
 type ByCode [codeCount]metrics.Counter
 
 // Add counts one call, and returns the new count for its code.
-func (c *ByCode) Add(code rpc.Code) (count uint64) {
-	return c[min(uint64(code), uint64(codeCount-1))].Add(1)
+func (c *ByCode) Add(code rpc.Code) (count uint64) { return c.AddN(code, 1) }
+
+// AddN is Add for n calls.
+func (c *ByCode) AddN(code rpc.Code, n uint64) (count uint64) {
+	return c[min(uint64(code), uint64(codeCount-1))].Add(n)
 }
 
 // Each yields the counts that are not zero, with the names of their codes.
@@ -54,7 +58,8 @@ type Method struct {
 	name     string
 	isShared bool                       // it is otherMethods
 	failed   [destKinds]ByCode          // failed outgoing calls
-	others   [destKinds]metrics.Counter // outgoing calls not addressed to a key
+	others   [destKinds]metrics.Counter // outgoing calls not addressed to a key; under ToKey, the batches
+	items    ByCode                     // of outgoing batches
 	Took     metrics.Histogram          // latency of outgoing calls, including all attempts
 	P95      *metrics.Recent            // recent 95th percentile of Took
 
@@ -173,6 +178,21 @@ func (m *Method) RecordCall(kind rpc.DestKind, err error, took time.Duration) {
 	}
 }
 
+// RecordBatch counts each item of an outgoing batch as a keyed call, and its latency once.
+func (m *Method) RecordBatch(results []batch.Result, took time.Duration) {
+	m.others[rpc.ToKey].Add(1)
+	m.Took.Observe(took)
+	var succeeded uint64
+	for i := range results {
+		if err := results[i].Err; err != nil {
+			m.items.Add(rpc.CodeOf(err))
+		} else {
+			succeeded++
+		}
+	}
+	m.items.AddN(rpc.OK, succeeded)
+}
+
 // eachOutgoing yields the number of outgoing calls by destination kind and code.
 func (m *Method) eachOutgoing(yield func(kind rpc.DestKind, code string, n uint64)) {
 	var s metrics.Snapshot
@@ -182,16 +202,20 @@ func (m *Method) eachOutgoing(yield func(kind rpc.DestKind, code string, n uint6
 		keyed -= min(m.others[kind].Load(), keyed)
 	}
 	for kind := range m.failed {
+		var counts ByCode
 		good := m.others[kind].Load()
 		if rpc.DestKind(kind) == rpc.ToKey {
 			good = keyed
+			for code := range counts {
+				counts[code].Store(m.items[code].Load())
+			}
 		}
-		m.failed[kind].Each(func(code string, n uint64) {
-			good -= min(n, good) // the two counters are not updated atomically
-			yield(rpc.DestKind(kind), code, n)
-		})
-		if good > 0 {
-			yield(rpc.DestKind(kind), rpc.OK.String(), good)
+		for code := range counts {
+			failed := m.failed[kind][code].Load()
+			good -= min(failed, good) // the two counters are not updated atomically
+			counts[code].Add(failed)
 		}
+		counts.AddN(rpc.OK, good)
+		counts.Each(func(code string, n uint64) { yield(rpc.DestKind(kind), code, n) })
 	}
 }

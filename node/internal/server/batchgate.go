@@ -1,0 +1,48 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/batch"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mux"
+)
+
+// maxGroupWait is how long the other keys of a batch's request wait for the partition of its first key. Most handoffs of a
+// partition take less, and their requests stay whole.
+const maxGroupWait = 100 * time.Millisecond
+
+// StaysClosed waits for a partition on behalf of a request with many keys, and reports whether the request must be split. It
+// leaves most of the time until the deadline to the other keys.
+func StaysClosed(ctx context.Context, v *routing.View, opened <-chan struct{}) bool {
+	wait := maxGroupWait
+	if due, bounded := ctx.Deadline(); bounded {
+		wait = min(wait, time.Until(due)/4)
+	}
+	brief, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	return AwaitPartition(brief, v, opened) != nil && wait > 0 && ctx.Err() == nil
+}
+
+// returnsGroup rejects a keyed request of a batch if its partition stays closed, and it has items of other keys. The refusal
+// names this node as the owner. So a caller that does not split the request sends it here again.
+func (s *Server) returnsGroup(in *mux.Incoming, h *handler, v *routing.View, opened <-chan struct{}) bool {
+	if !StaysClosed(in.Context(), v, opened) {
+		return false
+	}
+	entries, _ := batch.Parse(in.Body) // A malformed request fails once it is admitted.
+	hasOtherKey := func(entry []byte) bool {
+		item, refused := s.decodeItem(h, entry)
+		return refused == nil && item.Key != string(in.Meta.Key)
+	}
+	if len(entries) < 2 || !slices.ContainsFunc(entries, hasOtherKey) {
+		return false
+	}
+	refusal := s.refusal(v, "node %s is not ready to serve partition %d", s.cfg.Name, in.Meta.Partition)
+	refusal.Owner = []byte(s.cfg.Name)
+	_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
+	return true
+}
