@@ -30,7 +30,7 @@ const (
 	FaultLeave Fault = scenario.Leave
 	// FaultRestart is a rolling restart: a graceful leave of each node, one after another.
 	FaultRestart Fault = scenario.RollingRestart
-	// FaultCrash kills a node's process; see Cluster.Crash. Several nodes can be down at once.
+	// FaultCrash kills a node's process; see Cluster.Crash. Several nodes can be down at once; see ChaosConfig.MaxDown.
 	FaultCrash Fault = scenario.Crash
 	// FaultPowerLoss switches a node's machine off; see Cluster.PowerOff.
 	FaultPowerLoss Fault = scenario.PowerLoss
@@ -64,6 +64,12 @@ type ChaosConfig struct {
 	Faults []Fault
 	// Interval is the mean pause between two operations of one node. 0: 100 ms.
 	Interval time.Duration
+	// MaxDown is the most nodes that are crashed, stopped, paused or cut off at once. All others then reach each other. The smaller
+	// side of a partition counts, and one node for a cut, a firewall or a sidecar. Each counts until 2 s after its fault. Loss,
+	// latency and outages do not count. 0: no limit.
+	MaxDown int
+	// LateWrites lets outages have the mode [RunLate] too. Your fakes must be ready for that; see [Dependency.Call].
+	LateWrites bool
 }
 
 const (
@@ -148,14 +154,19 @@ func (x *chaos) plan(cfg ChaosConfig) ([]scenario.Event, error) {
 		return nil, fmt.Errorf("ChaosConfig.Duration is %v; want %v to 24h", duration, scenario.MinChaos)
 	case cfg.Interval < 0 || cfg.Interval > duration:
 		return nil, fmt.Errorf("ChaosConfig.Interval is %v; want 0 to %v", cfg.Interval, duration)
+	case cfg.MaxDown < 0:
+		return nil, fmt.Errorf("ChaosConfig.MaxDown is %d; want 1 or more, or 0 for no limit", cfg.MaxDown)
+	case cfg.LateWrites && !slices.Contains(kinds, scenario.Outage):
+		return nil, errors.New("ChaosConfig.LateWrites needs Config.Dependencies, and FaultOutage among the faults")
 	}
+	allowed := scenario.Allowed{Kinds: kinds, Dependencies: c.dependencyNames(), LateWrites: cfg.LateWrites, MaxDown: cfg.MaxDown}
 
 	x.schedule = &scenario.Schedule{Test: x.t.Name(), Seed: c.cfg.Seed, Nodes: c.Len(), Duration: scenario.Duration(duration)}
 	if c.saved == nil || c.saved.Duration == 0 && c.saved.Nodes == c.cfg.Nodes {
 		s := x.schedule.Scenario()
 		s.Profile = c.cfg.Profile
-		x.schedule.Timeline = s.RandomTimeline(kinds, c.dependencyNames())
-	} else if err := c.saved.CheckFit(c.Len(), kinds, c.dependencyNames()); err != nil {
+		x.schedule.Timeline = s.RandomTimeline(allowed)
+	} else if err := c.saved.CheckFit(c.Len(), allowed); err != nil {
 		return nil, errUnfit(err)
 	} else {
 		x.schedule = c.saved

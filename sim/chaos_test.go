@@ -65,6 +65,32 @@ func TestChaosInjectsOutages(t *testing.T) {
 	})
 }
 
+func TestMaxDownLimitsTheNodesThatAreDownAtOnce(t *testing.T) {
+	mostDown := func(limit int) (most int) {
+		cfg := local(5)
+		cfg.Seed = 9
+		testsim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+			var mu sync.Mutex
+			faults := []sim.Fault{sim.FaultCrash, sim.FaultPause}
+			c.Chaos(t, sim.ChaosConfig{Faults: faults, MaxDown: limit}, func(context.Context, *node.Node, *rand.Rand) {
+				down := 0
+				for i := range c.Len() {
+					if c.Node(i) == nil || c.Member(i).Paused() {
+						down++
+					}
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				most = max(most, down)
+			})
+		})
+		return most
+	}
+	if unlimited, limited := mostDown(0), mostDown(1); unlimited < 2 || limited != 1 {
+		t.Errorf("%d nodes were down without a limit, and %d with one", unlimited, limited)
+	}
+}
+
 func TestRandomSourceDependsOnlyOnSeedNodeAndNumber(t *testing.T) {
 	const compared = 10 // operations
 	draw := func(seed uint64, fault sim.Fault, extraDraws int) (values [2][]uint64) {

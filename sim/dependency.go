@@ -39,8 +39,8 @@ var ErrOutage = errors.New("sim: the connection to the dependency has failed")
 // After [Cluster.Stop], calls work for a further drain timeout. Partitions and other faults of the links do not affect them.
 //
 // Call also fails with [ErrOutage], with the error of ctx, or with [ErrDown] once the process has exited, as all do when the test ends.
-// f may or may not have
-// run then, but it never runs after Call has returned.
+// f may or may not have run then. Only after an outage with the mode [RunLate] can it run once Call has returned, on another
+// goroutine. For that mode, let f use copies of the caller's buffers, and read what f has set only if Call returns nil.
 func (d *Dependency) Call(ctx context.Context, n *node.Node, f func() error) error {
 	p := processOf(n)
 	if p == nil {
@@ -93,6 +93,9 @@ const (
 	HangBefore OutageMode = scenario.HangBefore
 	// HangAfter runs the function, and delays the reply.
 	HangAfter OutageMode = scenario.HangAfter
+	// RunLate is like HangBefore, but the function also runs if its caller has given up or exited. It then runs within a second after
+	// the outage, so that a write can land after its retry. Chaos uses this mode only with ChaosConfig.LateWrites.
+	RunLate OutageMode = scenario.RunLate
 )
 
 // Outage makes a dependency fail or hang for some nodes, until end is called. Without nodes it affects all, also those that join
@@ -116,7 +119,7 @@ func (c *Cluster) Outage(d *Dependency, mode OutageMode, nodes ...int) (end func
 
 // dependencyServer is the state of a Dependency in one Cluster.
 //
-// Invariant: a function runs only while its caller holds lock.
+// Invariant: a function runs only while its goroutine holds lock.
 type dependencyServer struct {
 	name string
 	lock chan struct{} // A function may sleep, and a mutex would then stop virtual time.
@@ -130,6 +133,7 @@ type outage struct {
 	mode  OutageMode
 	nodes []int // empty: all
 	ended chan struct{}
+	late  []func() // each schedules a request whose caller has left; dependencyServer.mu guards it
 }
 
 // newDependencyServers fails unless each dependency has a name of its own, which no other lane of a report can have.
@@ -188,6 +192,9 @@ func (s *dependencyServer) begin(mode OutageMode, nodes []int) (end func()) {
 		defer s.mu.Unlock()
 		s.outages = slices.DeleteFunc(s.outages, func(other *outage) bool { return other == o })
 		close(o.ended)
+		for _, schedule := range o.late {
+			schedule()
+		}
 	}
 }
 
@@ -225,6 +232,12 @@ func mayContinue(ctx context.Context, p *process) error {
 }
 
 func (s *dependencyServer) serve(ctx context.Context, p *process, f func()) error {
+	for o := s.outageFor(p, RunLate); o != nil; o = s.outageFor(p, RunLate) {
+		if err := o.awaitEnd(ctx, p); err != nil {
+			s.runAfter(o, p, f)
+			return err
+		}
+	}
 	if err := s.applyOutages(ctx, p, HangBefore, FailBefore); err != nil {
 		return err
 	}
@@ -237,18 +250,51 @@ func (s *dependencyServer) serve(ctx context.Context, p *process, f func()) erro
 // applyOutages applies the outages of two modes to a call.
 func (s *dependencyServer) applyOutages(ctx context.Context, p *process, hang, fail OutageMode) error {
 	for o := s.outageFor(p, hang); o != nil; o = s.outageFor(p, hang) {
-		select {
-		case <-o.ended:
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-p.ctx.Done():
-			return ErrDown
+		if err := o.awaitEnd(ctx, p); err != nil {
+			return err
 		}
 	}
 	if s.outageFor(p, fail) != nil {
 		return ErrOutage
 	}
 	return nil
+}
+
+// awaitEnd fails if the caller gives up or exits first.
+func (o *outage) awaitEnd(ctx context.Context, p *process) error {
+	select {
+	case <-o.ended:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-p.ctx.Done():
+		return ErrDown
+	}
+}
+
+// runAfter makes f run a random time after an outage, and so after the calls that have waited for its end.
+func (s *dependencyServer) runAfter(o *outage, p *process, f func()) {
+	const (
+		soonest = 10 * time.Millisecond
+		latest  = time.Second
+	)
+	p.mu.Lock()
+	delay := soonest + time.Duration(p.delays.Int64N(int64(latest-soonest)))
+	p.mu.Unlock()
+	schedule := func() {
+		time.AfterFunc(delay, func() {
+			s.lock <- struct{}{}
+			defer func() { <-s.lock }()
+			f()
+		})
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if slices.Contains(s.outages, o) {
+		o.late = append(o.late, schedule)
+	} else {
+		schedule()
+	}
 }
 
 // runExclusively drops a request that must wait until its caller has exited or given up.

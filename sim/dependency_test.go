@@ -241,6 +241,30 @@ func TestOutageHidesWhetherTheFunctionRan(t *testing.T) {
 	})
 }
 
+func TestLateWriteLandsAfterItsRetry(t *testing.T) {
+	testsim.Test(t, withDatabase(2), func(t *testing.T, c *sim.Cluster) {
+		var stored atomic.Int64
+		write := func(value int64, timeout time.Duration) error {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			return database.Call(ctx, c.Node(0), func() error { stored.Store(value); return nil })
+		}
+		time.AfterFunc(5*time.Second, c.Outage(database, sim.RunLate))
+		ofCrashed := startCall(t.Context(), c.Node(1))
+		if err := write(1, time.Second); !errors.Is(err, context.DeadlineExceeded) || stored.Load() != 0 {
+			t.Errorf("the first write has returned %v, and stored %d", err, stored.Load())
+		}
+		c.Crash(1)
+		ofCrashed.want(t, false, sim.ErrDown)
+		if err := write(2, time.Minute); err != nil || stored.Load() != 2 {
+			t.Errorf("the second write has returned %v, and stored %d", err, stored.Load())
+		}
+		if time.Sleep(time.Second); stored.Load() != 1 || !ofCrashed.ran.Load() {
+			t.Errorf("the value is %d; the request of the crashed node has run: %v", stored.Load(), ofCrashed.ran.Load())
+		}
+	})
+}
+
 func TestDependenciesNeedNamesOfTheirOwn(t *testing.T) {
 	for _, other := range []*sim.Dependency{nil, database, sim.NewDependency(""), sim.NewDependency("a b"), sim.NewDependency("n001"), sim.NewDependency("log")} {
 		if _, err := sim.New(sim.Config{Dependencies: []*sim.Dependency{database, other}}); err == nil || !strings.Contains(err.Error(), "Dependencies[1]") {

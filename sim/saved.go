@@ -97,7 +97,7 @@ func (c *Cluster) checkSavedWasUsed() error {
 	case c.saved.Duration > 0:
 		return errUnfit(errors.New("the test does not call Chaos"))
 	}
-	if err := c.saved.CheckFit(c.cfg.Nodes, nil, nil); err != nil {
+	if err := c.saved.CheckFit(c.cfg.Nodes, scenario.Allowed{}); err != nil {
 		return errUnfit(err)
 	}
 	return nil

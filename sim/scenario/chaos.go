@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -39,21 +40,33 @@ func NeedsPeer(kind string) bool {
 // MinChaos is the shortest duration for RandomTimeline.
 const MinChaos = 5 * time.Second
 
+// Allowed describes the faults that a test can have.
+type Allowed struct {
+	Kinds        []string // some of ChaosKinds
+	Dependencies []string // The kind Outage needs at least one.
+	LateWrites   bool     // an outage may have the mode RunLate
+	MaxDown      int      // see mostDown; 0: no limit
+}
+
+func (a Allowed) modes() []string {
+	return slices.DeleteFunc(OutageModes(), func(mode string) bool { return mode == RunLate && !a.LateWrites })
+}
+
 // RandomTimeline generates the faults of a test from the scenario's seed, nodes, profile and duration. It uses a random
 // subset of the kinds, because a bug that needs several faults of one kind would drown among all others (swarm testing;
-// Groce et al., 2012). All faults end. The kind Outage needs at least one of dependencies.
-func (s *Scenario) RandomTimeline(kinds, dependencies []string) []Fault {
+// Groce et al., 2012). All faults end.
+func (s *Scenario) RandomTimeline(allowed Allowed) []Fault {
 	const (
 		timePerFault = 8 * time.Second // in the densest timelines
 		maxFaults    = 200
 	)
 	rnd := rand.New(rand.NewPCG(s.Seed, 0x6368616f))
-	kinds = slices.Compact(slices.Sorted(slices.Values(kinds)))
+	kinds := slices.Compact(slices.Sorted(slices.Values(allowed.Kinds)))
 	rnd.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 	hasOutages := slices.Contains(kinds, Outage)
 	kinds = kinds[:1+rnd.IntN(len(kinds))]
-	if hasOutages && rnd.IntN(2) == 0 { // One kind stands for four modes of each dependency, so it needs more weight.
-		kinds = append(kinds, slices.Repeat([]string{Outage}, len(kinds)*len(dependencies))...)
+	if hasOutages && rnd.IntN(2) == 0 { // One kind stands for all modes of each dependency, so it needs more weight.
+		kinds = append(kinds, slices.Repeat([]string{Outage}, len(kinds)*len(allowed.Dependencies))...)
 	}
 
 	starts := make([]Duration, 1+rnd.IntN(min(1+int(s.Duration.D()/timePerFault), maxFaults)))
@@ -62,7 +75,7 @@ func (s *Scenario) RandomTimeline(kinds, dependencies []string) []Fault {
 	}
 	slices.Sort(starts)
 
-	g := &chaosGenerator{script: *s, rnd: rnd, dependencies: dependencies, faults: len(starts)}
+	g := &chaosGenerator{script: *s, rnd: rnd, allowed: allowed, faults: len(starts)}
 	g.script.Timeline = nil
 	for _, at := range starts {
 		g.add(kinds[rnd.IntN(len(kinds))], at)
@@ -74,10 +87,10 @@ func (s *Scenario) RandomTimeline(kinds, dependencies []string) []Fault {
 //
 // Invariant: faults are added in chronological order, so each can name any node that has joined before it.
 type chaosGenerator struct {
-	script       Scenario
-	rnd          *rand.Rand
-	dependencies []string
-	faults       int // how many will be drawn
+	script  Scenario
+	rnd     *rand.Rand
+	allowed Allowed
+	faults  int // how many will be drawn
 }
 
 func (g *chaosGenerator) add(kind string, at Duration) {
@@ -86,8 +99,13 @@ func (g *chaosGenerator) add(kind string, at Duration) {
 		return
 	}
 	f := g.draw(kind, at)
-	if !slices.ContainsFunc(g.script.Timeline, func(earlier Fault) bool { return g.stopsOverlap(earlier, f) }) {
-		g.script.Timeline = append(g.script.Timeline, f)
+	if slices.ContainsFunc(g.script.Timeline, func(earlier Fault) bool { return g.stopsOverlap(earlier, f) }) {
+		return
+	}
+	extended := g.script
+	extended.Timeline = append(extended.Timeline, f)
+	if g.allowed.MaxDown == 0 || extended.mostDown() <= g.allowed.MaxDown {
+		g.script = extended
 	}
 }
 
@@ -108,7 +126,7 @@ func (g *chaosGenerator) draw(kind string, at Duration) Fault {
 	case PowerLoss:
 		f.Do = "power-off"
 	case Partition:
-		f.Nodes = nodesOf(shuffled[:1+rnd.IntN(len(shuffled)-1)])
+		f.Nodes = nodesOf(shuffled[:1+rnd.IntN(min(len(shuffled)-1, cmp.Or(g.allowed.MaxDown, len(shuffled))))])
 	case Cut:
 		f.To = nodesOf(shuffled[1:2])
 		f.OneWay = rnd.IntN(2) == 0
@@ -134,8 +152,8 @@ func (g *chaosGenerator) draw(kind string, at Duration) Fault {
 		if rnd.IntN(2) == 0 {
 			f.Nodes = nodesOf(shuffled[:1+rnd.IntN(len(shuffled))])
 		}
-		f.Dependency = g.dependencies[rnd.IntN(len(g.dependencies))]
-		f.Mode = OutageModes()[rnd.IntN(len(OutageModes()))]
+		f.Dependency = oneOf(rnd, g.allowed.Dependencies...)
+		f.Mode = oneOf(rnd, g.allowed.modes()...)
 	}
 	return f
 }
@@ -163,8 +181,7 @@ func (g *chaosGenerator) duration() Duration {
 // stopsOverlap reports whether two faults would stop nodes at the same time. An operator would not do that, because the
 // last node to stop could hand its state to nobody.
 func (g *chaosGenerator) stopsOverlap(earlier, later Fault) bool {
-	const rejoin = Duration(2 * time.Second)
-	return earlier.Do == "stop" && later.Do == "stop" && later.At < g.script.endOf(earlier)+rejoin
+	return earlier.Do == "stop" && later.Do == "stop" && later.At < g.script.endOf(earlier)+Duration(rejoinTime)
 }
 
 // endOf returns a time by which a fault that is not repeated has ended.

@@ -12,10 +12,11 @@ const (
 	FailAfter  = "fail-after"
 	HangBefore = "hang-before"
 	HangAfter  = "hang-after"
+	RunLate    = "run-late"
 )
 
 // OutageModes returns all values of Fault.Mode.
-func OutageModes() []string { return []string{FailBefore, FailAfter, HangBefore, HangAfter} }
+func OutageModes() []string { return []string{FailBefore, FailAfter, HangBefore, HangAfter, RunLate} }
 
 // checkOutage checks the settings that only an outage has.
 func (f *Fault) checkOutage() error {

@@ -76,19 +76,25 @@ func (s *Scenario) Schedule() *Schedule {
 	return &Schedule{Test: s.Name, Seed: s.Seed, Nodes: s.Nodes, Duration: s.Duration, Timeline: s.Timeline}
 }
 
-// CheckFit fails unless a test can run the schedule, given its nodes, the ChaosKinds that it allows, and its dependencies.
-func (s *Schedule) CheckFit(nodes int, kinds, dependencies []string) error {
+// CheckFit fails unless a test can run the schedule, given its nodes and the faults that it allows.
+func (s *Schedule) CheckFit(nodes int, allowed Allowed) error {
 	if s.Nodes != nodes {
 		return fmt.Errorf("it is for %d nodes, but the test has %d", s.Nodes, nodes)
 	}
 	for _, f := range s.Timeline {
-		if f.Do == Outage && !slices.Contains(dependencies, f.Dependency) {
+		if f.Do == Outage && !slices.Contains(allowed.Dependencies, f.Dependency) {
 			return fmt.Errorf("Config.Dependencies lacks %q", f.Dependency)
 		}
+		if f.Do == Outage && !slices.Contains(allowed.modes(), f.Mode) {
+			return fmt.Errorf("the outage at %v needs ChaosConfig.LateWrites", f.At)
+		}
 		needed := chaosKindsOf(f)
-		if len(needed) > 0 && !slices.ContainsFunc(needed, func(kind string) bool { return slices.Contains(kinds, kind) }) {
+		if len(needed) > 0 && !slices.ContainsFunc(needed, func(kind string) bool { return slices.Contains(allowed.Kinds, kind) }) {
 			return fmt.Errorf("ChaosConfig.Faults does not allow the %s at %v", f.Do, f.At)
 		}
+	}
+	if down := s.Scenario().mostDown(); allowed.MaxDown > 0 && down > allowed.MaxDown {
+		return fmt.Errorf("it has %d nodes down at once, but ChaosConfig.MaxDown is %d", down, allowed.MaxDown)
 	}
 	return nil
 }

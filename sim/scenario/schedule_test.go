@@ -11,23 +11,27 @@ import (
 
 var dependencies = []string{"postgres", "kafka"}
 
+func allow(kinds []string) Allowed {
+	return Allowed{Kinds: kinds, Dependencies: dependencies, LateWrites: true}
+}
+
 func TestRandomSchedulesSurviveSavingAndUseOnlyTheAllowedKinds(t *testing.T) {
 	for _, kind := range ChaosKinds() {
 		others := slices.DeleteFunc(ChaosKinds(), func(other string) bool { return other == kind || other == Leave || other == RollingRestart })
 		for seed := range uint64(10) {
 			s := &Schedule{Test: "TestX/a b", Seed: seed, Nodes: 2 + int(seed), Duration: Duration(time.Minute)}
-			s.Timeline = s.Scenario().RandomTimeline([]string{kind}, dependencies)
+			s.Timeline = s.Scenario().RandomTimeline(allow([]string{kind}))
 			saved, err := ParseSchedule(strings.NewReader(s.String()))
 			if err != nil || saved.String() != s.String() {
 				t.Fatalf("%v\nwas read as\n%v\n%v", s, saved, err)
 			}
-			if again := s.Scenario().RandomTimeline([]string{kind, kind}, dependencies); FormatTimeline(again) != FormatTimeline(s.Timeline) {
+			if again := s.Scenario().RandomTimeline(allow([]string{kind, kind})); FormatTimeline(again) != FormatTimeline(s.Timeline) {
 				t.Errorf("%s, seed %d: the faults differ between two calls", kind, seed)
 			}
-			if err := saved.CheckFit(s.Nodes, []string{kind}, dependencies); err != nil {
+			if err := saved.CheckFit(s.Nodes, allow([]string{kind})); err != nil {
 				t.Errorf("%s, seed %d: %v", kind, seed, err)
 			}
-			if saved.CheckFit(s.Nodes, others, dependencies) == nil || saved.CheckFit(s.Nodes+1, ChaosKinds(), dependencies) == nil {
+			if saved.CheckFit(s.Nodes, allow(others)) == nil || saved.CheckFit(s.Nodes+1, allow(ChaosKinds())) == nil {
 				t.Errorf("%s, seed %d: the schedule fits a test with other kinds or nodes", kind, seed)
 			}
 		}
@@ -38,7 +42,7 @@ func TestSeedsUseDifferentSubsetsOfTheKinds(t *testing.T) {
 	var hasUniform, hasMixed bool
 	for seed := range uint64(50) {
 		s := Scenario{Seed: seed, Nodes: 5, Duration: Duration(time.Hour)}
-		timeline := s.RandomTimeline(ChaosKinds(), dependencies)
+		timeline := s.RandomTimeline(allow(ChaosKinds()))
 		isMixed := slices.ContainsFunc(timeline, func(f Fault) bool { return f.Do != timeline[0].Do })
 		hasMixed = hasMixed || isMixed
 		hasUniform = hasUniform || !isMixed && len(timeline) > 20
@@ -53,7 +57,7 @@ func randomEvents(t *testing.T, duration time.Duration, seeds uint64) (events []
 	t.Helper()
 	for seed := range seeds {
 		s := (&Schedule{Test: "TestX", Seed: seed, Nodes: 3, Duration: Duration(duration)}).Scenario()
-		s.Timeline = s.RandomTimeline(ChaosKinds(), dependencies)
+		s.Timeline = s.RandomTimeline(allow(ChaosKinds()))
 		plan, err := s.Plan()
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
@@ -103,6 +107,72 @@ func TestRandomFaultsLastFromMomentsToHalfOfTheDuration(t *testing.T) {
 	}
 }
 
+func TestLateWritesMustBeAllowed(t *testing.T) {
+	with := allow([]string{Outage})
+	without := Allowed{Kinds: with.Kinds, Dependencies: dependencies}
+	isLate := func(f Fault) bool { return f.Mode == RunLate }
+	for seed := range uint64(20) {
+		s := &Schedule{Test: "TestX", Seed: seed, Nodes: 3, Duration: Duration(time.Minute)}
+		if slices.ContainsFunc(s.Scenario().RandomTimeline(without), isLate) {
+			t.Errorf("seed %d has a late write", seed)
+		}
+		s.Timeline = s.Scenario().RandomTimeline(with)
+		if err := s.CheckFit(3, without); (err != nil) != slices.ContainsFunc(s.Timeline, isLate) {
+			t.Errorf("seed %d: %v", seed, err)
+		}
+	}
+}
+
+func TestWhichNodesCountAsDown(t *testing.T) {
+	const crash = "{at: 1s, for: 5s, do: crash, nodes: 0}, "
+	for timeline, want := range map[string]int{
+		crash + "{at: 2s, for: 1s, do: pause, nodes: 0}":                   1,
+		crash + "{at: 2s, for: 1s, do: pause, nodes: 1}":                   2,
+		crash + "{at: 7s, for: 1s, do: power-off, nodes: 1}":               2,
+		crash + "{at: 8s, for: 1s, do: power-off, nodes: 1}":               1,
+		crash + "{at: 2s, for: 1s, do: cut, nodes: 1, to: 2}":              2,
+		crash + "{at: 2s, for: 1s, do: sidecar, nodes: 1}":                 2,
+		crash + "{at: 2s, for: 1s, do: partition, nodes: 0-2}":             3,
+		crash + "{at: 2s, for: 1s, do: link, nodes: 1, link: {loss: 0.5}}": 1,
+		"{at: 1s, for: 1s, each: 3s, do: stop, nodes: all}":                1,
+		"{at: 1s, do: crash, nodes: 0}, {at: 50s, do: crash, nodes: 1}":    2,
+	} {
+		s, err := ParseSchedule(strings.NewReader("{test: TestX, nodes: 5, duration: 1m, timeline: [" + timeline + "]}"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := s.Scenario().mostDown(); got != want {
+			t.Errorf("%s: %d nodes, want %d", timeline, got, want)
+		}
+		if err := s.CheckFit(5, Allowed{Kinds: ChaosKinds(), MaxDown: 1}); (err != nil) != (want > 1) {
+			t.Errorf("%s: %v", timeline, err)
+		}
+	}
+}
+
+func TestMaxDownIsReachedAndLeavesEachKind(t *testing.T) {
+	for _, limit := range []int{1, 2} {
+		allowed := allow(ChaosKinds())
+		allowed.MaxDown = limit
+		most := 0
+		missing := ChaosKinds()
+		for seed := range uint64(200) {
+			s := (&Schedule{Test: "TestX", Seed: seed, Nodes: 7, Duration: Duration(time.Minute)}).Scenario()
+			s.Timeline = s.RandomTimeline(allowed)
+			if err := s.Validate(); err != nil || len(s.Timeline) == 0 {
+				t.Fatalf("seed %d has %d faults: %v", seed, len(s.Timeline), err)
+			}
+			most = max(most, s.mostDown())
+			for _, f := range s.Timeline {
+				missing = slices.DeleteFunc(missing, func(kind string) bool { return slices.Contains(chaosKindsOf(f), kind) })
+			}
+		}
+		if most != limit || len(missing) > 0 {
+			t.Errorf("with a limit of %d, up to %d nodes are down, and no seed has %v", limit, most, missing)
+		}
+	}
+}
+
 func TestOutageNeedsAModeAndADependencyOfTheTest(t *testing.T) {
 	parse := func(fault string) (*Schedule, error) {
 		return ParseSchedule(strings.NewReader("{test: TestX, nodes: 3, duration: 5s, timeline: [{at: 1s, nodes: 0, for: 1s, " + fault + "}]}"))
@@ -118,7 +188,7 @@ func TestOutageNeedsAModeAndADependencyOfTheTest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.CheckFit(3, ChaosKinds(), dependencies); err == nil || !strings.Contains(err.Error(), "redis") {
+	if err := s.CheckFit(3, allow(ChaosKinds())); err == nil || !strings.Contains(err.Error(), "redis") {
 		t.Errorf("an unknown dependency: %v", err)
 	}
 	if err := (&Scenario{Name: "x", Nodes: 3, Duration: s.Duration, Timeline: s.Timeline}).Validate(); err == nil {
@@ -128,7 +198,7 @@ func TestOutageNeedsAModeAndADependencyOfTheTest(t *testing.T) {
 
 func TestShrinkEndsIfTheFailureNeedsNoFault(t *testing.T) {
 	s := (&Schedule{Test: "TestX", Seed: 1, Nodes: 3, Duration: Duration(time.Minute)}).Scenario()
-	s.Timeline = s.RandomTimeline(ChaosKinds(), dependencies)
+	s.Timeline = s.RandomTimeline(allow(ChaosKinds()))
 	runs := 0
 	small := Shrink(t.Context(), s, "bug", func(context.Context, *Scenario) (*Result, error) {
 		if runs++; runs > 50 {
