@@ -21,6 +21,7 @@ step chaos              2     yes  'network openssl'                    'kills, 
 step sidecar            2     no   'node ruby'                          'apps without an SDK, and their supervision'
 step proxy              2     yes  node                                 'HTTP apps behind the proxy; long: express-session, MCP and gRPC'
 step postgres           2     yes  'postgres openssl'                   'the store on PostgreSQL; long: PgBouncer and outages'
+step checkpoint         2     no   postgres                             'the SQL of the checkpoint example, on PostgreSQL'
 step shop               3     yes  'node network databases'             'all features in both SDKs, under overlapping faults and operations'
 step linearizable       3     yes  'network databases'                  'entities stay linearizable under every fault; poison calls'
 step runs               3     yes  node                                 'workflows in both SDKs through kills and deploys'

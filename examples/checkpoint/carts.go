@@ -1,12 +1,17 @@
 // Package checkpoint is a service whose state outlives a crash. It keeps shopping carts in memory, hands them off when their keys
 // move, and writes a checkpoint of each changed partition to your database.
+//
+// A partition can have several copies, as during a network partition. No copy ever replaces another: they are merged. So a saved
+// write is never lost, and an unsaved one only with the process that holds it.
 package checkpoint
 
 import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -28,113 +33,109 @@ const (
 )
 
 // state is one copy of a partition.
+//
+// Invariant: Carts has all writes of the checkpoint with Version. So it may replace that checkpoint, but no later one.
 type state struct {
-	Version Version
+	Version uint64 // 0 if this copy has seen no checkpoint
 	Carts   map[string][]string
-	IsDirty bool // it has writes that the store may lack
+	Changes uint64 // counts the changes of this copy
+	Saved   uint64 // how many of those the store is known to have
+}
+
+func (p *state) isDirty() bool { return p.Saved < p.Changes }
+
+// add reports whether the item is new.
+func (p *state) add(key, item string) bool {
+	if slices.Contains(p.Carts[key], item) {
+		return false
+	}
+	p.Carts[key] = append(p.Carts[key], item)
+	return true
+}
+
+// merge adds the writes of another copy. Neither the order of merges nor a repeated merge may change which items a cart has.
+func (p *state) merge(other *state) {
+	for key, items := range other.Carts {
+		for _, item := range items {
+			p.add(key, item)
+		}
+	}
+	p.Version = max(p.Version, other.Version)
+	if other.isDirty() {
+		p.Changes++
+	}
 }
 
 type service struct {
 	store Store
-	// reloading is a lock. Without it, a second claim would fence the first one's copy, with its acknowledged writes.
-	reloading chan struct{}
 
 	mu         sync.Mutex
-	partitions map[uint32]*state
+	partitions map[uint32]*state // has the partition of each running call
 }
 
 // Serve registers the service on a node that has not started.
 func Serve(n *node.Node, store Store) error {
-	s := &service{store: store, reloading: make(chan struct{}, 1), partitions: map[uint32]*state{}}
-	Add.Handle(n, func(ctx context.Context, item *string) (*struct{}, error) {
-		return nil, s.use(ctx, func(p *state, key string) {
-			if !slices.Contains(p.Carts[key], *item) {
-				p.Carts[key] = append(p.Carts[key], *item)
-				p.Version.Sequence++
-				p.IsDirty = true
-			}
-		})
-	})
-	Get.Handle(n, func(ctx context.Context, _ *struct{}) (items *[]string, _ error) {
-		err := s.use(ctx, func(p *state, key string) { items = new(slices.Clone(p.Carts[key])) })
-		return items, err
-	})
-	n.OnDrain(s.checkpoint) // The last node has nobody to hand its state to.
+	s := &service{store: store, partitions: map[uint32]*state{}}
+	Add.Handle(n, s.add)
+	Get.Handle(n, s.get)
+	n.OnDrain(s.flush) // The last node has nobody to hand its state to.
 	go s.checkpointUntil(n.Done())
 	return n.OnHandoff("carts", node.Handoff{Export: s.export, Import: s.install, Drop: s.drop})
 }
 
-// use runs f on the partition of a call. It loads that partition again if the store has rejected the previous copy.
-func (s *service) use(ctx context.Context, f func(p *state, key string)) error {
+func (s *service) add(ctx context.Context, item *string) (*struct{}, error) {
 	info, _ := rpc.InfoFrom(ctx)
-	for {
-		s.mu.Lock()
-		if p := s.partitions[info.Partition]; p != nil {
-			defer s.mu.Unlock()
-			f(p, info.Key())
-			return nil
-		}
-		s.mu.Unlock()
-		if err := s.reload(ctx, info.Partition); err != nil {
-			return rpc.Errorf(rpc.Unavailable, "loading partition %d: %v", info.Partition, err)
-		}
-	}
-}
-
-// reload loads a partition, unless another call has just done so.
-func (s *service) reload(ctx context.Context, partition uint32) error {
-	select {
-	case s.reloading <- struct{}{}:
-		defer func() { <-s.reloading }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	s.mu.Lock()
-	isLoaded := s.partitions[partition] != nil
-	s.mu.Unlock()
-	if isLoaded {
-		return nil
-	}
-	return s.load(ctx, partition)
-}
-
-// load claims a partition, which fences all other copies, and starts from its latest checkpoint.
-func (s *service) load(ctx context.Context, partition uint32) error {
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-	generation, data, err := s.store.Claim(ctx, partition)
-	if err != nil {
-		return err
-	}
-	loaded := &state{Version: Version{Generation: generation}, Carts: map[string][]string{}}
-	if data != nil {
-		if err := json.Unmarshal(data, &loaded.Carts); err != nil {
-			return err
-		}
-	}
-	s.keepNewer(partition, loaded)
-	return nil
-}
-
-func (s *service) keepNewer(partition uint32, p *state) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if held := s.partitions[partition]; held == nil || held.Version.Before(p.Version) {
-		s.partitions[partition] = p
+	if p := s.partitions[info.Partition]; p.add(info.Key(), *item) {
+		p.Changes++
 	}
+	return nil, nil
+}
+
+func (s *service) get(ctx context.Context, _ *struct{}) (*[]string, error) {
+	info, _ := rpc.InfoFrom(ctx)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return new(slices.Clone(s.partitions[info.Partition].Carts[info.Key()])), nil
 }
 
 // install implements Handoff.Import. If it fails, the node calls it again, and the partition's calls wait.
 func (s *service) install(a *node.Arrival) error {
-	if a.State == nil { // The partition is new, or its owner has crashed.
-		return s.load(context.Background(), a.Partition)
-	}
-	var arrived *state
-	if err := json.NewDecoder(a.State).Decode(&arrived); err != nil || arrived == nil {
+	arrived, err := s.read(a)
+	if err != nil {
 		return err
 	}
-	s.keepNewer(a.Partition, arrived) // Of two copies, the store accepts only the later generation.
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.partitions[a.Partition] == nil {
+		s.partitions[a.Partition] = &state{Carts: map[string][]string{}}
+	}
+	s.partitions[a.Partition].merge(arrived)
 	return nil
+}
+
+// read returns the copy that a member has sent, or else the latest checkpoint.
+func (s *service) read(a *node.Arrival) (*state, error) {
+	arrived := new(state)
+	if a.State != nil {
+		return arrived, json.NewDecoder(a.State).Decode(arrived)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), storeTimeout)
+	defer cancel()
+	found, err := s.store.Load(ctx, map[uint32]uint64{a.Partition: 0})
+	if err != nil || len(found) == 0 {
+		return arrived, err
+	}
+	return decode(found[0])
+}
+
+func decode(c Checkpoint) (*state, error) {
+	saved := &state{Version: c.Version}
+	if err := json.Unmarshal(c.Data, &saved.Carts); err != nil {
+		return nil, fmt.Errorf("checkpoint %d of partition %d: %w", c.Version, c.Partition, err)
+	}
+	return saved, nil
 }
 
 func (s *service) export(partition uint32, w io.Writer) error {
@@ -160,31 +161,86 @@ func (s *service) checkpointUntil(done <-chan struct{}) {
 	}
 }
 
-// checkpoint saves the changed partitions. Those that fail stay dirty.
-func (s *service) checkpoint(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-	var saves sync.WaitGroup
-	defer saves.Wait()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for partition, p := range s.partitions {
-		if p.IsDirty {
-			data, _ := json.Marshal(p.Carts) // Strings never fail.
-			version := p.Version
-			saves.Go(func() { s.finishSave(partition, version, s.store.Save(ctx, partition, version, data)) })
+// flush returns once all writes are saved or handed off, or ctx is done.
+func (s *service) flush(ctx context.Context) {
+	for s.hasUnsaved() && ctx.Err() == nil {
+		if !s.checkpoint(ctx) {
+			time.Sleep(Interval / 10)
 		}
 	}
 }
 
-func (s *service) finishSave(partition uint32, saved Version, err error) {
+func (s *service) hasUnsaved() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch p := s.partitions[partition]; {
-	case p == nil || p.Version.Generation != saved.Generation:
-	case errors.Is(err, ErrFenced):
-		delete(s.partitions, partition)
-	case err == nil && p.Version == saved:
-		p.IsDirty = false
+	for _, p := range s.partitions {
+		if p.isDirty() {
+			return true
+		}
 	}
+	return false
+}
+
+// checkpoint merges what other nodes have saved, and saves the changed partitions. The next one repeats what has failed.
+func (s *service) checkpoint(ctx context.Context) (succeeded bool) {
+	err := errors.Join(s.refresh(ctx), s.save(ctx))
+	if err != nil {
+		slog.Warn("a checkpoint has failed, and is retried", "error", err)
+	}
+	return err == nil
+}
+
+// refresh covers idle partitions too. Their copies would otherwise never get the writes that another node has saved.
+func (s *service) refresh(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	known := map[uint32]uint64{}
+	s.mu.Lock()
+	for partition, p := range s.partitions {
+		known[partition] = p.Version
+	}
+	s.mu.Unlock()
+
+	later, err := s.store.Load(ctx, known)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range later {
+		saved, malformed := decode(c)
+		if malformed != nil {
+			err = malformed
+		} else if p := s.partitions[c.Partition]; p != nil {
+			p.merge(saved)
+		}
+	}
+	return err
+}
+
+// save returns one of the errors, if there are any.
+func (s *service) save(ctx context.Context) (failure error) {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	var saves sync.WaitGroup
+	s.mu.Lock()
+	for partition, p := range s.partitions {
+		if !p.isDirty() {
+			continue
+		}
+		data, _ := json.Marshal(p.Carts) // Strings never fail.
+		next := Checkpoint{Partition: partition, Version: p.Version + 1, Data: data}
+		changes := p.Changes
+		saves.Go(func() {
+			err := s.store.Save(ctx, next)
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if err != nil {
+				failure = err
+				return
+			}
+			p.Version = max(p.Version, next.Version)
+			p.Saved = max(p.Saved, changes)
+		})
+	}
+	s.mu.Unlock()
+	saves.Wait()
+	return failure
 }

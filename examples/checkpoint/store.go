@@ -5,25 +5,21 @@ import (
 	"errors"
 )
 
-// Store keeps one checkpoint per partition. README.md has both methods in SQL.
+// Store keeps the latest checkpoint of each partition. Postgres implements it.
 type Store interface {
-	// Claim raises the partition's generation, and returns that with the latest checkpoint, or nil if there is none. It is atomic.
-	Claim(ctx context.Context, partition uint32) (generation uint64, data []byte, err error)
-	// Save stores a checkpoint, unless the store has a later one of that generation. It fails with ErrFenced if the partition
-	// has a later generation.
-	Save(ctx context.Context, partition uint32, v Version, data []byte) error
+	// Load takes a version for each of some partitions, and returns the checkpoints that are later than those.
+	Load(ctx context.Context, known map[uint32]uint64) ([]Checkpoint, error)
+	// Save stores a checkpoint, or fails with ErrConflict if the store has that version or a later one. It is atomic. After
+	// any other error, the checkpoint may have been stored, or may still be.
+	Save(ctx context.Context, c Checkpoint) error
 }
 
-// ErrFenced means that another node has claimed the partition since this copy was loaded.
-var ErrFenced = errors.New("checkpoint: the partition has a later generation")
-
-// Version orders the copies of a partition.
-type Version struct {
-	Generation uint64 // the fencing token from Claim; a handoff keeps it
-	Sequence   uint64 // counts the writes within a generation
+// Checkpoint is the saved state of one partition.
+type Checkpoint struct {
+	Partition uint32
+	Version   uint64 // counts the partition's checkpoints, from 1
+	Data      []byte
 }
 
-// Before reports whether v is older than other.
-func (v Version) Before(other Version) bool {
-	return v.Generation < other.Generation || v.Generation == other.Generation && v.Sequence < other.Sequence
-}
+// ErrConflict means that the store has a checkpoint that the caller has not loaded yet.
+var ErrConflict = errors.New("checkpoint: the partition has a later checkpoint")

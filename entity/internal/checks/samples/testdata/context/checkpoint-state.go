@@ -2,7 +2,14 @@ package main
 
 type state struct{}
 
+type checkpoint struct{}
+
 type service struct {
-	load      func(ctx context.Context, partition uint32) error
-	keepNewer func(partition uint32, arrived *state)
+	store interface {
+		Load(ctx context.Context, known map[uint32]uint64) ([]checkpoint, error)
+	}
 }
+
+const storeTimeout = 2 * time.Second
+
+func decode(checkpoint) (*state, error) { return nil, nil }
