@@ -11,11 +11,11 @@ import (
 )
 
 // Each process appends batches of entries to logs, with a method that is not idempotent. A batch has logs of its own. It may
-// need several requests for one log, and each request takes a random time.
+// need several requests for one log, and only its first requests take time, so that a later one could overtake them.
 
 const (
 	logsPerBatch  = 3
-	maxAppendWork = 1500 * time.Millisecond
+	maxAppendWork = 4 * time.Second
 )
 
 // logEntry has its log's number above entryBits, and its position in the batch below. A number is cheaper to send than a struct.
@@ -38,7 +38,7 @@ type appendHistory struct {
 
 // appendedBatch is what has become of the entries of one batch. appendHistory.mu guards it.
 type appendedBatch struct {
-	work     []time.Duration // of a request, by the position of its first entry, modulo the length
+	work     time.Duration // of each of the first requests
 	next     [logsPerBatch]int
 	hasRun   []bool // by position
 	isDenied []bool // the caller was told that the entry was not executed
@@ -61,9 +61,11 @@ func (p *process) serveAppends() {
 	appendEntries.Handle(p.node, func(_ context.Context, items []rpc.Item[logEntry]) []rpc.Result[struct{}] {
 		first := *items[0].Req
 		b := p.appends.batchOf(first)
-		select {
-		case <-time.After(b.work[first.position()%len(b.work)]):
-		case <-p.node.Stopping():
+		if first.position() < batch.MaxItems {
+			select {
+			case <-time.After(b.work):
+			case <-p.node.Stopping():
+			}
 		}
 		if p.cfg.Cluster.Node(p.index) == p.node { // A dead process has no effect.
 			p.runEntries(b, items)
@@ -93,11 +95,11 @@ func (p *process) runEntries(b *appendedBatch, items []rpc.Item[logEntry]) {
 
 func (c *caller) appendToLogs() {
 	for c.next() {
-		count := 1 + c.rnd.IntN(batch.MaxItems*3/2)
-		b := &appendedBatch{hasRun: make([]bool, count), isDenied: make([]bool, count)}
-		for range 7 {
-			b.work = append(b.work, time.Duration(c.rnd.Int64N(int64(maxAppendWork))))
+		count := 1 + c.rnd.IntN(batch.MaxItems/4)
+		if isLong := c.rnd.IntN(3) > 0; isLong {
+			count += batch.MaxItems
 		}
+		b := &appendedBatch{work: time.Duration(c.rnd.Int64N(int64(maxAppendWork))), hasRun: make([]bool, count), isDenied: make([]bool, count)}
 		firstLog := c.appends.add(b)
 		entries := make([]logEntry, count)
 		for i := range entries {
