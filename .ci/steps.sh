@@ -13,7 +13,7 @@ step console            idle  no   node                                 'the com
 step site               idle  yes  'node python3-sphinx furo'           'builds the documentation, and checks its links'
 step sdk                1     yes  'node python postgres nginx openssl curl' 'both SDKs, and their conformance suite'
 step harness            1     yes  'node python'                        'tests on the harness in Vitest and pytest, and the samples of the guide'
-step embedding          idle  no   ''                                   'an application keeps its old grpc, OpenTelemetry SDK and pgx when it imports the mesh'
+step embedding          idle  yes  ''                                   'an application keeps its old grpc, OpenTelemetry SDK and pgx; long: Consul, Raft and a fork of memberlist'
 step sim                1     yes  ''                                   'shipped and random scenarios of the simulator'
 step sim-bugs           -     yes  ''                                   'sim test finds ten planted bugs, and replays them after an edit'
 step mesh               2     yes  wamerican                            'joins, leaves, crashes, data directories and TLS'
@@ -242,6 +242,7 @@ run_vulnerabilities() {
 run_embedding() {
   local root=$PWD api=(go.opentelemetry.io/otel{,/metric,/trace})
   local pinned=(google.golang.org/grpc go.opentelemetry.io/otel/sdk github.com/jackc/pgx/v5)
+  ((!full)) || test_subject embedding
   mkdir "$work/embedding" && cd "$work/embedding" || return
   cp -r "$root"/tests/embedding/testdata/{go.mod,go.sum,service} .
   go mod tidy -diff

@@ -97,6 +97,9 @@ type extensible = extension.Holder
 // New validates cfg and returns a node that accepts handlers but is not started. The error wraps
 // [ErrConfig].
 func New(cfg Config) (*Node, error) {
+	if err := gossip.CheckMemberlist(); err != nil {
+		return nil, bad("%w", err)
+	}
 	var sim simhook.Network
 	sim, cfg.Network = simhook.Unwrap(cfg.Network)
 	isSimulated := sim.Network != nil

@@ -119,6 +119,9 @@ func New(cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
+// CheckMemberlist fails if a safeguard of gossip cannot work with the memberlist that the program links. New then fails too.
+func CheckMemberlist() error { return swim.CheckMemberlist() }
+
 // SetKeys replaces the gossip keys with one or two. The first encrypts, and both decrypt. Calls must not
 // overlap. The error is ErrKey if a key is invalid or gossip is not encrypted.
 func (c *Cluster) SetKeys(keys [][]byte) error { return c.list.SetKeys(keys) }

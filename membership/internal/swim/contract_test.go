@@ -192,8 +192,8 @@ func (n *testNet) state(m *testNode, name string) Node {
 func TestContractUnexportedFields(t *testing.T) {
 	contract(t, func(t *testing.T, n *testNet) {
 		a := n.start("a", nil)
-		if a.queue == nil {
-			t.Fatal("the broadcast queue was not found")
+		if a.queue.queue.NumQueued() == 0 {
+			t.Error("the broadcast queue lacks the sentinel")
 		}
 		if got, want := n.state(a, "a").Incarnation, firstIncarnation(a.boot)+1; got != want {
 			t.Errorf("incarnation %d, want %d", got, want)

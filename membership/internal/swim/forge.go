@@ -42,7 +42,7 @@ func (l *List) SendSuspect(n Node, to netip.AddrPort) {
 // its verdicts would then evict healthy members everywhere. A suspicion can be refuted, so each node removes a member only
 // by its own timeout. Those run at about the same time, so detection takes no longer.
 func (l *List) suspectInsteadOfDead(departed *memberlist.Node) {
-	if n, ok := stateOf(departed); ok && n.Health == member.HealthDead {
+	if n := l.layout.stateOf(departed); n.Health == member.HealthDead {
 		l.queue.put(n.Name, faultMessage(suspectMessage, n, l.cfg.Name))
 	}
 }

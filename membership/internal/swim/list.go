@@ -5,10 +5,10 @@
 //   - the text of log lines, the only report of failed probes (log.go);
 //   - the wire format, to read member state with a push/pull, to forge suspect, dead and alive
 //     messages, and to drop duplicates (wire.go, pushpull.go, forge.go, dedup.go);
-//   - unexported fields: the broadcast queue, the incarnation counter and a member's state (memberlist.go).
+//   - unexported fields: the broadcast queue, the incarnation counter and a member's state (layout.go, memberlist.go).
 //
 // contract_test.go checks each of these against the real library, so an incompatible upgrade fails
-// the tests of this package.
+// the tests of this package. An application may link another version, so New also checks the fields.
 package swim
 
 import (
@@ -18,6 +18,7 @@ import (
 	"log"
 	"net"
 	"net/netip"
+	"reflect"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -71,6 +72,7 @@ type Config struct {
 // only after Start has succeeded, and are then safe for concurrent use.
 type List struct {
 	cfg       Config
+	layout    layout
 	codec     codec
 	log       *logWriter
 	transport *netTransport
@@ -92,13 +94,17 @@ type gossiper interface {
 }
 
 // New returns a List that has not started. Canceling ctx aborts its network operations. The error
-// is ErrKey.
+// is ErrKey, or that of CheckMemberlist.
 func New(ctx context.Context, cfg Config) (*List, error) {
+	layout, err := layoutOf(reflect.TypeFor[memberlist.Memberlist]())
+	if err != nil {
+		return nil, err
+	}
 	codec, err := newCodec(cfg.Cluster, cfg.Key)
 	if err != nil {
 		return nil, err
 	}
-	l := &List{cfg: cfg, codec: codec, log: newLogWriter(cfg.Logger), transport: newTransport(ctx, &cfg)}
+	l := &List{cfg: cfg, layout: layout, codec: codec, log: newLogWriter(cfg.Logger), transport: newTransport(ctx, &cfg)}
 	l.log.onTCPOnly = cfg.Delegate.OnTCPOnly
 	l.log.onSuspect = cfg.Delegate.OnSuspect
 	l.log.onRefute = cfg.Delegate.OnRefute
@@ -115,12 +121,9 @@ func (l *List) Start() error {
 		_ = l.transport.Shutdown()
 		return err
 	}
-	l.ml, l.queue = ml, broadcastsOf(ml, conf.UDPBufferSize)
-	if l.queue == nil {
-		l.cfg.Logger.Warn().Msg("unsupported memberlist version: broadcast queue not found; some broadcasts may be lost")
-	}
-	if !setIncarnation(ml, firstIncarnation(l.cfg.Boot)) {
-		l.cfg.Logger.Warn().Msg("unsupported memberlist version: incarnation counter not found; messages about a previous process may apply to this one")
+	l.ml, l.queue = ml, l.layout.broadcastsOf(ml, conf.UDPBufferSize)
+	if err := l.layout.setIncarnation(ml, firstIncarnation(l.cfg.Boot)); err != nil {
+		return errors.Join(err, ml.Shutdown())
 	}
 	// Read packets only now that memberlist has its own state. Otherwise it would adopt stale gossip
 	// about a previous process with this name as that state.

@@ -47,22 +47,16 @@ type broadcasts struct {
 const sentinelName = "never sent"
 
 // broadcastsOf returns the queue of list and adds the sentinel. packet is the maximum packet size.
-// The queue is an unexported field; broadcastsOf returns nil if reflection does not find it.
-func broadcastsOf(list *memberlist.Memberlist, packet int) *broadcasts {
-	field := reflect.ValueOf(list).Elem().FieldByName("broadcasts")
-	if !field.IsValid() || field.Type() != reflect.TypeFor[*memberlist.TransmitLimitedQueue]() || field.IsNil() {
-		return nil
-	}
+func (l *layout) broadcastsOf(list *memberlist.Memberlist, packet int) *broadcasts {
+	field := reflect.ValueOf(list).Elem().FieldByIndex(l.broadcasts)
 	b := &broadcasts{(*memberlist.TransmitLimitedQueue)(field.UnsafePointer())}
 	b.put(sentinelName, make([]byte, packet+1))
 	return b
 }
 
-// put queues a message about a member. A nil b drops it.
+// put queues a message about a member.
 func (b *broadcasts) put(name string, message []byte) {
-	if b != nil {
-		b.queue.QueueBroadcast(broadcast{name, message})
-	}
+	b.queue.QueueBroadcast(broadcast{name, message})
 }
 
 // memberlist orders messages about a name by incarnation alone, and starts every process at
@@ -90,36 +84,23 @@ func RelativeIncarnation(boot uint64, incarnation uint32) uint32 {
 	if first := firstIncarnation(boot); incarnation >= first {
 		return incarnation - first
 	}
-	return incarnation // setIncarnation has failed in that process, so it has started at 1
+	return incarnation // a process of 0.6 with a fork of memberlist has started at 1
 }
 
-// setIncarnation sets the incarnation of a newly created list. The counter is an unexported field;
-// setIncarnation returns false if reflection does not find it.
-func setIncarnation(list *memberlist.Memberlist, first uint32) bool {
-	field := reflect.ValueOf(list).Elem().FieldByName("incarnation")
-	if !field.IsValid() || field.Type() != reflect.TypeFor[atomic.Uint32]() {
-		return false
-	}
-	(*atomic.Uint32)(field.Addr().UnsafePointer()).Store(first)
-	return list.UpdateNode(0) == nil // does not block: there are no other members yet
+// setIncarnation sets the incarnation of a newly created list.
+func (l *layout) setIncarnation(list *memberlist.Memberlist, first uint32) error {
+	field := reflect.ValueOf(list).Elem().FieldByIndex(l.incarnation)
+	(*atomic.Uint32)(field.Addr().UnsafePointer()).Store(first) // An atomic.Uint32 has the layout of a uint32.
+	return list.UpdateNode(0)                                   // does not block: there are no other members yet
 }
 
 // stateOf returns the health and the incarnation of the member that NotifyLeave reports. Its argument is the first field of
-// an unexported struct, which has them. ok is false if reflection does not find that layout.
-func stateOf(departed *memberlist.Node) (n Node, ok bool) {
-	nodes, ok := reflect.TypeFor[memberlist.Memberlist]().FieldByName("nodes")
-	if !ok || nodes.Type.String() != "[]*memberlist.nodeState" {
-		return Node{}, false
+// a struct that has them.
+func (l *layout) stateOf(departed *memberlist.Node) Node {
+	state := reflect.NewAt(l.state, reflect.ValueOf(departed).UnsafePointer()).Elem()
+	return Node{
+		Name:        departed.Name,
+		Incarnation: uint32(state.FieldByIndex(l.stateIncarnation).Uint()),
+		Health:      member.Health(state.FieldByIndex(l.stateHealth).Int()),
 	}
-	layout := nodes.Type.Elem().Elem()
-	if layout.Field(0).Type != reflect.TypeFor[memberlist.Node]() {
-		return Node{}, false
-	}
-	state := reflect.NewAt(layout, reflect.ValueOf(departed).UnsafePointer()).Elem()
-	incarnation := state.FieldByName("Incarnation")
-	health := state.FieldByName("State")
-	if !incarnation.CanUint() || !health.CanInt() {
-		return Node{}, false
-	}
-	return Node{Name: departed.Name, Incarnation: uint32(incarnation.Uint()), Health: member.Health(health.Int())}, true
 }
