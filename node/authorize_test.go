@@ -31,7 +31,7 @@ func TestBuiltinRoles(t *testing.T) {
 	got, want := map[string]rpc.Role{}, map[string]rpc.Role{}
 	for role, names := range map[rpc.Role]string{
 		rpc.RoleRead:  "Activity App Echo Explain Forward Members Methods Metrics Owner Ping PingBack Placement PreviewRebalance Ring Stats UpgradeStatus Watch",
-		rpc.RoleAdmin: "CheckExit CheckMTU Drain Evict ExchangePlacement Forget HandoffConfirm HandoffPush Keyring Leave MeasureLoad PullRegisters PushRegisters Reach Rebalance RegisterDigests ServedPartitions SetRollout SetWeight Uncordon UpgradeFinalize",
+		rpc.RoleAdmin: "CheckExit CheckMTU Drain Evict ExchangePlacement Forget HandoffConfirm HandoffPush Keyring Leave MeasureLoad PullRegisters PushRegisters Reach Rebalance RegisterDigests ServedPartitions SetRollout SetWeight Shutdown Uncordon UpgradeFinalize",
 	} {
 		for name := range strings.FieldsSeq(names) {
 			want["mesh."+name] = role

@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/advertise"
+	"github.com/meshnode/meshnode/node/internal/builtin"
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
 	"github.com/meshnode/meshnode/transport/mtls"
@@ -39,7 +40,8 @@ type lifecycle struct {
 	cordons  []func(context.Context) error
 	hooks    []*ownershipHook
 
-	drainErr error // the result of Stop; set before stopped is closed
+	drainErr error            // the result of Stop; set before stopped is closed
+	outcome  *builtin.Outcome // of the leave, as far as it is known before the connections close
 
 	tasks     sync.WaitGroup // the node's own goroutines
 	callbacks sync.WaitGroup // goroutines that run the application's code; added to under mu, or by Stop

@@ -119,6 +119,7 @@ func New(cfg Config) (*Node, error) {
 	n.guard = &guard.Guard{Node: cfg.Name, Log: ratelog.Limit(n.log, 100), Stats: n.stats, Hooks: sim.Hooks}
 	n.life.leaving = make(chan struct{})
 	n.life.stopped = make(chan struct{})
+	n.life.outcome = builtin.NewOutcome()
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.keyring = builtin.NewKeyring(cfg.Gossip.keys(), cfg.Gossip.Save)
 	n.memory = membudget.New(cfg.Limits.Memory)
@@ -147,7 +148,7 @@ func New(cfg Config) (*Node, error) {
 		Versions: admin.Versions{Version: version.String(), Build: version.Build(), AppVersion: cfg.AppVersion, Supports: extension.Of(n).Hooks.NewestVersion()},
 		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, SecretIDs: n.secretIDs, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
 		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall, Announcer: n.announcer, Problem: n.problem, OverMemory: n.isOverMemory,
-		Warnings: n.warnings,
+		Warnings: n.warnings, Outcome: n.life.outcome,
 	})
 	n.wireRecords()
 	n.epochs.Register(n)

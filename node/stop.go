@@ -170,6 +170,13 @@ func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	}
 	calls := n.caller.Close()
 	late := n.server.CloseHandlers()
+	takeFailure := func() {
+		if err == nil && len(failed) > 0 {
+			err = fmt.Errorf("%w: %w", ErrStateLeft, <-failed)
+		}
+	}
+	takeFailure()
+	n.reportOutcome(err, ctx.Err() == nil && pause.IsClosed(handlers) && pause.IsClosed(drained))
 	n.router.Endpoint.Drain(ctx)
 	n.waitHooks(ctx)
 	n.server.Gateway.Drain(ctx)
@@ -177,10 +184,16 @@ func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	if ctx.Err() != nil {
 		n.log.Warn().Dur("drain_timeout_ms", n.cfg.Limits.DrainTimeout).Msg("aborting unfinished calls and streams")
 	}
-	if err == nil && len(failed) > 0 {
-		err = fmt.Errorf("%w: %w", ErrStateLeft, <-failed)
-	}
+	takeFailure()
 	return handlers, err
+}
+
+// reportOutcome tells those who have asked for the leave how it went, while they are still connected.
+func (n *core) reportOutcome(err error, isFinished bool) {
+	if err == nil && !isFinished {
+		err = fmt.Errorf("calls or drain functions were still running near the end of its drain timeout of %v", n.cfg.Limits.DrainTimeout)
+	}
+	n.life.outcome.Report(err)
 }
 
 func (n *core) broadcastLeave(cluster *gossip.Cluster) {

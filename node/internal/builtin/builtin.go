@@ -41,6 +41,7 @@ type Config struct {
 	Metrics       *metrics.Registry
 	Counters      func() map[string]uint64    // see node.Node.Stats
 	Stop          func(context.Context) error // see node.Node.Stop
+	Outcome       *Outcome
 	AwaitUnrouted func(context.Context)       // waits briefly until no member routes to this node
 	Peers         func() *peerstore.Tracker   // returns nil without a peer store
 	AfterCordon   func(context.Context) error // see extension.Node.OnCordon
@@ -69,6 +70,7 @@ func Register(ctx context.Context, cfg Config) {
 	adminrpc.Ring.Handle(srv, s.ring)
 	adminrpc.Activity.Handle(srv, s.activity)
 	adminrpc.Leave.Handle(srv, s.leave)
+	adminrpc.Shutdown.Handle(srv, s.shutdown)
 	admin.Drain.Handle(srv, s.drain)
 	admin.Uncordon.Handle(srv, s.uncordon)
 	admin.SetWeight.Handle(srv, s.setWeight)
@@ -160,19 +162,6 @@ func (s *service) owners(_ context.Context, req *adminrpc.OwnerRequest) (*adminr
 		}
 	}
 	return reply, nil
-}
-
-// leave stops the node in the background, because Stop drains in-flight calls, including this one.
-func (s *service) leave(ctx context.Context, _ *adminrpc.LeaveRequest) (*adminrpc.LeaveReply, error) {
-	if info, ok := rpc.InfoFrom(ctx); ok { // also for members, which the audit log skips
-		s.Log.Info().Stringer("caller", info.Caller).Str("peer", info.Peer).Msg("leave requested")
-	}
-	go func() {
-		if err := s.Stop(context.Background()); err != nil {
-			s.Log.Warn().Err(err).Msg("requested leave failed")
-		}
-	}()
-	return &adminrpc.LeaveReply{Node: s.Name}, nil
 }
 
 // echoAny is adminrpc.Echo with an untyped request, so that it accepts any value.

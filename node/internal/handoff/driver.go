@@ -43,6 +43,8 @@ type Cluster struct {
 	Successor bool
 	// Ends says that no other member of the cluster stays, whatever it serves.
 	Ends bool
+	// HasOtherServer says that another member would own partitions at once if this node left.
+	HasOtherServer bool
 }
 
 // Config configures a Driver. All fields but Rate and Takeovers are required.

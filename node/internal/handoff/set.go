@@ -84,14 +84,45 @@ func (s *Set) Drain(ctx context.Context) error {
 // HoldsState reports whether this node holds a partition of any service.
 func (s *Set) HoldsState() bool {
 	for _, d := range s.all() {
-		d.mu.Lock()
-		holds := slices.ContainsFunc(d.machine.partitions, func(p partition) bool { return p.phase != absent })
-		d.mu.Unlock()
-		if holds {
+		if len(d.held()) > 0 {
 			return true
 		}
 	}
 	return false
+}
+
+// Holding returns the services of which this node holds a partition that is not known to be empty, sorted.
+func (s *Set) Holding() (services []string) {
+	for id, d := range s.all() {
+		held := d.held()
+		sizes := s.Sizes(id, held)
+		mayHaveState := func(p uint32) bool {
+			size, isKnown := sizes[p]
+			return !isKnown || size != 0
+		}
+		if slices.ContainsFunc(held, mayHaveState) {
+			services = append(services, d.cfg.Service)
+		}
+	}
+	slices.Sort(services)
+	return services
+}
+
+// Stranded returns those services of Holding whose state no other member could take now.
+func (s *Set) Stranded() []string {
+	return slices.DeleteFunc(s.Holding(), func(service string) bool { return s.Of(wire.ServiceID(service)).cfg.Cluster().HasOtherServer })
+}
+
+// held returns the partitions of which this node has a copy.
+func (d *Driver) held() (partitions []uint32) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for i, p := range d.machine.partitions {
+		if p.phase != absent {
+			partitions = append(partitions, uint32(i))
+		}
+	}
+	return partitions
 }
 
 // Waits returns Driver.Waits of each service whose id selected accepts, sorted by service.

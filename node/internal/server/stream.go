@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -66,7 +68,10 @@ func (s *Server) serveStream(in *mux.Incoming, h *handler, key Key) {
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.router.View(), "%v", err), nil)
 		return
 	}
-	running := s.enter()
+	var running *inflight.Counter
+	if h.Spec != adminrpc.Shutdown.Spec() { // That stream waits for the drain, so the drain must not wait for it.
+		running = s.enter()
+	}
 	stream := in.Stream()
 	stream.Accept()
 	var aborted atomic.Pointer[rpc.Error]

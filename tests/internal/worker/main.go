@@ -59,7 +59,7 @@ func main() {
 	flags.DurationVar(&o.timeout, "timeout", 2*time.Second, "timeout of each call")
 	flags.DurationVar(&o.moveGrace, "move-grace", 100*time.Millisecond, "how long after losing a partition a member may start one of its calls")
 	flags.DurationVar(&o.work, "work", 0, "how long a handler takes")
-	flags.StringVar(&o.values, "values", "", "also serve package values: plain, handoff, or stateful, which adds a shard group")
+	flags.StringVar(&o.values, "values", "", "also serve package values: plain; handoff; stateful, which adds a shard group; or stuck, whose exports never end")
 	certs := flags.String("certs", "", "directory with ca.crt, NAME.crt and NAME.key; turns on TLS")
 	if err := flags.Parse(os.Args[2:]); err != nil {
 		fail(err.Error())

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"sync"
@@ -63,8 +64,27 @@ func serve(cfg node.Config, o options) error {
 		if err := runJobs(n); err != nil {
 			return err
 		}
+	case "stuck":
+		if err := serveStuck(n); err != nil {
+			return err
+		}
 	}
 	return n.Run(ctx)
+}
+
+// serveStuck serves package values with a handoff that hangs once the node is stopping.
+func serveStuck(n *node.Node) error {
+	values.Serve(0, n)
+	export := func(uint32, io.Writer) error {
+		select {
+		case <-n.Stopping():
+			fmt.Fprintln(os.Stderr, "an export is stuck")
+			<-n.Done()
+		default:
+		}
+		return nil
+	}
+	return n.OnHandoff("values", node.Handoff{Export: export, Import: func(*node.Arrival) error { return nil }})
 }
 
 // runJobs runs a shard group of 200 keys, and serves the number of those that run here.
