@@ -51,7 +51,8 @@ func TestBindToAllInterfacesAndAdvertiseAName(t *testing.T) {
 	for advertise, want := range map[string]string{
 		"127.0.0.1.example:0":           "",
 		"[::1+127.0.0.1.example]:0":     "",
-		"127.0.0.1+127.0.0.2.example:0": "of this node alone",
+		"127.0.0.2+127.0.0.3.example:0": "of this node alone",
+		"127.0.1.1.example:0":           "/etc/hosts",
 		"0.0.0.0.example:0":             "others can reach",
 	} {
 		n, err := node.New(node.Config{Name: "a", Cluster: t.Name(), Insecure: true, Bind: ":0", Advertise: advertise, Network: fixedNames{transport.System()}})

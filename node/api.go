@@ -43,7 +43,8 @@ func (n *Node) Name() string { return n.core.Name() }
 // Logger returns Config.Logger with the node's name added as a field.
 func (n *Node) Logger() zerolog.Logger { return n.core.Logger() }
 
-// Addr returns the address that the node advertises. It is zero until Start has chosen it.
+// Addr returns the address that the node advertises. It is zero until Start has chosen it, and may change as
+// Config.Advertise describes.
 func (n *Node) Addr() netip.AddrPort { return n.core.Addr() }
 
 // ClusterTable returns the cluster-wide ownership table, whose members are all serving nodes, with or
@@ -83,6 +84,17 @@ func (n *Node) Start(ctx context.Context) error { return n.core.Start(ctx) }
 // not ready. When ctx is done, the node leaves gracefully, as Stop describes. Run returns nil if the
 // drain completes in time.
 func (n *Node) Run(ctx context.Context) error { return n.core.Run(ctx) }
+
+// Join makes this node and the nodes at addrs one cluster. Use it if you learn of peers after the start. The addresses have the
+// forms of Config.Seeds, and may include this node and its members. Join tries each once, and does not keep them as seeds.
+//
+// It succeeds if at least one of those nodes is a member afterwards, or if there is none but this one. Members and the tables
+// then include them. Otherwise the error has the reason for each address, and the node goes on as before. If the node is
+// not listening yet, Join waits for that. The error is [ErrStopped] once it is stopping.
+//
+// A node without seeds owns all keys until it has joined others. To prevent that, set Config.Join.MinMembers, and call Join
+// while Run or Start waits.
+func (n *Node) Join(ctx context.Context, addrs ...string) error { return n.core.Join(ctx, addrs...) }
 
 // Done returns a channel that is closed when the node has stopped, for whatever reason.
 func (n *Node) Done() <-chan struct{} { return n.core.Done() }
@@ -227,6 +239,7 @@ type coreAPI interface {
 	Ready() (ready bool, why string)
 	Start(ctx context.Context) error
 	Run(ctx context.Context) error
+	Join(ctx context.Context, addrs ...string) error
 	Done() <-chan struct{}
 	Stopping() <-chan struct{}
 	Stop(ctx context.Context) error

@@ -59,10 +59,12 @@ type Config struct {
 	// Bind is the "ip:port" to listen on with TCP and UDP, or "host:port" with a name of this host.
 	// ":port" listens on all interfaces. Port 0 takes any free port. Empty: DefaultBind.
 	Bind string
-	// Advertise is the "ip:port" where others reach this node, or "host:port" with a name that Start resolves
-	// once. Port 0 means the bound port. Empty: the
+	// Advertise is the "ip:port" where others reach this node, or "host:port". Port 0 means the bound port. Empty: the
 	// bound address. If that is 0.0.0.0 or ::, the node uses its source address for the first remote
 	// seed or known peer, or else the host's first global unicast address, and logs why.
+	//
+	// Start waits up to a minute for a name to appear. If the name's address is not one of this host, it may be that of a NAT, or
+	// be outdated. The node then uses it, but follows the name's changes until it has met another member.
 	Advertise string
 	// Seeds are the members to join through: "ip:port", "host:port" for every address of a name, or
 	// "dnssrv+name" for the hosts and ports in its SRV records. A name must also list nodes that are not ready. Give all

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/netip"
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/traffic/placement"
@@ -28,7 +30,7 @@ var (
 
 // lifecycle is the state of a node: new, running, stopping or stopped, in this order only.
 type lifecycle struct {
-	opening sync.Mutex // held while Start opens the port and gossip, so that shut waits
+	opening sync.Mutex // held while the port or gossip is being opened, so that shut waits
 
 	mu       sync.Mutex
 	started  bool
@@ -138,6 +140,20 @@ func (n *core) Run(ctx context.Context) error {
 	return n.Stop(context.WithoutCancel(ctx))
 }
 
+func (n *core) Join(ctx context.Context, addrs ...string) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(n.ctx, cancel)()
+	var err error
+	if !n.router.Stopping() {
+		err = n.joiner.JoinAddrs(ctx, addrs)
+	}
+	if n.router.Stopping() {
+		return ErrStopped
+	}
+	return err
+}
+
 func (n *core) Done() <-chan struct{} { return n.life.stopped }
 
 func (n *core) Stopping() <-chan struct{} { return n.life.leaving }
@@ -170,12 +186,11 @@ func (n *core) openLocked(ctx context.Context) error {
 	}
 	n.port.Store(port)
 	n.caller.Start()
-	cluster, err := n.startGossip(ctx, port)
-	if err != nil {
+	if err := n.startGossip(ctx, port); err != nil {
 		return err
 	}
 	handlers := n.router.Endpoint.PortHandlers()
-	handlers.Gossip = cluster.ServeStream
+	handlers.Gossip = func(conn net.Conn) { n.router.Cluster().ServeStream(conn) }
 	if !n.cfg.NoMsgpackRPC && !mtls.HasSecret(n.cfg.TLS) { // A rotation could neither replace nor cut those connections.
 		handlers.MsgpackRPC = n.server.ServeMsgpackRPC
 	}
@@ -184,7 +199,6 @@ func (n *core) openLocked(ctx context.Context) error {
 			n.log.Error().Err(err).Msg("listener failed")
 		}
 	})
-	n.life.tasks.Go(func() { n.watch(cluster.Failed()) })
 	n.life.tasks.Go(func() { n.syncer.Sync(n.ctx) })
 	if n.cfg.Rebalance {
 		n.life.tasks.Go(func() { n.planner.Balance(n.ctx) })
@@ -197,20 +211,20 @@ func (n *core) openLocked(ctx context.Context) error {
 }
 
 // startGossip loads the known peers, chooses the advertised address, and starts the membership.
-func (n *core) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Cluster, error) {
+func (n *core) startGossip(ctx context.Context, port *portmux.Port) error {
 	findSeeds := join.GuardFindSeeds(n.guard, n.cfg.FindSeeds)
-	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, FindSeeds: findSeeds, Network: n.cfg.Network}
+	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, FindSeeds: findSeeds, Network: n.cfg.Network, Log: n.log}
 	cfg := gossip.Config{
 		Cluster: n.cfg.Cluster, Network: n.cfg.Network, Packets: port.Packets(),
 		Meta: member.Meta{Protocol: Protocol}, Damping: n.cfg.Limits.Damping, Budget: n.budget,
-		Join: member.JoinConfig{Seeds: n.cfg.Seeds, FindSeeds: findSeeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},
+		Join: member.JoinConfig{Seeds: n.cfg.Seeds, FindSeeds: findSeeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost},
 	}
 	cfg.Meta.Placement = member.Placement{Version: placement.VersionID(n.cfg.AppVersion), Rebalance: n.cfg.Rebalance}
 	var knownAt string
 	if store := n.cfg.Join.PeerStore; store != nil {
 		tracker, known, err := peerstore.Load(ctx, n.guard, store)
 		if err != nil {
-			return nil, fmt.Errorf("node %s cannot start: %w", n.cfg.Name, err)
+			return fmt.Errorf("node %s cannot start: %w", n.cfg.Name, err)
 		}
 		cfg.Join.KnownPeers = known
 		cfg.Events.OnChange = tracker.Observe
@@ -223,8 +237,10 @@ func (n *core) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Clu
 		}
 	}
 	at, err := host.Choose(ctx, port.Addr(), cfg.Join.KnownPeers)
-	if err != nil {
-		return nil, bad("%w", err)
+	if errors.Is(err, advertise.ErrUnresolved) {
+		return fmt.Errorf("node %s cannot start: %w", n.cfg.Name, err)
+	} else if err != nil {
+		return bad("%w", err)
 	}
 	cfg.Advertise = at.Addr
 	n.addr.Store(&at.Addr)
@@ -237,9 +253,31 @@ func (n *core) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Clu
 	}
 	cluster, err := n.joiner.Start(cfg, knownAt)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return cluster, n.applyGossipKeys()
+	n.life.tasks.Go(func() { n.watch(cluster.Failed()) })
+	n.life.tasks.Go(func() { host.Follow(n.ctx, port.Addr(), at.Addr, n.isAddrSettled, n.readvertise) })
+	return n.applyGossipKeys()
+}
+
+// isAddrSettled reports whether it is too late to advertise another address.
+func (n *core) isAddrSettled() bool { return n.router.Stopping() || n.router.Cluster().HadOthers() }
+
+// readvertise starts gossip again at another address.
+func (n *core) readvertise(addr netip.AddrPort) {
+	n.life.opening.Lock() // Otherwise shut could miss the new gossip.
+	defer n.life.opening.Unlock()
+	if n.isAddrSettled() {
+		return
+	}
+	n.log.Info().Stringer("addr", addr).Stringer("previous", n.Addr()).Msg("the advertised name has a new address; joining again")
+	n.addr.Store(&addr)
+	cluster, err := n.joiner.Readvertise(addr, n.applyGossipKeys)
+	if err != nil {
+		n.fail(fmt.Errorf("node %s cannot advertise %v: %w", n.cfg.Name, addr, err))
+		return
+	}
+	n.life.tasks.Go(func() { n.watch(cluster.Failed()) })
 }
 
 // watch stops the node when the membership reports a fatal error.

@@ -229,7 +229,7 @@ func TestBadConfigs(t *testing.T) {
 		"cluster":             {func(c *Config) { c.Cluster = "über" }, []string{"cluster"}, ErrConfig},
 		"bind":                {func(c *Config) { c.Bind = "localhost" }, []string{"bind", "localhost", "ip:port"}, nil},
 		"bind port":           {func(c *Config) { c.Bind = "127.0.0.1:70000" }, []string{"bind", "70000"}, nil},
-		"advertise":           {func(c *Config) { c.Advertise = "host:1" }, []string{"advertise", "host:1"}, ErrConfig},
+		"advertise":           {func(c *Config) { c.Advertise = "nowhere" }, []string{"advertise", "nowhere"}, ErrConfig},
 		"advertise any":       {func(c *Config) { c.Advertise = "0.0.0.0:1" }, []string{"advertise", "0.0.0.0:1"}, ErrConfig},
 		"seed":                {func(c *Config) { c.Seeds = []string{"nowhere"} }, []string{"seed", "nowhere"}, member.ErrSeed},
 		"expect":              {func(c *Config) { c.Join.MinMembers = -1 }, []string{"expect", "-1"}, ErrConfig},

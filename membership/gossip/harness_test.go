@@ -134,7 +134,7 @@ func (h *harness) open(cfg Config, at netip.AddrPort) *testNode {
 	}
 	n.sockets = append(n.sockets, n.cfg.Packets)
 	n.cfg.Packets = &testPackets{PacketConn: n.cfg.Packets, node: n}
-	n.cfg.Network, n.cfg.Identify, n.cfg.Reach = testNetwork{n}, n.identify, n.reach
+	n.cfg.Network, n.cfg.Identify, n.cfg.Reach = testNetwork{node: n}, n.identify, n.reach
 	n.cfg.Advertise = cmp.Or(n.cfg.Advertise, n.addr)
 	n.cfg.Logger = zerolog.New(n.logs).Level(zerolog.InfoLevel)
 	var err error

@@ -45,6 +45,38 @@ func (c *Cluster) Join(ctx context.Context) error {
 	return c.discovery.Join(ctx)
 }
 
+// JoinAddrs tries once to join the process at each address, in the forms of seeds. It succeeds if any of them is in the
+// snapshot afterwards, or if all are this node. Otherwise the error wraps those of all addresses. A rejection does not stop this node.
+func (c *Cluster) JoinAddrs(ctx context.Context, addrs []string) error {
+	switch {
+	case !c.running():
+		return ErrNotRunning
+	case c.hasLeft():
+		return ErrLeft
+	}
+	return c.discovery.JoinAddrs(ctx, addrs)
+}
+
+// HadOthers reports whether any other node has ever been a member for this one.
+func (c *Cluster) HadOthers() bool { return c.roster.HadOthers(c.cfg.Name) }
+
+// Successor returns a Cluster like c that has not started, is in StateJoining, and advertises another address, which memberlist
+// cannot change. Stop c before you start it. It is only for a Cluster that has had no other members.
+func (c *Cluster) Successor(addr netip.AddrPort) (*Cluster, error) {
+	cfg := c.cfg
+	cfg.Advertise = addr
+	cfg.Meta = c.own.get()
+	cfg.Meta.State = member.StateJoining
+	next, err := New(cfg)
+	if err == nil { // c may publish one more snapshot, and versions must not repeat.
+		next.publish.snap.Store(&member.Snapshot{Version: c.Snapshot().Version + 1, Self: cfg.Name})
+	}
+	return next, err
+}
+
+// Lifetime returns a context that Stop cancels.
+func (c *Cluster) Lifetime() context.Context { return c.ctx }
+
 // Joined reports whether this node has joined or bootstrapped a cluster. It stays true when the
 // other members disappear, except as described at Events.OnRejoin.
 func (c *Cluster) Joined() bool { return c.discovery.Joined() }

@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -159,14 +158,9 @@ func (p *memoryPackets) SetDeadline(t time.Time) error { return p.SetReadDeadlin
 func (p *memoryPackets) SetWriteDeadline(time.Time) error { return nil }
 
 // testNetwork is the network as one node sees it.
-type testNetwork struct{ node *testNode }
-
-func (w testNetwork) Listen(context.Context, string) (net.Listener, error) {
-	return nil, errors.ErrUnsupported
-}
-
-func (w testNetwork) ListenPacket(context.Context, string) (net.PacketConn, error) {
-	return nil, errors.ErrUnsupported
+type testNetwork struct {
+	transport.Network // nil: gossip calls no other method
+	node              *testNode
 }
 
 func (w testNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {

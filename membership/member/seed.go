@@ -1,20 +1,14 @@
 package member
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
-	"github.com/meshnode/meshnode/transport/sockets"
 )
 
 // dnsPrefix is an optional prefix of a host name. It has no effect.
@@ -22,12 +16,6 @@ const dnsPrefix = "dns+"
 
 // srvPrefix precedes the name of SRV records, as in Thanos and Mimir.
 const srvPrefix = "dnssrv+"
-
-// maxRecords limits the SRV records of a seed that are resolved. The resolver shuffles those of equal priority.
-const maxRecords = 64
-
-// targetTimeout limits the wait for the hosts in SRV records, so that a silent one leaves time to connect to the others.
-const targetTimeout = 2 * time.Second
 
 // Seed is an address through which a node joins its cluster.
 type Seed struct {
@@ -113,41 +101,4 @@ func (s Seed) String() string {
 func (s Seed) IsName() bool {
 	_, err := netip.ParseAddr(s.Host)
 	return err != nil
-}
-
-// Resolve returns the seed's addresses, or an error if it has none. It returns both if only some of the hosts in SRV records resolve.
-func (s Seed) Resolve(ctx context.Context, network sockets.Network) (addrs []netip.AddrPort, err error) {
-	if s.IsSRV {
-		return s.resolveSRV(ctx, network)
-	}
-	ips, err := network.Resolve(ctx, s.Host)
-	for _, ip := range ips {
-		if ip.IsValid() {
-			addrs = append(addrs, netip.AddrPortFrom(ip.Unmap(), s.Port))
-		}
-	}
-	if err == nil && len(addrs) == 0 {
-		err = fmt.Errorf("%w %s: the name has no addresses", ErrSeed, s)
-	}
-	return addrs, err
-}
-
-func (s Seed) resolveSRV(ctx context.Context, network sockets.Network) (addrs []netip.AddrPort, err error) {
-	records, err := sockets.ResolveSRV(ctx, network, s.Host)
-	ctx, cancel := context.WithTimeout(ctx, targetTimeout)
-	defer cancel()
-	records = records[:min(len(records), maxRecords)]
-	found := make([][]netip.AddrPort, len(records))
-	errs := make([]error, len(records))
-	var lookups sync.WaitGroup
-	for i, record := range records { // at once, because one may take until the deadline
-		lookups.Go(func() { found[i], errs[i] = Seed{Host: record.Target, Port: record.Port}.Resolve(ctx, network) })
-	}
-	lookups.Wait()
-	addrs = slices.Concat(found...)
-	err = cmp.Or(err, cmp.Or(errs...))
-	if err == nil && len(addrs) == 0 {
-		err = fmt.Errorf("%w %s: the name has no records", ErrSeed, s)
-	}
-	return addrs, err
 }

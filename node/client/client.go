@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/control/extension"
+	"github.com/meshnode/meshnode/internal/control/lookup"
 	"github.com/meshnode/meshnode/internal/observability/slogbridge"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/caller"
@@ -65,10 +66,9 @@ type Config struct {
 // core implements Client, whose methods have the documentation.
 type core struct {
 	extensible
-	router  *routing.Router
-	caller  *caller.Caller // sends calls directly to their destination
-	codec   *rpcwire.Codec
-	network transport.Network
+	router *routing.Router
+	caller *caller.Caller // sends calls directly to their destination
+	codec  *rpcwire.Codec
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -115,19 +115,24 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	if cfg.ProbeTimeout <= 0 {
 		cfg.ProbeTimeout = routing.DefaultProbeTimeout(membership.LAN)
 	}
-	c := &core{contactOnly: cfg.ContactOnly, timeout: cfg.Timeout, network: cfg.Network, connecting: make(chan struct{}, 1)}
+	c := &core{contactOnly: cfg.ContactOnly, timeout: cfg.Timeout, connecting: make(chan struct{}, 1)}
 	c.watchCtx, c.watchRefused = context.WithCancelCause(context.Background())
-	c.candidates.target = addr
-	if err := c.candidates.resolve(ctx, cfg.Network); err != nil {
+	seeds, err := parseTarget(addr)
+	if err != nil {
 		return nil, err
 	}
-	if err := c.init(cfg); err != nil {
+	c.candidates = candidates{seeds: seeds, names: lookup.New(cfg.Network, contactTimeout, nil)}
+	c.candidates.resolve(ctx)
+	if err = c.candidates.awaitUntried(ctx); err == nil {
+		err = c.init(cfg)
+	}
+	if err != nil {
+		c.candidates.names.Close()
 		return nil, err
 	}
 	extension.Of(c).Routing = c.router
 	extension.Of(c).Timeout = c.timeout
-	c.contact.Store(c.router.Endpoint.Peer("", c.candidates.addrs[0]))
-	if _, err := c.connectContact(ctx, false); err != nil {
+	if err := c.connectFirst(ctx); err != nil {
 		c.Close()
 		return nil, fmt.Errorf("cannot reach a node at %s: %w", addr, rpcwire.Cause(err))
 	}
@@ -156,6 +161,7 @@ func (c *core) Close() {
 	c.closeMu.Unlock()
 	c.caller.Close()
 	c.router.Endpoint.Close()
+	c.candidates.names.Close()
 	c.tasks.Wait()
 	c.router.Wait()
 }

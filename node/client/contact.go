@@ -13,30 +13,13 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/control/lookup"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/mux"
 )
-
-// resolve returns an "ip:port" for each IP address of the host in addr.
-func resolve(ctx context.Context, network transport.Network, addr string) ([]string, error) {
-	seed, err := parseAddress(addr)
-	if err != nil {
-		return nil, err
-	}
-	addrs, err := seed.Resolve(ctx, network)
-	if len(addrs) == 0 {
-		return nil, fmt.Errorf("address %q: %w", addr, err)
-	}
-	all := make([]string, len(addrs))
-	for i, a := range addrs {
-		all[i] = a.String()
-	}
-	return all, nil
-}
 
 // parseAddress accepts more than a node's seeds, such as 0.0.0.0 for this host.
 func parseAddress(addr string) (member.Seed, error) {
@@ -59,23 +42,73 @@ func parseAddress(addr string) (member.Seed, error) {
 // Invariant: failed lists each address that has failed since the last successful connection once,
 // most recent last. Searches that time out therefore still try every address eventually.
 type candidates struct {
-	target string   // the addr argument of Dial
-	addrs  []string // latest resolution of target, as "ip:port"
+	seeds  []member.Seed // of the addr argument of Dial
+	names  *lookup.Resolver
+	addrs  []string // latest resolution of seeds, as "ip:port"
 	failed []string
 }
 
-// resolve resolves target again. If that yields no address, it keeps the previous ones.
-func (h *candidates) resolve(ctx context.Context, network transport.Network) (err error) {
-	var all, some []string
-	for one := range strings.SplitSeq(h.target, ",") {
-		some, err = resolve(ctx, network, strings.TrimPrefix(strings.TrimSpace(one), "dns+"))
-		all = append(all, some...)
+// parseTarget returns the seeds in the addr argument of Dial. It fails if there is none.
+func parseTarget(target string) (seeds []member.Seed, err error) {
+	for one := range strings.SplitSeq(target, ",") {
+		var seed member.Seed
+		if seed, err = parseAddress(strings.TrimPrefix(strings.TrimSpace(one), "dns+")); err == nil {
+			seeds = append(seeds, seed)
+		}
 	}
-	if len(all) == 0 {
-		return err
+	if len(seeds) == 0 {
+		return nil, err
 	}
-	h.addrs = all
+	return seeds, nil
+}
+
+func addrsOf(answers []lookup.Answer) (addrs []string) {
+	for _, answer := range answers {
+		for _, addr := range answer.Addrs {
+			addrs = append(addrs, addr.String())
+		}
+	}
+	return addrs
+}
+
+// resolve resolves the seeds again. If that yields no address in time, it keeps the previous ones.
+func (h *candidates) resolve(ctx context.Context) {
+	if addrs := addrsOf(h.names.Refresh(ctx, h.seeds)); len(addrs) > 0 {
+		h.addrs = addrs
+	}
+}
+
+// awaitUntried waits for the names that have never answered, until there is an address that has not failed. It fails if there is none.
+func (h *candidates) awaitUntried(ctx context.Context) error {
+	hasUntried := func(answers []lookup.Answer) bool {
+		return slices.ContainsFunc(addrsOf(answers), func(addr string) bool { return !slices.Contains(h.failed, addr) })
+	}
+	answers := h.names.Await(ctx, func(answers []lookup.Answer) bool { return hasUntried(answers) || !lookup.IsPending(answers) })
+	if !hasUntried(answers) {
+		last := answers[len(answers)-1]
+		return fmt.Errorf("address %q: %w", last.Seed, cmp.Or(ctx.Err(), last.Err, errNoContact))
+	}
+	h.addrs = addrsOf(answers)
 	return nil
+}
+
+var errNoContact = errors.New("no node answers there")
+
+// connectFirst finds the first contact node. Before it gives up, it waits for the names that are slow to resolve.
+func (c *core) connectFirst(ctx context.Context) error {
+	h := &c.candidates
+	c.contact.Store(c.router.Endpoint.Peer("", h.addrs[0]))
+	for {
+		wasPending := h.isPending(ctx)
+		_, err := c.connectContact(ctx, false)
+		if err == nil || !wasPending || ctx.Err() != nil || h.awaitUntried(ctx) != nil {
+			return err
+		}
+	}
+}
+
+func (h *candidates) isPending(ctx context.Context) bool {
+	return lookup.IsPending(h.names.Await(ctx, func([]lookup.Answer) bool { return true }))
 }
 
 // untried returns the distinct addresses that have not failed, in this order: the contact node, the
@@ -133,9 +166,7 @@ func (c *core) connectContact(ctx context.Context, leaving bool) (conn *mux.Conn
 	if !try(untried) {
 		half, stop := deadline.Shorten(ctx, 2) // slow DNS must leave time to retry known addresses
 		defer stop()
-		bounded, cancel := context.WithTimeout(half, contactTimeout)
-		defer cancel()
-		_ = h.resolve(bounded, c.network)
+		h.resolve(half)
 		try(append(h.untried(contact.Addr(), members), earlier...))
 	}
 	return conn, err
@@ -149,7 +180,7 @@ const (
 	maxWatchRetry = 5 * time.Second
 )
 
-// contactTimeout limits each dial and each DNS lookup during the search for a contact node.
+// contactTimeout limits each dial and each wait for DNS during the search for a contact node.
 const contactTimeout = 2 * time.Second
 
 // errContactLeaving means that the contact node is leaving and no other node is reachable.

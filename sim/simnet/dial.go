@@ -183,6 +183,17 @@ func (s *Stack) Resolve(ctx context.Context, host string) ([]netip.Addr, error) 
 	return slices.Clone(answer.addrs), nil
 }
 
+// ResolveSRV finds nothing, because the simulated DNS has only addresses.
+func (s *Stack) ResolveSRV(_ context.Context, name string) ([]*net.SRV, error) {
+	return nil, &net.DNSError{Err: "no such host", Name: name, IsNotFound: true}
+}
+
+func (s *Stack) Source(context.Context, netip.AddrPort) (netip.Addr, error) {
+	return s.host.Addr(), nil
+}
+
+func (s *Stack) HostAddrs() ([]netip.Addr, error) { return []netip.Addr{s.host.Addr()}, nil }
+
 // backlog is the length of the accept queue. Further connection attempts are not answered.
 const backlog = 256
 

@@ -79,7 +79,12 @@ func breaks(t *testing.T, old, current string) (found []string) {
 }
 
 // announced lists the changes since the baseline for which the changelog gives an edit. Empty it when the baseline moves.
-var announced = []string{"transport.Incoming.Scratch: removed"}
+var announced = []string{
+	"transport.Incoming.Scratch: removed",
+	"transport.SRVResolver: removed", "transport/sockets.SRVResolver: removed", "transport/sockets.ResolveSRV: removed",
+	"transport.SourceResolver: removed", "transport/sockets.SourceResolver: removed",
+	"transport/sockets.Network.ResolveSRV: added", "transport/sockets.Network.Source: added", "transport/sockets.Network.HostAddrs: added",
+}
 
 func TestStableAPIIsCompatible(t *testing.T) {
 	for _, line := range breaks(t, fixture.Checkout(t, fixture.Baseline), fixture.Path(".")) {

@@ -35,13 +35,19 @@ func (l *lan) resolve(name string, hosts ...*fixture.Host) {
 	for _, h := range hosts {
 		lines += h.IP + " " + name + "\n"
 	}
+	l.writeEtc("hosts", lines)
+}
+
+// writeEtc replaces a file of /etc in every namespace.
+func (l *lan) writeEtc(file, lines string) {
+	l.t.Helper()
 	for _, h := range l.hosts {
-		dir := filepath.Join("/etc/netns", h.Namespace) // replaces files in /etc inside the namespace
+		dir := filepath.Join("/etc/netns", h.Namespace)
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			l.t.Fatal(err)
 		}
 		l.t.Cleanup(func() { _ = os.RemoveAll(dir) })
-		if err := os.WriteFile(filepath.Join(dir, "hosts"), []byte(lines), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, file), []byte(lines), 0o644); err != nil {
 			l.t.Fatal(err)
 		}
 	}

@@ -278,10 +278,6 @@ type gossipNetwork struct {
 	tls *mtls.TLS
 }
 
-func (n *gossipNetwork) ResolveSRV(ctx context.Context, name string) ([]*net.SRV, error) {
-	return sockets.ResolveSRV(ctx, n.Network, name)
-}
-
 func (n *gossipNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	raw, err := n.Network.Dial(ctx, addr)
 	if err != nil {

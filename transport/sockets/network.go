@@ -4,7 +4,6 @@ package sockets
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"net/netip"
 )
@@ -15,6 +14,8 @@ import (
 // Implementations are safe for concurrent use. Listeners and connections belong to the caller, who
 // closes them. Addresses are "host:port" with a literal IP, except for Resolve, which takes a host
 // name or a literal IP.
+//
+// Invariant: no method is optional. A wrapper that embeds a Network would silently lack it.
 type Network interface {
 	// Listen opens a TCP listener. Canceling ctx afterwards does not close it.
 	Listen(ctx context.Context, addr string) (net.Listener, error)
@@ -25,27 +26,12 @@ type Network interface {
 	// Resolve returns the addresses of host in no particular order. A literal IP resolves to
 	// itself.
 	Resolve(ctx context.Context, host string) ([]netip.Addr, error)
-}
-
-// SourceResolver is an optional interface of a Network. A node that listens on all interfaces uses
-// it to advertise the local address that routes to its seeds.
-type SourceResolver interface {
-	// Source returns the local address that packets to the given address would use. It sends none.
-	Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error)
-}
-
-// SRVResolver is an optional interface of a Network, which seeds from SRV records need.
-type SRVResolver interface {
 	// ResolveSRV returns the SRV records of a full name, such as "_mesh._tcp.example.com".
 	ResolveSRV(ctx context.Context, name string) ([]*net.SRV, error)
-}
-
-// ResolveSRV is SRVResolver.ResolveSRV for any Network. It fails if n lacks that method.
-func ResolveSRV(ctx context.Context, n Network, name string) ([]*net.SRV, error) {
-	if resolver, ok := n.(SRVResolver); ok {
-		return resolver.ResolveSRV(ctx, name)
-	}
-	return nil, fmt.Errorf("the network, a %T, has no method ResolveSRV", n)
+	// Source returns the local address that packets to the given address would use. It sends none.
+	Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error)
+	// HostAddrs returns the present addresses of this host's interfaces.
+	HostAddrs() ([]netip.Addr, error)
 }
 
 // System returns the operating system's network.
@@ -96,4 +82,14 @@ func (systemNetwork) Source(ctx context.Context, to netip.AddrPort) (netip.Addr,
 	defer conn.Close()
 	local, err := netip.ParseAddrPort(conn.LocalAddr().String())
 	return local.Addr().Unmap(), err
+}
+
+func (systemNetwork) HostAddrs() (ips []netip.Addr, _ error) {
+	addrs, err := net.InterfaceAddrs()
+	for _, a := range addrs {
+		if prefix, err := netip.ParsePrefix(a.String()); err == nil {
+			ips = append(ips, prefix.Addr().Unmap())
+		}
+	}
+	return ips, err
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -34,20 +35,20 @@ func TestSystemResolve(t *testing.T) {
 	}
 }
 
-func TestResolveSRVNeedsANetworkWithThatMethod(t *testing.T) {
+func TestWrapperResolvesSRV(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // so that no query leaves the machine
 	const name = "_mesh._tcp.no.such.host.invalid"
 
-	_, err := ResolveSRV(ctx, System(), name)
+	_, err := struct{ Network }{System()}.ResolveSRV(ctx, name)
 	if lookup, ok := errors.AsType[*net.DNSError](err); !ok || !strings.HasPrefix(lookup.Name, name) {
 		t.Errorf("the system's network: got %v, want a failed lookup of %s", err, name)
 	}
+}
 
-	type withoutSRV struct{ Network }
-	_, err = ResolveSRV(ctx, withoutSRV{System()}, name)
-	if err == nil || !strings.Contains(err.Error(), "withoutSRV, has no method ResolveSRV") {
-		t.Errorf("another network: got %v, want an error that names its type", err)
+func TestHostAddrsHaveLoopback(t *testing.T) {
+	if addrs, err := System().HostAddrs(); !slices.Contains(addrs, netip.MustParseAddr("127.0.0.1")) {
+		t.Errorf("got %v, %v", addrs, err)
 	}
 }
 
@@ -101,7 +102,7 @@ func TestSystemUDP(t *testing.T) {
 }
 
 func TestSystemSource(t *testing.T) {
-	resolver, to := System().(SourceResolver), netip.MustParseAddrPort("127.0.0.1:7101")
+	resolver, to := System(), netip.MustParseAddrPort("127.0.0.1:7101")
 	if got, err := resolver.Source(t.Context(), to); err != nil || got != to.Addr() {
 		t.Errorf("source for %v: %v, %v", to, got, err)
 	}

@@ -99,6 +99,19 @@ func (n *Network) Resolve(_ context.Context, host string) ([]netip.Addr, error) 
 	return []netip.Addr{ip}, err
 }
 
+// ResolveSRV implements transport.Network. There are no records.
+func (n *Network) ResolveSRV(_ context.Context, name string) ([]*net.SRV, error) {
+	return nil, &net.DNSError{Err: "no such host", Name: name, IsNotFound: true}
+}
+
+// Source implements transport.Network. One host has all addresses.
+func (n *Network) Source(_ context.Context, to netip.AddrPort) (netip.Addr, error) {
+	return to.Addr(), nil
+}
+
+// HostAddrs implements transport.Network. There are no interfaces.
+func (n *Network) HostAddrs() ([]netip.Addr, error) { return nil, nil }
+
 // ListenPacket implements transport.Network.
 func (n *Network) ListenPacket(_ context.Context, addr string) (net.PacketConn, error) {
 	n.mu.Lock()

@@ -74,7 +74,7 @@ func configCommand(a *cli.App, ext Extensions, body func(context.Context, *cli.A
 
 func checkConfig(ctx context.Context, a *cli.App, f *runFlags) error {
 	f.log.Level = zerolog.WarnLevel
-	cfg, err := nodeConfig(ctx, a, f)
+	cfg, err := nodeConfig(a, f)
 	if err != nil {
 		return err
 	}

@@ -31,7 +31,6 @@ type runFlags struct {
 	ext Extensions
 
 	node      node.Config
-	advertise string
 	secret    string
 	gossipKey string
 	dataDir   string
@@ -60,7 +59,7 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	f.set = flags
 	flags.StringVarP(&c.Name, "name", "n", "", "node `name`, unique in the cluster; defaults to the name saved in --data-dir, then the hostname")
 	cli.Flag(cmd, &c.Bind, "bind", "b", cli.DefaultAddr, "listen for TCP and UDP on `ip:port`, hostname:port, or :port for all interfaces; port 0 picks a free port", parseBind)
-	cli.Flag(cmd, &f.advertise, "advertise", "", "",
+	cli.Flag(cmd, &c.Advertise, "advertise", "", "",
 		"`host:port` that peers connect to; defaults to the bound address or, for 0.0.0.0, the local address used to reach the seeds", parseAdvertise)
 	flags.StringVarP(&c.Zone, "zone", "z", "", "`name` of the node's failure domain, such as a rack; fallback owners are placed in other zones")
 	flags.Var(&cli.List{Items: &f.labels, Check: checkLabel}, "label", "`name=value` that other members see, such as grpc=:9095; repeatable")
@@ -159,7 +158,7 @@ func profileFlag(cmd *cobra.Command, to *membership.Profile) {
 	cli.CompleteChoices(cmd, "profile", choices)
 }
 
-func nodeConfig(ctx context.Context, a *cli.App, f *runFlags) (node.Config, error) {
+func nodeConfig(a *cli.App, f *runFlags) (node.Config, error) {
 	cfg := f.node
 	cfg.Logger = f.log.Logger(a.Stderr)
 	if f.config.path != "" && a.SetLogLevel != nil { // so that a reload can lower the level
@@ -178,11 +177,6 @@ func nodeConfig(ctx context.Context, a *cli.App, f *runFlags) (node.Config, erro
 	setKeys(&cfg.Gossip, keys)
 	if cfg.TLS, err = f.tls.Load(cfg.Logger); err != nil {
 		return cfg, err
-	}
-	if f.advertise != "" {
-		if cfg.Advertise, err = resolveAddr(ctx, "--advertise", f.advertise); err != nil {
-			return cfg, err
-		}
 	}
 	if cfg.Secret, err = a.ReadClusterSecret(f.secret); err != nil {
 		return cfg, err

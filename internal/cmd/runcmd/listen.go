@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io/fs"
 	"net"
-	"net/netip"
 	"os"
 	"time"
 
@@ -36,14 +35,6 @@ func (p *portHolder) Listen(ctx context.Context, addr string) (net.Listener, err
 	default:
 	}
 	return heldListener{tcp}, nil
-}
-
-// Source implements transport.SourceResolver by delegating to the wrapped network.
-func (p *portHolder) Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error) {
-	if system, ok := p.Network.(transport.SourceResolver); ok {
-		return system.Source(ctx, to)
-	}
-	return netip.Addr{}, errors.ErrUnsupported
 }
 
 // release closes the sockets. The listeners must no longer be in use.

@@ -106,7 +106,7 @@ func runNode(ctx context.Context, a *cli.App, f *runFlags) error {
 		return cli.Usagef("--dev-faults repeats outside effects, so it is only for the nodes of 'meshnode dev --faults'")
 	}
 	defer sidecar.ReapZombies()()
-	cfg, err := nodeConfig(ctx, a, f)
+	cfg, err := nodeConfig(a, f)
 	if err != nil {
 		return err
 	}

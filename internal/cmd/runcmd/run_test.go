@@ -101,11 +101,11 @@ func TestNodeConfig(t *testing.T) {
 	a := &cli.App{Stderr: &testkit.Log{}}
 	key := membership.GenerateKey()
 	f := &runFlags{
-		node: node.Config{Name: "n"}, advertise: "127.0.0.1:7101", gossipKey: " " + membership.FormatKey(key) + " ",
+		node: node.Config{Name: "n", Advertise: "localhost:7101"}, gossipKey: " " + membership.FormatKey(key) + " ",
 		log: cli.LogFlags{Level: zerolog.WarnLevel},
 	}
-	cfg, err := nodeConfig(t.Context(), a, f)
-	if err != nil || cfg.Name != "n" || cfg.Advertise != f.advertise || string(cfg.Gossip.Key) != string(key) || cfg.Logger.GetLevel() != zerolog.WarnLevel {
+	cfg, err := nodeConfig(a, f)
+	if err != nil || cfg.Name != "n" || cfg.Advertise != "localhost:7101" || string(cfg.Gossip.Key) != string(key) || cfg.Logger.GetLevel() != zerolog.WarnLevel {
 		t.Errorf("got %+v, %v", cfg, err)
 	}
 }

@@ -77,6 +77,9 @@ func (d *search) bootstrappedAlone() bool {
 // still joining does not count, or the first node would lose its keys when a second contacted it.
 func (d *search) recheckBootstrap(ctx context.Context) {
 	c := d.c
+	if d.awaitMerge(ctx) {
+		return
+	}
 	for _, addr := range c.candidates.hints() {
 		p, err := c.inspect(ctx, target{}, addr)
 		if err != nil {
@@ -84,7 +87,7 @@ func (d *search) recheckBootstrap(ctx context.Context) {
 				c.candidates.dropHint(addr)
 				continue
 			}
-		} else if d.isMember(p) || !p.clusterExists { // it is most likely about to join this node
+		} else if c.isMember(p) || !p.clusterExists { // it is most likely about to join this node
 			c.candidates.dropHint(addr)
 			continue
 		} else if p.listsSelf { // it learned of this process from a probe ack, so just merge
@@ -107,6 +110,15 @@ func (d *search) recheckBootstrap(ctx context.Context) {
 	}
 }
 
+// awaitMerge reports whether a join that is under way gives this node other members within a probe interval. The pings of that join's
+// reachability test are hints on both sides, and neither should give up its keys just before the two merge.
+func (d *search) awaitMerge(ctx context.Context) bool {
+	began := d.c.lastReach.Load()
+	for began != nil && d.bootstrappedAlone() && time.Since(*began) < d.c.tune.ProbeInterval && pause.Sleep(ctx, d.c.tune.SettleDelay(0)) {
+	}
+	return !d.bootstrappedAlone()
+}
+
 // listenForCluster waits for gossip from a running cluster if all members found are still joining.
 // They may be that cluster's seeds, restarted together. It returns as soon as any member is past
 // StateJoining, or after a running cluster would have sent a beacon. It does not wait with
@@ -121,7 +133,7 @@ func (d *search) listenForCluster(ctx context.Context) {
 	until := time.Now().Add(c.watchInterval() * 9 / 8)
 	for waited, drained := false, false; ; waited = true {
 		members := c.roster.Members()
-		if i := slices.IndexFunc(members, func(m member.Info) bool { return m.State != member.StateJoining }); i >= 0 {
+		if i := slices.IndexFunc(members, hasJoined); i >= 0 {
 			if waited { // it may know members that gossip has not delivered yet
 				c.hooks.PushPull(members[i])
 			}

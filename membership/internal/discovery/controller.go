@@ -89,6 +89,7 @@ type Controller struct {
 	conflicts  chan conflict
 	replacing  atomic.Int32 // calls of replaceMember in progress
 	reachLimit *reachLimiter
+	lastReach  atomic.Pointer[time.Time] // when a reachability test last began, in either direction; nil: never
 
 	ctx   context.Context
 	tasks sync.WaitGroup
@@ -108,12 +109,9 @@ func New(ctx context.Context, cfg Config) (*Controller, error) {
 		conflicts:  make(chan conflict, conflictBacklog),
 		reachLimit: newReachLimiter(),
 	}
-	for _, text := range cfg.Join.Seeds {
-		seed, err := member.ParseSeed(text)
-		if err != nil {
-			return nil, err
-		}
-		c.join.seeds = append(c.join.seeds, seed)
+	var err error
+	if c.join.seeds, err = parseSeeds(cfg.Join.Seeds); err != nil {
+		return nil, err
 	}
 	return c, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/backoff"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/control/lookup"
 	"github.com/meshnode/meshnode/membership/internal/roster"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/transport"
@@ -29,12 +30,14 @@ const reannouncements = 3
 type search struct {
 	c         *Controller
 	rnd       *rand.Rand
+	names     *lookup.Resolver
 	failures  int                // consecutive failed rounds
-	announce  int                // re-announcements still to make
 	known     []member.KnownPeer // the known peers that have not appeared in the roster yet
 	found     time.Time          // when the cluster was found; zero: not yet
 	refusals  map[string]string  // the last permanent error that was logged, by seed
 	lastTried string             // name of the last peer that heal contacted in its rotation
+
+	firstAnswersDue time.Time // see expectsAnswer
 
 	listenUntil  time.Time // until when a node without seeds listens for its cluster; zero: not yet
 	drained      bool      // drainPackets has run after listenUntil
@@ -45,9 +48,11 @@ func (c *Controller) discoveryLoop() {
 	d := &search{
 		c:        c,
 		rnd:      c.cfg.Rand,
+		names:    lookup.New(c.cfg.Network, c.tune.ProbeTimeout, func() { pause.Wake(c.join.wake) }),
 		refusals: map[string]string{},
 		known:    slices.Clone(c.join.known),
 	}
+	defer d.names.Close()
 	timer := time.NewTimer(idleDelay)
 	defer timer.Stop()
 	for {
@@ -76,8 +81,8 @@ func (d *search) step(ctx context.Context) time.Duration {
 			return d.findCluster(ctx)
 		}
 	}
-	if d.announce > 0 {
-		d.announce--
+	if c.join.announcements.Load() > 0 {
+		c.join.announcements.Add(-1)
 		c.hooks.Announce()
 	}
 	if c.hasSeeds() && c.roster.Others(c.cfg.Name) == 0 {
@@ -93,7 +98,7 @@ func (d *search) step(ctx context.Context) time.Duration {
 func (d *search) healInterval() time.Duration {
 	d.failures = 0
 	wait := d.c.tune.HealInterval
-	if d.announce > 0 {
+	if d.c.join.announcements.Load() > 0 {
 		wait = min(wait, 4*d.c.tune.ProbeInterval)
 	}
 	return d.jitter(wait)
@@ -177,7 +182,7 @@ func (d *search) succeed(ctx context.Context) {
 // because their addresses may have been reassigned.
 func (d *search) checkOtherCAs(refused seedErrors) error {
 	members := d.c.roster.Members()
-	clusterExists := slices.ContainsFunc(members, func(m member.Info) bool { return m.State != member.StateJoining })
+	clusterExists := slices.ContainsFunc(members, hasJoined)
 	refused = slices.DeleteFunc(refused, func(se *seedError) bool { return se.known || !errors.Is(se.err, transport.ErrUnknownCA) })
 	if clusterExists || len(refused) < max(len(members), 1) {
 		return nil
@@ -185,12 +190,15 @@ func (d *search) checkOtherCAs(refused seedErrors) error {
 	return refused
 }
 
+func hasJoined(m member.Info) bool { return m.State != member.StateJoining }
+
 // joinRemaining joins the other seeds and known peers that are not yet in the cluster this node has
 // just found. Nodes that start simultaneously first form small groups, and this merges them. took is how long
 // the join took. It returns the errors of those that it could not inspect.
 func (d *search) joinRemaining(ctx context.Context, took time.Duration) (failed seedErrors) {
 	c := d.c
 	d.found = time.Now()
+	d.awaitSlowNames(ctx)
 	targets := d.missingSeeds(ctx)
 	for _, k := range d.unseenPeers(time.Now()) {
 		targets = append(targets, knownTarget(k))
@@ -210,7 +218,7 @@ func (d *search) joinRemaining(ctx context.Context, took time.Duration) (failed 
 		if out.err != nil {
 			failed = append(failed, targets[out.index].failed(out.err))
 		}
-		if out.err != nil || d.isMember(out.peer) {
+		if out.err != nil || c.isMember(out.peer) {
 			continue
 		}
 		if err := c.joinPeer(ctx, out.peer); err != nil {
@@ -287,7 +295,7 @@ func (d *search) round(ctx context.Context) error {
 // its seeds may have moved.
 func (d *search) targets(ctx context.Context) (targets, hints []target, failed seedErrors) {
 	c := d.c
-	targets, failed = c.resolve(ctx)
+	targets, failed = d.resolve(ctx)
 	d.rnd.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
 	seen := map[netip.AddrPort]bool{c.cfg.Advertise: true}
 	for _, t := range targets {
@@ -331,12 +339,16 @@ func (d *search) unseenPeers(now time.Time) []member.KnownPeer {
 
 func (d *search) recordJoin(p peer) {
 	clear(d.refusals)
+	d.c.recordJoin(p)
+}
+
+func (c *Controller) recordJoin(p peer) {
 	if p.listsPrevious {
-		d.announce = reannouncements
+		c.join.announcements.Store(reannouncements)
 	}
-	d.c.hooks.OnJoined(p.id)
-	d.c.log.Info().Str("peer", p.id.Name).Stringer("addr", p.addr).
-		Int("members", d.c.roster.Others(d.c.cfg.Name)+1).Msg("joined the cluster")
+	c.hooks.OnJoined(p.id)
+	c.log.Info().Str("peer", p.id.Name).Stringer("addr", p.addr).
+		Int("members", c.roster.Others(c.cfg.Name)+1).Msg("joined the cluster")
 }
 
 // MemberJoined starts the next join round immediately if another member has appeared while this
@@ -345,47 +357,4 @@ func (c *Controller) MemberJoined(name string) {
 	if name != c.cfg.Name && !c.Joined() {
 		pause.Wake(c.join.wake)
 	}
-}
-
-// logRefusals logs the rejections among the errors of a round, once per seed and reason.
-func (d *search) logRefusals(err error) {
-	if seeds, ok := errors.AsType[seedErrors](err); ok && d.c.ctx.Err() == nil {
-		for _, se := range seeds {
-			d.logRefusal(se)
-		}
-	}
-}
-
-// logRetry logs why a round failed, with rate limiting. Call it only if another round follows.
-func (d *search) logRetry(err error) {
-	if d.c.ctx.Err() == nil && d.c.log.Allow("round", time.Now()) {
-		d.c.log.Warn().Err(d.c.explain(err)).Int("round", d.failures+1).Msg("failed to join any " + d.c.targetKinds() + "; retrying")
-	}
-}
-
-func (c *Controller) targetKinds() string {
-	switch {
-	case len(c.join.known) == 0:
-		return "seed"
-	case !c.hasSeeds():
-		return "known peer"
-	}
-	return "seed or known peer"
-}
-
-func (d *search) logRefusal(se *seedError) {
-	text := se.err.Error()
-	switch {
-	case d.refusals[se.seed] == text:
-		return
-	case errors.Is(se.err, errIsolated):
-		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("not joining until this node reaches most members; retrying")
-	case errors.Is(se.err, member.ErrUnreachable):
-		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("seed rejected this node: an advertised address is unreachable; retrying")
-	case permanent(se.err):
-		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("seed rejected this node permanently")
-	default:
-		return
-	}
-	d.refusals[se.seed] = text
 }

@@ -46,7 +46,7 @@ func (d *search) heal(ctx context.Context, limit int) {
 // random order and make up at most half of a round.
 func (d *search) missingSeeds(ctx context.Context) []target {
 	live := d.c.roster.Addrs()
-	targets, _ := d.c.resolve(ctx)
+	targets, _ := d.resolve(ctx)
 	missing := slices.DeleteFunc(targets, func(t target) bool { return live[t.addr] })
 	d.rnd.Shuffle(len(missing), func(i, j int) { missing[i], missing[j] = missing[j], missing[i] })
 	return missing[:min(len(missing), maxHealPeers/2)]
@@ -138,7 +138,7 @@ func (d *search) joinMissing(ctx context.Context, missing target, out probeResul
 		d.c.noteAbsence(missing, err)
 	}
 	if err == nil {
-		if d.isMember(out.peer) {
+		if d.c.isMember(out.peer) {
 			return
 		}
 		if err = d.c.joinPeer(ctx, out.peer); err == nil {
@@ -153,8 +153,8 @@ func (d *search) joinMissing(ctx context.Context, missing target, out probeResul
 
 // isMember reports whether a process that answered at a seed's address is already a live member,
 // under another address.
-func (d *search) isMember(p peer) bool {
-	m, ok := d.c.roster.Get(p.id.Name)
+func (c *Controller) isMember(p peer) bool {
+	m, ok := c.roster.Get(p.id.Name)
 	return ok && m.Boot == p.id.Boot
 }
 

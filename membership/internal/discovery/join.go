@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -19,6 +20,8 @@ type joiner struct {
 	known     []member.KnownPeer // the usable ones of JoinConfig.KnownPeers
 	wake      chan struct{}      // wakes discoveryLoop
 	forgotten sync.Map           // set of the names in known that are no longer dialed
+	// announcements is how many more times discoveryLoop gossips this node's metadata; see reannouncements.
+	announcements atomic.Int32
 
 	mu            sync.Mutex
 	active        bool // Join was called and has not failed permanently

@@ -241,9 +241,6 @@ func (c *Controller) preferJoined(results <-chan probeResult, n int, wg *sync.Wa
 
 // joinAny probes the targets concurrently and joins the first one that it can. If there is none, it
 // returns an error per target other than this node, in order, or only the first ErrNameTaken.
-//
-// While this node's join is deferred, joinAny skips peers that are still joining. They may be
-// waiting for the same cluster, and together the two would form a second one.
 func (c *Controller) joinAny(ctx context.Context, targets []target) (peer, seedErrors, bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -254,11 +251,8 @@ func (c *Controller) joinAny(ctx context.Context, targets []target) (peer, seedE
 	for range targets {
 		out := <-results
 		answered := out.err == nil
-		switch {
-		case answered && !out.peer.clusterExists && c.join.deferred():
-			out.err = fmt.Errorf("%w: %q is still joining, and this node joins only an established cluster", errNotAccepted, out.peer.id.Name)
-		case answered:
-			out.err = c.joinPeer(ctx, out.peer)
+		if answered {
+			out.err = c.joinUnlessDeferred(ctx, out.peer)
 		}
 		switch {
 		case out.err == nil:

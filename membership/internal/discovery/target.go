@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/control/lookup"
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/meshnode/meshnode/membership/member"
 )
@@ -59,18 +60,51 @@ func usablePeers(cfg *Config) []member.KnownPeer {
 	return usable
 }
 
-// resolve turns the seeds into targets, one for each address other than this node's own. It returns
-// an error for each seed that does not resolve.
-func (c *Controller) resolve(ctx context.Context) ([]target, seedErrors) {
-	var targets []target
+// resolve returns targetsOf the seeds, without waiting long for a slow name.
+func (d *search) resolve(ctx context.Context) ([]target, seedErrors) {
+	c := d.c
 	found, failed := c.findSeeds(ctx)
-	seen := map[netip.AddrPort]bool{c.cfg.Advertise: true}
-	for _, s := range slices.Concat(c.join.seeds, found) {
-		addrs, err := c.lookup(ctx, s)
-		if err != nil {
-			failed = append(failed, &seedError{seed: s.String(), err: err})
+	answers := d.names.Refresh(ctx, slices.Concat(c.join.seeds, found))
+	if !c.Joined() { // An earlier answer with only this node may be outdated, and would let it bootstrap.
+		ctx, cancel := context.WithTimeout(ctx, lookup.Patience)
+		defer cancel()
+		answers = d.names.Await(ctx, func(answers []lookup.Answer) bool {
+			targets, unresolved := c.targetsOf(answers)
+			return len(targets)+len(unresolved) > 0
+		})
+	}
+	d.firstAnswersDue = time.Time{}
+	for _, a := range answers {
+		if due := a.Began.Add(lookup.Patience); errors.Is(a.Err, lookup.ErrPending) && due.After(d.firstAnswersDue) {
+			d.firstAnswersDue = due
 		}
-		for _, a := range addrs {
+	}
+	targets, unresolved := c.targetsOf(answers)
+	return targets, append(failed, unresolved...)
+}
+
+// expectsAnswer reports whether the last resolve has left a name unresolved whose lookup is not overdue yet.
+func (d *search) expectsAnswer() bool { return time.Now().Before(d.firstAnswersDue) }
+
+// awaitSlowNames waits for the expected answers if all members found are still joining. A slow name may lead to the running cluster.
+func (d *search) awaitSlowNames(ctx context.Context) {
+	if !d.expectsAnswer() || slices.ContainsFunc(d.c.roster.Members(), hasJoined) {
+		return
+	}
+	ctx, cancel := context.WithDeadline(ctx, d.firstAnswersDue)
+	defer cancel()
+	d.names.Await(ctx, func(answers []lookup.Answer) bool { return !lookup.IsPending(answers) })
+}
+
+// targetsOf returns a target for each address other than this node's own, and an error for each seed that has not resolved.
+func (c *Controller) targetsOf(answers []lookup.Answer) (targets []target, failed seedErrors) {
+	seen := map[netip.AddrPort]bool{c.cfg.Advertise: true}
+	for _, answer := range answers {
+		s := answer.Seed
+		if answer.Err != nil {
+			failed = append(failed, &seedError{seed: s.String(), err: answer.Err})
+		}
+		for _, a := range c.sortAddrs(answer.Addrs) {
 			if seen[a] {
 				continue // this node, or a seed that is named twice
 			}
@@ -117,11 +151,9 @@ const findSeedsTimeout = 5 * time.Second
 // hasSeeds reports whether this node was given seeds, or a way to find them.
 func (c *Controller) hasSeeds() bool { return len(c.join.seeds) > 0 || c.cfg.Join.FindSeeds != nil }
 
-// lookup returns the addresses of a seed, those of this node's own IP family first.
-func (c *Controller) lookup(ctx context.Context, s member.Seed) ([]netip.AddrPort, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.tune.ContactTimeout)
-	defer cancel()
-	addrs, err := s.Resolve(ctx, c.cfg.Network)
+// sortAddrs returns a sorted copy of a seed's addresses, those of this node's own IP family first.
+func (c *Controller) sortAddrs(addrs []netip.AddrPort) []netip.AddrPort {
+	addrs = slices.Clone(addrs)
 	for i, a := range addrs {
 		addrs[i] = netip.AddrPortFrom(a.Addr().WithZone(""), a.Port())
 	}
@@ -135,7 +167,7 @@ func (c *Controller) lookup(ctx context.Context, s member.Seed) ([]netip.AddrPor
 		}
 		return a.Compare(b)
 	})
-	return slices.Compact(addrs), err
+	return addrs
 }
 
 // ownAddr reports whether only this node can be at addr. err is the result of inspecting addr. An

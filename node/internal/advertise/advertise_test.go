@@ -3,7 +3,6 @@ package advertise
 import (
 	"context"
 	"errors"
-	"net"
 	"net/netip"
 	"strings"
 	"testing"
@@ -17,6 +16,14 @@ type routed struct {
 	transport.Network
 	names   map[string][]netip.Addr
 	sources map[string]string // by destination, without its port
+	host    []string          // the addresses of the interfaces
+}
+
+func (r routed) HostAddrs() (addrs []netip.Addr, _ error) {
+	for _, text := range r.host {
+		addrs = append(addrs, netip.MustParseAddr(text))
+	}
+	return addrs, nil
 }
 
 var errNoRoute = errors.New("no route")
@@ -45,9 +52,10 @@ func TestChooseAddr(t *testing.T) {
 		sources: map[string]string{
 			"10.1.0.9": "10.1.0.1", "10.2.0.9": "10.2.0.1", "127.0.0.1": "127.0.0.1", "fd00::9": "fd00::1", "fe80::9": "fe80::1%eth0",
 		},
+		host: []string{"10.7.0.1"},
 	}
 	peer := []membership.KnownPeer{{Name: "p", Addr: netip.MustParseAddrPort("10.2.0.9:7101")}}
-	own := "the host's own"
+	own := "10.7.0.1:7101"
 	for _, c := range []struct {
 		name, bind, advertise string
 		seeds                 []string
@@ -71,16 +79,7 @@ func TestChooseAddr(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			cfg := Config{Bind: c.bind, Advertise: c.advertise, Seeds: c.seeds, Network: network}
 			got, err := cfg.Choose(t.Context(), netip.MustParseAddrPort(c.bind), c.known)
-			if c.want == own {
-				if ip, none := hostAddr(c.bind[0] == '['); none != nil {
-					if err == nil {
-						t.Errorf("got %v, %v on a host without addresses", got, err)
-					}
-					return
-				} else if got.Addr != netip.AddrPortFrom(ip, 7101) {
-					t.Errorf("got %v; want %v", got.Addr, ip)
-				}
-			} else if err != nil || got.Addr.String() != c.want {
+			if err != nil || got.Addr.String() != c.want {
 				t.Errorf("got %v, %v; want %s", got.Addr, err, c.want)
 			}
 			if !strings.Contains(got.Why, c.says) || (got.Why == "") != (c.says == "") {
@@ -92,7 +91,7 @@ func TestChooseAddr(t *testing.T) {
 
 // Without seeds, a node advertises an address of the family that it is bound to, if there is one.
 func TestFirstAddr(t *testing.T) {
-	both := []string{"127.0.0.1/8", "::1/128", "fe80::1/64", "10.0.0.1/24", "2001:db8::1/64", "10.0.0.2/24"}
+	both := []string{"127.0.0.1", "::1", "fe80::1", "10.0.0.1", "2001:db8::1", "10.0.0.2"}
 	for _, c := range []struct {
 		host       []string
 		bind, want string
@@ -102,27 +101,19 @@ func TestFirstAddr(t *testing.T) {
 		{both[:4], "[::]:7101", "10.0.0.1"},
 		{both[4:5], "0.0.0.0:7101", "2001:db8::1"},
 	} {
-		var addrs []net.Addr
-		for _, text := range c.host {
-			ip, network, err := net.ParseCIDR(text)
-			if err != nil {
-				t.Fatal(err)
-			}
-			addrs = append(addrs, &net.IPNet{IP: ip, Mask: network.Mask})
-		}
-		cfg := Config{Bind: c.bind}
-		if got, err := firstAddr(addrs, cfg.prefersIPv6()); err != nil || got.String() != c.want {
+		cfg := Config{Bind: c.bind, Network: routed{host: c.host}}
+		if got, err := cfg.hostAddr(); err != nil || got.String() != c.want {
 			t.Errorf("bound to %s on %v: %v, %v; want %s", c.bind, c.host, got, err, c.want)
 		}
 	}
-	if got, err := firstAddr(nil, false); err == nil {
+	if got, err := (&Config{Network: routed{}}).hostAddr(); err == nil {
 		t.Errorf("got %v of a host without addresses", got)
 	}
 }
 
 // The operating system knows from which address packets to a seed go. It sends none to find out.
 func TestSourceOfLoopback(t *testing.T) {
-	from, err := transport.System().(transport.SourceResolver).Source(t.Context(), netip.MustParseAddrPort("127.0.0.1:9"))
+	from, err := transport.System().Source(t.Context(), netip.MustParseAddrPort("127.0.0.1:9"))
 	if err != nil || !from.IsLoopback() {
 		t.Errorf("got %v, %v", from, err)
 	}
@@ -130,15 +121,8 @@ func TestSourceOfLoopback(t *testing.T) {
 
 // A network that wraps the system's knows this host's addresses just as well.
 func TestOnHost(t *testing.T) {
-	loopback := netip.MustParseAddr("127.0.0.1")
-	for _, network := range []transport.Network{transport.System(), routed{Network: transport.System()}} {
-		cfg := Config{Network: network}
-		if onHost := cfg.OnHost(); onHost == nil || !onHost(loopback) || onHost(netip.MustParseAddr("192.0.2.1")) {
-			t.Errorf("%T does not tell this host's addresses", network)
-		}
-	}
-	other := Config{Network: struct{ transport.Network }{transport.System()}}
-	if other.OnHost() != nil {
-		t.Error("a network that knows no addresses tells them")
+	cfg := Config{Network: struct{ transport.Network }{transport.System()}}
+	if !cfg.OnHost(netip.MustParseAddr("127.0.0.1")) || cfg.OnHost(netip.MustParseAddr("192.0.2.1")) {
+		t.Error("the wrapper does not tell this host's addresses")
 	}
 }

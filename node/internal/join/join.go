@@ -26,7 +26,7 @@ func (j *Joiner) Join(ctx context.Context) error {
 		go j.adoptPeak(ctx)
 	}
 	for {
-		if err := j.joinOnce(ctx); err != nil {
+		if err := j.withCluster(ctx, j.joinOnce); err != nil {
 			return err
 		}
 		if j.router.MarkJoined() {
@@ -41,9 +41,29 @@ func (j *Joiner) Join(ctx context.Context) error {
 	return nil
 }
 
+// JoinAddrs implements node.Node.Join.
+func (j *Joiner) JoinAddrs(ctx context.Context, addrs []string) error {
+	return j.withCluster(ctx, func(ctx context.Context, cluster *gossip.Cluster) error {
+		if err := cluster.JoinAddrs(ctx, addrs); err != nil {
+			return fmt.Errorf("node %s cannot join: %w", j.cfg.Name, err)
+		}
+		found := cluster.Snapshot().Version
+		if err := j.router.WaitView(ctx, func(v *routing.View) bool { return v.Members.Version >= found }); err != nil {
+			return err
+		}
+		if !j.router.View().Joined { // The node's own start does the rest.
+			return nil
+		}
+		if err := j.router.Verifier.Await(ctx, cluster); err != nil {
+			return err
+		}
+		j.AwaitRouted(ctx)
+		return nil
+	})
+}
+
 // joinOnce joins, announces this node, and waits for the expected members to be verified and serve.
-func (j *Joiner) joinOnce(ctx context.Context) error {
-	cluster := j.router.Cluster()
+func (j *Joiner) joinOnce(ctx context.Context, cluster *gossip.Cluster) error {
 	if err := cluster.Join(ctx); err != nil {
 		return fmt.Errorf("node %s cannot join: %w", j.cfg.Name, err)
 	}

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 
@@ -39,6 +40,8 @@ type Joiner struct {
 	announcer *announce.Announcer
 	caller    rpc.Caller
 	requested atomic.Int64 // the end of the latest hold-down that confirmHoldDown has seen, in Unix nanoseconds
+	// gossiping has one element while gossip runs, and none before Start and during Readvertise. See runningCluster.
+	gossiping chan struct{}
 
 	// Start sets these. Read them only after the router has a Cluster.
 	hasSeeds   bool
@@ -48,7 +51,7 @@ type Joiner struct {
 
 // New returns a Joiner whose background work stops when ctx is done.
 func New(ctx context.Context, rt *routing.Router, a *announce.Announcer, caller rpc.Caller, events Events) *Joiner {
-	return &Joiner{ctx: ctx, cfg: rt.Config(), events: events, router: rt, announcer: a, caller: caller}
+	return &Joiner{ctx: ctx, cfg: rt.Config(), events: events, router: rt, announcer: a, caller: caller, gossiping: make(chan struct{}, 1)}
 }
 
 // Start starts gossip, after adding the node's identity and callbacks to cfg. storeName is the
@@ -98,7 +101,56 @@ func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	if j.router.Verifier.IsNeeded() {
 		j.router.Go(j.router.Verifier.Watch)
 	}
+	j.gossiping <- struct{}{}
 	return cluster, nil
+}
+
+// Readvertise replaces the gossip of a node that has had no other members by one at another address, and joins again. It
+// calls setKeys before the new gossip starts.
+func (j *Joiner) Readvertise(addr netip.AddrPort, setKeys func() error) (*gossip.Cluster, error) {
+	<-j.gossiping
+	defer func() { j.gossiping <- struct{}{} }()
+	old := j.router.Cluster()
+	next, err := old.Successor(addr)
+	if err != nil {
+		return nil, err
+	}
+	j.router.SetCluster(next)
+	old.Stop()
+	j.rejoin()
+	if err := setKeys(); err != nil {
+		return nil, err
+	}
+	return next, next.Start()
+}
+
+// runningCluster returns the router's Cluster, once that has started.
+func (j *Joiner) runningCluster(ctx context.Context) (*gossip.Cluster, error) {
+	select {
+	case <-j.gossiping:
+		defer func() { j.gossiping <- struct{}{} }()
+		return j.router.Cluster(), nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// withCluster runs f with the running Cluster, and a context that ends with that Cluster. If Readvertise interrupts f, it runs f again.
+func (j *Joiner) withCluster(ctx context.Context, f func(context.Context, *gossip.Cluster) error) error {
+	for {
+		cluster, err := j.runningCluster(ctx)
+		if err != nil {
+			return fmt.Errorf("node %s cannot join: %w", j.cfg.Name, err)
+		}
+		bounded, cancel := context.WithCancel(ctx)
+		stop := context.AfterFunc(cluster.Lifetime(), cancel)
+		err = f(bounded, cluster)
+		stop()
+		cancel()
+		if j.router.Cluster() == cluster {
+			return err
+		}
+	}
 }
 
 func (j *Joiner) onSuspect(name string) {
