@@ -77,9 +77,6 @@ func (d *search) bootstrappedAlone() bool {
 // still joining does not count, or the first node would lose its keys when a second contacted it.
 func (d *search) recheckBootstrap(ctx context.Context) {
 	c := d.c
-	if d.awaitMerge(ctx) {
-		return
-	}
 	for _, addr := range c.candidates.hints() {
 		p, err := c.inspect(ctx, target{}, addr)
 		if err != nil {
@@ -108,15 +105,6 @@ func (d *search) recheckBootstrap(ctx context.Context) {
 		}
 		return
 	}
-}
-
-// awaitMerge reports whether a join that is under way gives this node other members within a probe interval. The pings of that join's
-// reachability test are hints on both sides, and neither should give up its keys just before the two merge.
-func (d *search) awaitMerge(ctx context.Context) bool {
-	began := d.c.lastReach.Load()
-	for began != nil && d.bootstrappedAlone() && time.Since(*began) < d.c.tune.ProbeInterval && pause.Sleep(ctx, d.c.tune.SettleDelay(0)) {
-	}
-	return !d.bootstrappedAlone()
 }
 
 // listenForCluster waits for gossip from a running cluster if all members found are still joining.

@@ -89,7 +89,6 @@ type Controller struct {
 	conflicts  chan conflict
 	replacing  atomic.Int32 // calls of replaceMember in progress
 	reachLimit *reachLimiter
-	lastReach  atomic.Pointer[time.Time] // when a reachability test last began, in either direction; nil: never
 
 	ctx   context.Context
 	tasks sync.WaitGroup

@@ -36,7 +36,6 @@ func (c *Controller) AnswerReach(ctx context.Context, req member.ReachRequest) (
 		}
 		return reply, nil
 	}
-	c.lastReach.Store(&now)
 	reached, tried := c.tryReach(ctx, req)
 	reply := member.ReachReply{Reached: reached}
 	switch {
@@ -127,7 +126,6 @@ func (c *Controller) checkReach(ctx context.Context, p peer) error {
 		return err
 	}
 	req.Wait = c.damping.RecordJoin(p.id.Name, p.id.Boot, c.roster, time.Now())
-	c.lastReach.Store(new(time.Now()))
 	return c.requestReach(ctx, p, req)
 }
 
