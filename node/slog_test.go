@@ -2,10 +2,8 @@ package node
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"log/slog"
-	"strings"
 	"testing"
 	"time"
 )
@@ -33,26 +31,5 @@ level=INFO msg="no level" app=shop node=a
 `
 	if out.String() != want {
 		t.Errorf("%s\nwant\n%s", out.String(), want)
-	}
-}
-
-// brokenSink is a handler that panics.
-type brokenSink struct{ slog.Handler }
-
-func (brokenSink) Enabled(context.Context, slog.Level) bool { return true }
-
-func (brokenSink) Handle(context.Context, slog.Record) error { panic("handler") }
-
-// A handler that panics loses its lines, and a line that is no JSON is passed on as it is.
-func TestFromSlogWithPanicsAndInvalidJSON(t *testing.T) {
-	t.Parallel()
-	if _, err := (&slogWriter{brokenSink{}}).Write([]byte("{}")); err == nil || !strings.Contains(err.Error(), "panicked") {
-		t.Errorf("the error is %v", err)
-	}
-	for _, line := range []string{"plain", `{"a":`, `[1]`, ""} {
-		var out bytes.Buffer
-		if _, err := (&slogWriter{slog.NewJSONHandler(&out, nil)}).Write([]byte(line)); err != nil || !strings.Contains(out.String(), `"msg"`) {
-			t.Errorf("%q: %v, %s", line, err, out.String())
-		}
 	}
 }

@@ -108,7 +108,7 @@ func TestStartHonorsContext(t *testing.T) {
 				return nil
 			})
 			if len(cfg.Seeds) > 0 {
-				l.log("a").wait(t, "failed to join any seed")
+				l.log("a").wait(t, "waiting to join a seed")
 			}
 			cancel()
 			err := await(t, "the end of Start", failed)

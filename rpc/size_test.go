@@ -20,7 +20,11 @@ func TestHugeValueIsRefusedWithoutACopy(t *testing.T) {
 	text := unsafe.String(&huge[0], len(huge))
 	codec := NewCodec[any]("test", "value")
 	for _, value := range []any{
-		struct{ Data []byte }{huge}, struct{ Text string }{text}, []string{text}, map[string]string{text: ""}, map[string]any{"k": text},
+		struct{ Data []byte }{huge},
+		struct{ Text string }{text},
+		[]string{text},
+		map[string]string{text: ""},
+		map[string]any{"k": text},
 		unsafe.Slice((*int16)(unsafe.Pointer(&huge[0])), len(huge)/2), binaryBlob(huge), pack.Raw(huge), msgpack.RawMessage(huge),
 	} {
 		var before, after runtime.MemStats

@@ -44,7 +44,7 @@ func TestBootstrappedNodeRejoinsItsCluster(t *testing.T) {
 			t.Errorf("it listened for %v", took)
 		}
 		log := again.logs.String()
-		for _, want := range []string{"bootstrapping a new cluster", "no gossip was received within 3s", "start the node with its seeds (--join)", `"level":"warn"`} {
+		for _, want := range []string{"bootstrapping a new cluster", "no gossip was received within 3s", "start the node with its seeds (--join)", `"level":"info"`} {
 			if !strings.Contains(log, want) {
 				t.Errorf("it does not say %q:\n%s", want, log)
 			}
@@ -280,15 +280,15 @@ func TestBootstrapIsLoggedOnce(t *testing.T) {
 	})
 }
 
-// Bootstrapping is a warning if the node has no seeds or only its own IP address. It is not with a
+// Bootstrapping mentions seeds if the node has none or only its own IP address. It does not with a
 // DNS seed, which may gain addresses, or with an explicit Bootstrap.
-func TestBootstrapWarnsWithoutDNSSeed(t *testing.T) {
+func TestBootstrapMentionsSeedsWithoutDNSSeed(t *testing.T) {
 	t.Parallel()
 	at := netip.MustParseAddrPort("10.0.1.1:7101")
 	for _, tt := range []struct {
 		seeds     []string
 		bootstrap bool
-		warns     bool
+		mentions  bool
 	}{
 		{nil, false, true},
 		{[]string{at.String()}, false, true},
@@ -302,7 +302,7 @@ func TestBootstrapWarnsWithoutDNSSeed(t *testing.T) {
 			n := h.open(cfg, at)
 			n.mustJoin()
 			log := n.logs.String()
-			if !strings.Contains(log, "bootstrapping a new cluster") || strings.Contains(log, "start the node with its seeds (--join)") != tt.warns {
+			if !strings.Contains(log, "bootstrapping a new cluster") || strings.Contains(log, "start the node with its seeds (--join)") != tt.mentions {
 				t.Errorf("seeds %v, bootstrap %v:\n%s", tt.seeds, tt.bootstrap, log)
 			}
 		})

@@ -129,7 +129,7 @@ func TestJoinWaitsForItsSeed(t *testing.T) {
 		a.mustJoin()
 		testkit.Eventually(t, 5*time.Second, "b has joined", b.Joined)
 		waitMembers(t, 3*time.Second, []*testNode{a, b}, "a", "b")
-		if n := strings.Count(b.logs.String(), "failed to join any seed"); n != 1 {
+		if n := strings.Count(b.logs.String(), "connection refused"); n != 1 {
 			t.Errorf("failed rounds fill the log with %d lines", n)
 		}
 		b.mustJoin() // at once

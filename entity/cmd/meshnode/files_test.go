@@ -38,7 +38,7 @@ func TestFilesOfTheFullBuildAreReadAsText(t *testing.T) {
 	meshnode.MustReadAsText(t, clitest.WriteFile(t, "secret", "0123456789abcdef\n"), "config check --app-socket 127.0.0.1:0 --app-secret @secret", "valid")
 	meshnode.MustReadAsText(t, clitest.WriteFile(t, "password", "s3cret\n"), "config check --store postgres://u@127.0.0.1:1/x --store-password-file password", "valid")
 
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateHybridIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

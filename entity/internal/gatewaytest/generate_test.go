@@ -38,11 +38,15 @@ func (g generator) leaves() []any {
 		data[i] = byte(g.Uint32())
 	}
 	return []any{
-		g.IntN(2) == 0, int8(g.Uint32()), int64(g.Uint64()), g.Uint64(), g.Float32(), [2]byte{byte(g.Uint32()), 1},
-		pick(g, "", "tea", "AQID", "NaN", "7", "größe \x00\"<"), netip.AddrFrom4([4]byte{192, 0, 2, byte(g.Uint32())}), compositeKey{g.Int()},
+		g.IntN(2) == 0, int8(g.Uint32()), int64(g.Uint64()), g.Uint64(), g.Float32(),
+		[2]byte{byte(g.Uint32()), 1},
+		pick(g, "", "tea", "AQID", "NaN", "7", "größe \x00\"<"), netip.AddrFrom4([4]byte{192, 0, 2, byte(g.Uint32())}),
+		compositeKey{g.Int()},
 		// The rest cannot be keys.
 		pick(g, g.NormFloat64(), 3, 1e300, math.Inf(-1), math.NaN()), data, time.Unix(g.Int64N(1e10), g.Int64N(1e9)),
-		*big.NewInt(g.Int64()), url.URL{Scheme: "https", Host: "example.com"}, opaque{data},
+		*big.NewInt(g.Int64()),
+		url.URL{Scheme: "https", Host: "example.com"},
+		opaque{data},
 	}
 }
 

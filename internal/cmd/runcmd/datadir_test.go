@@ -57,7 +57,7 @@ func TestDataDir(t *testing.T) {
 			t.Errorf("exit status %d: %s", r.Status, r.Stderr)
 		}
 		joining := meshnode.Start(t, with("--join", "127.0.0.1:1", "--bootstrap=false")...)
-		clitest.WaitFor(t, func() bool { return strings.Contains(joining.Stderr.String(), "failed to join any seed") })
+		clitest.WaitFor(t, func() bool { return strings.Contains(joining.Stderr.String(), "waiting to join a seed") })
 		if !strings.Contains(joining.Stderr.String(), "cannot read saved peers") {
 			t.Errorf("nothing is said of the peers: %s", joining.Stderr.String())
 		}

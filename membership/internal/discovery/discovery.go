@@ -38,6 +38,7 @@ type search struct {
 	lastTried string             // name of the last peer that heal contacted in its rotation
 
 	firstAnswersDue time.Time // see expectsAnswer
+	hasLoggedRetry  bool
 
 	listenUntil  time.Time // until when a node without seeds listens for its cluster; zero: not yet
 	drained      bool      // drainPackets has run after listenUntil

@@ -18,9 +18,15 @@ func (d *search) logRefusals(err error) {
 
 // logRetry logs why a round failed, with rate limiting. Call it only if another round follows.
 func (d *search) logRetry(err error) {
-	if d.c.ctx.Err() == nil && !d.expectsAnswer() && d.c.log.Allow("round", time.Now()) {
-		d.c.log.Warn().Err(d.c.explain(err)).Int("round", d.failures+1).Msg("failed to join any " + d.c.targetKinds() + "; retrying")
+	if d.c.ctx.Err() != nil || d.expectsAnswer() || !d.c.log.Allow("round", time.Now()) {
+		return
 	}
+	if !d.hasLoggedRetry { // Nodes that start together find each other's ports closed at first.
+		d.hasLoggedRetry = true
+		d.c.log.Info().Err(d.c.explain(err)).Msg("waiting to join a " + d.c.targetKinds())
+		return
+	}
+	d.c.log.Warn().Err(d.c.explain(err)).Int("round", d.failures+1).Msg("failed to join any " + d.c.targetKinds() + "; retrying")
 }
 
 func (c *Controller) targetKinds() string {

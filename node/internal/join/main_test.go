@@ -101,8 +101,7 @@ func (c *cluster) wantNoWarning(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
 		for line := range strings.Lines(c.Log(name).String()) {
-			isAboveInfo := strings.Contains(line, `"level":"warn"`) || strings.Contains(line, `"level":"error"`)
-			if isAboveInfo && !strings.Contains(line, "bootstrapping a new cluster") {
+			if strings.Contains(line, `"level":"warn"`) || strings.Contains(line, `"level":"error"`) {
 				c.t.Errorf("%s has logged %s", name, line)
 			}
 		}

@@ -1329,3 +1329,23 @@
     - file: internal/cmd/runcmd/reload.go
       old: errors.Is(err, textfile.ErrEncoding)
       new: errors.Is(err, textfile.ErrTooLong)
+
+- name: shutdown-confirms-a-failed-handoff
+  why: A node that gets as far as closing its connections seems to have left cleanly.
+  package: node
+  test: TestShutdownReportsItsOutcome
+  reports: the disk is full
+  edits:
+    - file: node/stop.go
+      old: n.life.outcome.Report(err)
+      new: n.life.outcome.Report(nil)
+
+- name: pending-name-counts-as-no-answer
+  why: A name that has not resolved seems to lead to no cluster.
+  package: node/internal/join
+  test: TestSlowNameStartsNoSecondCluster
+  reports: is ready without a
+  edits:
+    - file: membership/internal/discovery/errors.go
+      old: 'errLoopsBack, errNoSeeds)'
+      new: 'errLoopsBack, errNoSeeds) || err != nil && strings.Contains(err.Error(), "not answered yet")'

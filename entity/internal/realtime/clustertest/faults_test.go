@@ -41,11 +41,11 @@ func (v *viewer) follow(ctx context.Context, w *world) {
 		mayBeLost := v.target.Method == inMemory.view.Name() && u.Result.Epoch != epoch
 		switch {
 		case got.Caller != "" && got.Caller != v.who.Name:
-			w.t.Errorf("%s got the result of %s for %q", v.who.Name, got.Caller, v.target)
+			w.t.Errorf("%s got the result of %s for %+v", v.who.Name, got.Caller, v.target)
 		case got.N < 0 || got.Other < 0:
-			w.t.Errorf("%q shows uncommitted state: %+v", v.target, got)
+			w.t.Errorf("%+v shows uncommitted state: %+v", v.target, got)
 		case got.N < previous.N && !mayBeLost, got.Other < previous.Other:
-			w.t.Errorf("%q went back from %+v to %+v", v.target, previous, got)
+			w.t.Errorf("%+v went back from %+v to %+v", v.target, previous, got)
 		}
 		previous = got
 		epoch = u.Result.Epoch
@@ -56,9 +56,9 @@ func (v *viewer) compare(w *world, shown *live.Result) {
 	spec, _ := dispatch.Untyped(v.target.Method, rpc.Idempotent())
 	call := &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: v.target.Key}, Req: new([]byte(v.target.Request)), For: &v.who}
 	if err := w.front.Invoke(w.t.Context(), call); err != nil {
-		w.t.Errorf("a fresh call of %q: %v", v.target, err)
+		w.t.Errorf("a fresh call of %+v: %v", v.target, err)
 	} else if fresh := *call.Reply.(*[]byte); shown.Err != nil || string(fresh) != string(shown.Reply) {
-		w.t.Errorf("%s is stale for %q: has %q, %v; want %q", v.who.Name, v.target, shown.Reply, shown.Err, fresh)
+		w.t.Errorf("%s is stale for %+v: has %q, %v; want %q", v.who.Name, v.target, shown.Reply, shown.Err, fresh)
 	}
 }
 
