@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim/internal/promises"
 	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -65,7 +66,9 @@ func (r *run) changePlacement(ctx context.Context, ev *scenario.Event) {
 				if req.Version != "" {
 					req.Percent = ev.Fault.Percent
 				}
-				_, _ = admin.SetRollout.Call(ctx, n, req, rpc.Peer(n.Name()))
+				for _, req.Service = range r.rolloutServices() {
+					_, _ = admin.SetRollout.Call(ctx, n, req, rpc.Peer(n.Name()))
+				}
 				return
 			}
 			for _, s := range r.work.services {
@@ -79,6 +82,14 @@ func (r *run) changePlacement(ctx context.Context, ev *scenario.Event) {
 			}
 		})
 	}
+}
+
+// rolloutServices returns the admin.Rollout.Service of each request of a rollout.
+func (r *run) rolloutServices() []string {
+	if r.promises != nil {
+		return promises.RolloutServices()
+	}
+	return []string{""}
 }
 
 // randomPlan returns a successor of the plan that n knows. It may name nodes that are down or own no keys.

@@ -3,6 +3,7 @@ package runner
 import (
 	"os"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -14,10 +15,18 @@ import (
 
 // The mutants in promises.yaml and options.yaml rely on this search, from its first seed on.
 func TestMeshKeepsItsPromises(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))  // as in the workers of sim fuzz, because it is faster
-	seeds := testkit.Size([]uint64{}, []uint64{147}) // It is the first seed that finds the mutant refusal-proves-an-exit.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // as in the workers of sim fuzz, because it is faster
+	seeds := testkit.Size([]uint64{}, []uint64{     // These find the mutants that few seeds do.
+		329,      // granter-uses-its-own-timeout
+		30,       // late-answers-end-no-silence, notices-need-a-connection
+		289, 242, // restart-forgets-leases
+		44,  // demotion-overrides-a-rollout
+		147, // refusal-proves-an-exit
+	})
 	for seed := range testkit.Size[uint64](1, 70) {
-		seeds = append(seeds, seed+1)
+		if !slices.Contains(seeds, seed+1) {
+			seeds = append(seeds, seed+1)
+		}
 	}
 	for _, seed := range seeds {
 		result, err := Run(scenario.RandomMesh(seed), Options{StopOnViolation: true})

@@ -62,6 +62,7 @@ func RandomMesh(seed uint64) *Scenario {
 	if g.Profile == membership.LAN {
 		g.addLongFirewall()
 	}
+	g.addCombinations()
 	return g.Scenario
 }
 

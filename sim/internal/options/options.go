@@ -32,6 +32,9 @@ const (
 	RotatingSecret = "rotating"
 )
 
+// MixedProfiles is the choice that gives all nodes but the first the profile local, whatever that of the scenario.
+const MixedProfiles = "node.Config.Profile=local"
+
 // Write gives a key a value. The values of a key grow.
 type Write struct {
 	Key   string

@@ -11,18 +11,18 @@ import (
 
 // notDrawn lists the public options that the table omits, by the reason.
 var notDrawn = map[string]string{
-	"the scenario draws it": "node.Config.Observer node.Config.Profile",
+	"the scenario draws it": "node.Config.Observer node.Config.AppVersion",
 	"every run uses it": `rpc.Key rpc.MethodPolicy node.Handoff.Export node.Handoff.Import node.Handoff.Drop node.Interceptors.Server
 		router.Params.Partitions`,
 	"it only groups other options": `node.Config.Join node.Config.Gossip node.Config.Table node.Config.Limits node.Config.Interceptors
 		node.Limits.Outliers node.Limits.Transport client.Config.Limits`,
 	"the simulator sets it": `node.Config.Name node.Config.Bind node.Config.Advertise node.Config.Seeds node.Config.FindSeeds node.Config.Network node.Config.Logger
-		node.Config.Insecure node.Join.Bootstrap client.Config.Network client.Config.Logger`,
+		node.Config.Insecure node.Config.RolloutFile node.Join.Bootstrap client.Config.Network client.Config.Logger`,
 	"node.Config.TLS sets it":           "client.Config.TLS node.Gossip.Insecure",
 	"node.Config.Secret sets it":        "client.Config.Secret",
 	"rpc.MethodTimeout has that effect": "rpc.CallPolicy.Timeout client.Config.Timeout",
-	"it needs entities or a rollout, which the search of the shop has": `rpc.After rpc.IdempotencyKey rpc.Independent rpc.MessageRetries
-		rpc.ReplyTo node.Interceptors.Step node.Config.AppVersion node.Config.RolloutFile`,
+	"it needs entities, which the search of the shop has": `rpc.After rpc.IdempotencyKey rpc.Independent rpc.MessageRetries
+		rpc.ReplyTo node.Interceptors.Step`,
 	"it decides who may call, whatever the faults": "rpc.OnBehalf rpc.Requires node.Config.Cluster node.Config.NoMsgpackRPC client.Config.Cluster",
 	"no other process can observe it":              "rpc.AnsweredBy rpc.Into node.Interceptors.Skip client.Config.Interceptors",
 	"it matters only during a rotation of keys":    "node.Gossip.Secondary node.Gossip.Save",

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -29,6 +30,13 @@ func mainOptions() []option {
 func separatelySeededOptions() []option {
 	return []option{
 		oneOf("node.Config.Secret", sometimes, func(s *Set, mode string) { s.Secret = mode }, FixedSecret, RotatingSecret),
+		oneOf("node.Config.Profile", sometimes/2, func(s *Set, profile membership.Profile) {
+			s.nodeEdits = append(s.nodeEdits, func(cfg *node.Config) {
+				if !strings.HasSuffix(cfg.Name, "000") {
+					cfg.Profile = profile
+				}
+			})
+		}, membership.Local),
 	}
 }
 

@@ -20,15 +20,16 @@ func (c *conditions) promiseState(service string, from time.Time) bool {
 	return !c.harmSince(from, losesState) && !mayBeDropped && c.serversSince(service, from) > 0
 }
 
-// promiseExclusion reports whether the quorum of the shard group must keep a key from running twice now, whatever the network does.
+// promiseExclusion reports whether the quorum of the shard group must keep a key from running twice now, whatever the network does
+// and whichever processes crash.
 func (c *conditions) promiseExclusion(quorum int) bool {
-	// A process that has crashed forgets its leases, and a frozen one cancels its functions late.
+	// A frozen process cancels its functions late.
 	lease := 2 * scenario.MaxSafeOutage(c.cfg.Scenario.Profile)
-	stopsProcess := func(ev *scenario.Event) bool {
+	freezesProcess := func(ev *scenario.Event) bool {
 		isRecent := ev.IsPermanent() || time.Since(c.start) < max(ev.At, ev.Until)+lease
-		return isRecent && slices.Contains([]string{"crash", "power-off", "restart", "move", "pause", "slow"}, ev.Do)
+		return isRecent && (ev.Do == "pause" || ev.Do == "slow")
 	}
-	return 2*quorum > len(c.serversOf(jobsService)) && len(c.eventsSince(time.Now(), stopsProcess)) == 0
+	return 2*quorum > len(c.serversOf(jobsService)) && len(c.eventsSince(time.Now(), freezesProcess)) == 0
 }
 
 // eventsSince returns the matching events that have had an effect since from, including the time to converge after them.
@@ -84,9 +85,23 @@ func (c *conditions) promiseQuorum(caller int, from time.Time) (isPromised, mayT
 // onlyOthersFailed reports whether no fault so far has hit a server of a service, or a link between two of those.
 func (c *conditions) onlyOthersFailed(service string) bool {
 	hitsServer := func(ev *scenario.Event) bool {
-		return len(ev.Nodes) == 0 || slices.ContainsFunc(ev.Nodes, func(i int) bool { return c.serves(i, service) })
+		return len(ev.Nodes) == 0 || ev.Do == "rollout" || slices.ContainsFunc(ev.Nodes, func(i int) bool { return c.serves(i, service) })
 	}
 	return len(c.eventsSince(time.Time{}, hitsServer)) == 0 && len(c.cfg.Plan.Links) == 0 && !c.harmSince(time.Time{}, breaksAll)
+}
+
+// mayEndFollow reports whether enough servers of a service have crashed for a stream to be taken for the cause.
+func (c *conditions) mayEndFollow(service string) bool {
+	const maxCrashes = 3
+	crashed := map[int]bool{}
+	for _, ev := range c.eventsSince(time.Now(), func(ev *scenario.Event) bool { return ev.Do == "crash" }) {
+		for _, i := range ev.Nodes {
+			if c.serves(i, service) {
+				crashed[i] = true
+			}
+		}
+	}
+	return len(crashed) >= maxCrashes
 }
 
 // onlyDeployedSince reports whether nodes have only joined and left since from.

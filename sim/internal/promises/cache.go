@@ -24,6 +24,7 @@ type version struct {
 	node, process int // of the writer
 	// mayGoUnreported means that the writer was cut off, so that it could exit without a trace.
 	mayGoUnreported bool
+	bypassed        string // the owner, if the writer has taken the key over
 }
 
 type cacheEntry struct {
@@ -57,11 +58,14 @@ func (p *process) serveCache() {
 	lifetime := cmp.Or(p.options.Node().EpochLifetime, node.DefaultEpochLifetime)
 	p.handle(putCache, func(ctx context.Context, req *write) (*int, error) {
 		info, _ := rpc.InfoFrom(ctx)
-		p.checkTakeover(info)
+		bypassed := p.checkTakeover(info)
+		if bypassed != "" {
+			go p.readLater(p.conditions.indexOf(bypassed), req.Key)
+		}
 		isCutOff := p.conditions.isCutOff(p.index) || p.conditions.harmSince(time.Now(), losesState) || p.conditions.lossySince(time.Now())[p.index]
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.database[req.Key] = append(p.database[req.Key], version{time.Now(), p.index, p.id, isCutOff})
+		p.database[req.Key] = append(p.database[req.Key], version{time.Now(), p.index, p.id, isCutOff, bypassed})
 		cache[req.Key] = cacheEntry{version: len(p.database[req.Key]), epoch: info.Epoch}
 		return new(cache[req.Key].version), nil
 	})
@@ -85,14 +89,29 @@ func (p *process) serveCache() {
 	})
 }
 
+// readLater reads a key on node i as soon as its cache must have noticed a write. The callers rarely read that key in time.
+func (w *Workload) readLater(i int, key string) {
+	select {
+	case <-time.After(maxStaleness + maxStall):
+	case <-w.ended:
+		return
+	}
+	if n := w.cfg.Cluster.Node(i); n != nil {
+		_, _ = getCache.Call(context.Background(), n, &write{Key: key}, rpc.Key(key)) // The handler checks it.
+	}
+}
+
 // checkStaleness checks a read that has missed some versions.
 func (p *process) checkStaleness(key string, missed []version, lifetime time.Duration) {
 	var stale time.Duration
 	limit := lifetime + maxStaleness
 	if len(missed) > 0 {
 		stale = time.Since(missed[0].at)
-		isReported := !missed[0].mayGoUnreported || p.latest[missed[0].node] == missed[0].process && p.conditions.isRunning(missed[0].node)
-		if isReported && p.conditions.calmFor(p.index, cacheService, time.Now().Add(-maxStaleness)) {
+		from := time.Now().Add(-maxStaleness)
+		writerRuns := p.latest[missed[0].node] == missed[0].process && p.conditions.isRunning(missed[0].node)
+		isReported := !missed[0].mayGoUnreported || writerRuns
+		isToldByUDP := writerRuns && missed[0].bypassed == p.node.Name() && p.conditions.exchangesPackets(missed[0].node, p.index, missed[0].at, from)
+		if isToldByUDP || isReported && p.conditions.calmFor(p.index, cacheService, from) {
 			limit = maxStaleness
 		}
 	}

@@ -69,7 +69,7 @@ func (c *caller) ownKey() string { return fmt.Sprintf("key-%d-%d", c.id, c.rnd.I
 
 // hasEnded reports whether the result of a call means nothing, because its caller is gone.
 func (c *caller) hasEnded() bool {
-	return c.ctx.Err() != nil || c.cfg.Cluster.Node(c.index) != c.node
+	return c.ctx.Err() != nil || !c.isAlive()
 }
 
 // call makes a keyed call with the default timeout, and checks its error.
@@ -141,17 +141,7 @@ func (c *caller) raiseCounters() {
 func (c *caller) followFeed() {
 	key := c.ownKey()
 	var received atomic.Int64
-	follow := sync.OnceFunc(func() {
-		go func() {
-			for value, err := range subscribe.Follow(c.ctx, c.node, key, func(*int) *struct{} { return nil }) {
-				if err == nil {
-					received.Store(int64(*value))
-				} else if !c.hasEnded() {
-					c.cfg.Check(invFollow, false, "%s stopped following %s: %v", c.node.Name(), key, err)
-				}
-			}
-		}()
-	})
+	follow := sync.OnceFunc(func() { go c.receiveFeed(key, &received) })
 	var awaited ack // the stream must receive this value, or a later one
 	for c.next() {
 		if received.Load() >= int64(awaited.value) || !c.conditions.promiseService(c.index, feedService, awaited.began) {
@@ -162,6 +152,21 @@ func (c *caller) followFeed() {
 			follow()
 		} else {
 			awaited = ack{}
+		}
+	}
+}
+
+// receiveFeed stores each value of a key, until the caller ends.
+func (c *caller) receiveFeed(key string, latest *atomic.Int64) {
+	for isExcused := true; isExcused && !c.hasEnded(); {
+		isExcused = false
+		for value, err := range subscribe.Follow(c.ctx, c.node, key, func(*int) *struct{} { return nil }) {
+			if err == nil {
+				latest.Store(int64(*value))
+			} else if !c.hasEnded() {
+				isExcused = rpc.AsError(err).RetryAfter == rpc.NeverRetry && c.conditions.mayEndFollow(feedService)
+				c.cfg.Check(invFollow, isExcused, "%s stopped following %s: %v", c.node.Name(), key, err)
+			}
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/sim/internal/options"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
@@ -52,7 +54,8 @@ type conditions struct {
 	cfg *Config
 	// recovery is how long the cluster may take after a crash, and convergence how long after any other fault.
 	recovery, convergence time.Duration
-	start                 time.Time // of the timeline; set by begin, before any call
+	safeOutage            time.Duration // the longest that makes no node declare a member dead
+	start                 time.Time     // of the timeline; set by begin, before any call
 
 	mu             sync.Mutex
 	started        bool
@@ -66,11 +69,14 @@ type conditions struct {
 	links          map[[2]int]*link
 }
 
-func newConditions(cfg *Config) *conditions {
+func newConditions(cfg *Config, set *options.Set) *conditions {
 	s := cfg.Scenario
+	mostNodes := node.Config{Name: "any", Profile: s.Profile}
+	set.Configure(&mostNodes)
 	return &conditions{
 		cfg: cfg, recovery: s.Profile.DetectionTime(s.Nodes) + startupTime, convergence: s.ConvergeTimeout(s.Nodes),
-		upFrom: map[int]time.Time{}, wasCutOff: map[int]bool{},
+		safeOutage: scenario.MaxSafeOutage(mostNodes.Profile),
+		upFrom:     map[int]time.Time{}, wasCutOff: map[int]bool{},
 		undialable: map[int]disturbance{}, links: map[[2]int]*link{},
 	}
 }

@@ -4,8 +4,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // checkDemotions checks each node's tables against its own members.
@@ -21,10 +23,12 @@ func (w *Workload) checkDemotions() {
 		for _, service := range []string{registerService, cacheService, counterService, feedService, replicaService} {
 			changed := n.Changed()
 			members, table := n.Members(), n.TableOf(service)
+			records, _ := w.cfg.Control.Placement(n)
 			select {
-			case <-changed: // The two may be of different views.
+			case <-changed: // They may be of different views.
 			default:
 				w.checkTable(n.Name(), service, members, table)
+				w.checkRollout(service, members, table, records.Get(placement.KindRollout, wire.ServiceID(service)).Rollout)
 			}
 		}
 	}
@@ -37,4 +41,21 @@ func (w *Workload) checkTable(observer, service string, members *membership.Snap
 	if from := time.Now().Add(-startupTime); self.Services.HasName(service) && w.conditions.hasWorkingLinks(w.conditions.indexOf(observer), from) {
 		w.cfg.Check(invServing, table.Has(observer), "%s is not in its own table of %s: %v", observer, service, self.Reasons)
 	}
+}
+
+func (w *Workload) checkRollout(service string, members *membership.Snapshot, table *router.Table, rollout placement.Rollout) {
+	if rollout.Version == "" {
+		return
+	}
+	owned := 0
+	hasOtherVersion := false
+	for _, share := range table.Shares() {
+		if m, _ := members.Find(share.Name); m.Placement.Version == placement.VersionID(rollout.Version) {
+			owned += share.Partitions
+		} else {
+			hasOtherVersion = true
+		}
+	}
+	limit := (rollout.Percent*int(table.Params().Partitions) + 99) / 100
+	w.cfg.Check(invRollout, !hasOtherVersion || owned <= limit, "%s gives %d partitions of %s to %s, which is at %d%%", members.Self, owned, service, rollout.Version, rollout.Percent)
 }

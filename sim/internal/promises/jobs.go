@@ -28,7 +28,7 @@ type jobs struct {
 }
 
 type job struct {
-	running   int // on how many nodes
+	runners   []*process // including those that have crashed, whose code goes on for a moment
 	idleSince time.Time
 	saved     ack // the latest run's last write, and the start of that run
 }
@@ -63,13 +63,15 @@ func (p *process) serveJobs() {
 		work = p.statefulJob()
 	}
 	run := func(ctx context.Context, key string) error {
-		j := p.jobs.update(key, func(j *job) { j.running++ })
+		j := p.jobs.update(key, func(j *job) { j.runners = append(slices.Clip(j.runners), p) })
 		defer p.jobs.update(key, func(j *job) {
-			j.running--
+			at := slices.Index(j.runners, p)
+			j.runners = slices.Concat(j.runners[:at], j.runners[at+1:])
 			j.idleSince = time.Now()
 		})
 		if p.conditions.promiseState(jobsService, time.Now()) || p.conditions.promiseExclusion(p.shardQuorum()) {
-			p.cfg.Check(invShardOnce, j.running == 1, "%s has started %s, which still runs elsewhere", p.node.Name(), key)
+			others := j.runners[:len(j.runners)-1]
+			p.cfg.Check(invShardOnce, !p.isAlive() || !slices.ContainsFunc(others, (*process).isAlive), "%s has started %s, which still runs elsewhere", p.node.Name(), key)
 		}
 		work(ctx, key, j.saved)
 		return nil
@@ -106,7 +108,7 @@ func (w *Workload) checkIdleJobs() {
 	w.jobs.mu.Lock()
 	defer w.jobs.mu.Unlock()
 	for _, key := range w.jobs.keys {
-		if j := w.jobs.byKey[key]; j.running == 0 {
+		if j := w.jobs.byKey[key]; len(j.runners) == 0 {
 			w.cfg.Check(invShardIdle, j.idleSince.After(from), "%s has run nowhere for %v", key, time.Since(j.idleSince))
 		}
 	}

@@ -13,7 +13,8 @@ type link struct {
 	brokenAt time.Time // when such an outage had last been long enough for a member to be declared dead
 	noPath   outage    // without even a relay
 	tcpAt    time.Time // when any TCP last passed
-	noUDPAt  time.Time // when a ping last could not be answered
+	noUDPAt  time.Time // when a ping last could get lost
+	pausedAt time.Time // when one of the two was last paused
 }
 
 // sampleLinks records the links that are down, and suspends promises if two nodes have no path.
@@ -37,18 +38,19 @@ func (c *conditions) sampleLinks() {
 func (c *conditions) sampleLink(i, j int) (isBroken bool) {
 	cluster := c.cfg.Cluster
 	there, back := c.cfg.Control.Link(i, j), c.cfg.Control.Link(j, i)
-	isStopped := cluster.Member(i).Paused() || cluster.Member(j).Paused() || cluster.Node(i) == nil || cluster.Node(j) == nil
-	isBroken = isStopped || !c.isLinked(i, j)
+	isPaused := cluster.Member(i).Paused() || cluster.Member(j).Paused()
+	isDown := cluster.Node(i) == nil || cluster.Node(j) == nil
+	isBroken = isPaused || isDown || !c.isLinked(i, j)
 	hasNoPath := i != j && cluster.Node(i) != nil && c.isRunning(j) && !c.hasPath(i, j)
 	now := time.Now()
-	safe := scenario.MaxSafeOutage(c.cfg.Scenario.Profile)
+	safe := c.safeOutage
 	lacksUDP := there.NoPackets || back.NoPackets
 	if lacksUDP { // A suspicion is resent by UDP.
 		safe = -1
 	}
 	cannotPing := false // Then some member suspects j, which cannot refute that.
 	for k := range cluster.Len() {
-		cannotPing = cannotPing || lacksUDP && !c.canDial(k, j)
+		cannotPing = cannotPing || lacksUDP && (!c.canDial(k, j) || cluster.Member(k).Paused())
 	}
 
 	c.mu.Lock()
@@ -66,7 +68,10 @@ func (c *conditions) sampleLink(i, j int) (isBroken bool) {
 	if isRejected := there.RefuseDials && (there.ResetStreams || c.isBehindDeadSidecar(i, j)); !isRejected {
 		l.tcpAt = now
 	}
-	if isStopped || there.Cut || back.Cut || there.NoPackets || back.NoPackets || there.Loss+back.Loss > 0 {
+	if isPaused {
+		l.pausedAt = now
+	}
+	if isDown || there.Cut || back.Cut || there.NoPackets || back.NoPackets || there.Loss+back.Loss > 0 {
 		l.noUDPAt = now
 	}
 	return isBroken
@@ -159,11 +164,24 @@ func (c *conditions) hasWorkingLinks(i int, from time.Time) bool {
 	return c.upSince(i, from) && len(c.eventsSince(from, blocksLinks)) == 0 && len(c.cfg.Plan.Links) == 0 && len(c.lossySinceAbove(from, heavyLoss)) == 0
 }
 
-// reachesOnlyByUDP reports whether, for the last seconds, node i's TCP to all other nodes was rejected, while
-// owner answered its pings.
+// exchangesPackets reports whether no packet between two nodes could get lost since one time, and neither was paused since another.
+func (c *conditions) exchangesPackets(i, j int, losslessFrom, awakeFrom time.Time) bool {
+	cluster := c.cfg.Cluster
+	isSampled := time.Since(c.start) < c.cfg.Scenario.Duration.D()
+	if !isSampled || cluster.Member(i).Paused() || cluster.Member(j).Paused() || c.harmSince(losslessFrom, breaksAll) {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := c.linkLocked(i, j)
+	return l.noUDPAt.Before(losslessFrom.Add(-sampleInterval)) && l.pausedAt.Before(awakeFrom.Add(-sampleInterval))
+}
+
+// reachesOnlyByUDP reports whether, for the last seconds, node i's TCP to all other nodes was rejected and its UDP passed, and
+// owner has had time to answer a ping.
 func (c *conditions) reachesOnlyByUDP(i, owner int) bool {
 	from := time.Now().Add(-2 * time.Second) // A confirmation lasts for one.
-	if !c.upSince(owner, from) || c.harmSince(from, breaksAll) {
+	if !c.upSince(owner, from) || !c.exchangesPackets(i, owner, from, time.Now().Add(-3*maxLatency)) {
 		return false
 	}
 	c.mu.Lock()
@@ -173,5 +191,5 @@ func (c *conditions) reachesOnlyByUDP(i, owner int) bool {
 			return false
 		}
 	}
-	return c.linkLocked(i, owner).noUDPAt.Before(from) && time.Since(c.start) < c.cfg.Scenario.Duration.D()
+	return true
 }

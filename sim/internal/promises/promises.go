@@ -38,6 +38,7 @@ const (
 	invEviction   = "no-false-eviction"
 	invDamping    = "majority-keeps-its-keys"
 	invServing    = "most-servers-serve"
+	invRollout    = "rollouts-hold"
 	invLoss       = "only-lossy-members-yield"
 	invQuorum     = "quorums-answer"
 	invShardOnce  = "shard-keys-run-once"
@@ -58,9 +59,9 @@ func Invariants() []scenario.CheckCount {
 	return []scenario.CheckCount{
 		{Invariant: invOwner, Meaning: "a keyed call, or an item of a batch, runs only on its owner by that node's table, or on a fallback owner"},
 		{Invariant: invOrder, Meaning: "once a call has succeeded, none of its attempts starts, or still runs on the node that answered"},
-		{Invariant: invEpoch, Meaning: "a cache that compares epochs is stale for at most a second once the nodes reach each other, and never beyond the epochs' lifetime"},
+		{Invariant: invEpoch, Meaning: "a cache that compares epochs is stale for at most a second once the nodes reach each other, after a takeover even by UDP alone, and never beyond the epochs' lifetime"},
 		{Invariant: invMisses, Meaning: "while a service's own servers have no fault, an epoch ends only by its lifetime"},
-		{Invariant: invTakeover, Meaning: "a node that can call no other node takes over no key whose owner answers its gossip pings"},
+		{Invariant: invTakeover, Meaning: "a node that can call no other node takes over no key whose owner answers its gossip pings, even just after a stall"},
 		{Invariant: invAvailable, Meaning: "an idempotent call succeeds if a path without loss and with at most one relay leads to its server"},
 		{Invariant: invHandoff, Meaning: "with such paths, a node stops without an error, and the state of its keys moves"},
 		{Invariant: invFollow, Meaning: "with such paths, a followed stream receives from the node that serves its key"},
@@ -69,9 +70,10 @@ func Invariants() []scenario.CheckCount {
 		{Invariant: invOmission, Meaning: "no node takes a live process for exited, unless its sidecar fails together with something else"},
 		{Invariant: invDamping, Meaning: "a process that has always reached most members is never held down"},
 		{Invariant: invServing, Meaning: "no protection removes a server from a table, and at most a third of them, or one of two, are demoted"},
+		{Invariant: invRollout, Meaning: "while a server of another version is in a table, the version of a rollout owns at most its percentage"},
 		{Invariant: invLoss, Meaning: "a member reports loss only if several of its links lose packets: not for loss everywhere, one bad link, a partition or a busy processor"},
 		{Invariant: invQuorum, Meaning: "a quorum of two succeeds while two of its three replicas are up, even if one loses a tenth of its packets"},
-		{Invariant: invShardOnce, Meaning: "without crashes or freezes, a key of a shard group never runs twice at once; during a partition, that needs a quorum of the majority"},
+		{Invariant: invShardOnce, Meaning: "without freezes, a key of a shard group never runs twice at once; with crashes or partitions, that needs a quorum of the majority"},
 		{Invariant: invShardIdle, Meaning: "while nodes only join and leave, such a key is idle for at most 2 s"},
 		{Invariant: invShardState, Meaning: "with a handoff, its function starts with the state that the previous one has left"},
 		{Invariant: invLimits, Meaning: "a method's concurrency is not exceeded, and only an idempotent call runs twice"},
@@ -121,7 +123,7 @@ func New(cfg Config) (*Workload, error) {
 		return nil, err
 	}
 	w := &Workload{cfg: cfg, options: set, started: make(chan struct{}), ended: make(chan struct{}), latest: map[int]int{}, acked: map[write]int{}, database: map[string][]version{}}
-	w.conditions = newConditions(&w.cfg)
+	w.conditions = newConditions(&w.cfg, set)
 	w.pool = newPool(w)
 	w.jobs = newJobs()
 	w.twins = newTwins(set)
@@ -223,3 +225,6 @@ type process struct {
 	views        viewClock
 	clientConfig client.Config // of the non-members on its host, which share its faults
 }
+
+// isAlive reports whether the process has neither crashed nor exited.
+func (p *process) isAlive() bool { return p.cfg.Cluster.Node(p.index) == p.node }

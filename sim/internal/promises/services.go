@@ -22,6 +22,11 @@ const (
 	jobsService     = "jobs"     // a shard group; see jobs.go
 )
 
+// RolloutServices returns the services that a rollout covers. The pool is not among them, because its load assumes even shares.
+func RolloutServices() []string {
+	return []string{registerService, cacheService, counterService, feedService, replicaService, jobsService}
+}
+
 type write = options.Write
 
 var (
@@ -112,13 +117,15 @@ func (p *process) setRegister(ctx context.Context, set *write) (*int, error) {
 	return &p.id, nil
 }
 
-// checkTakeover checks a call that is about to run, if this node serves it as a fallback owner.
-func (p *process) checkTakeover(info *rpc.Info) {
-	service := wire.ServiceOf(info.Method)
-	if owner := p.node.TableOf(service).Owner(info.Partition); info.Failover && owner != "" && owner != p.node.Name() {
-		isLone := p.conditions.reachesOnlyByUDP(p.index, p.conditions.indexOf(owner))
-		p.cfg.Check(invTakeover, !isLone, "%s has taken over %s from %s, which answers its pings", p.node.Name(), info.Key(), owner)
+// checkTakeover checks a call that is about to run, if this node serves it as a fallback owner. It then returns the owner's name.
+func (p *process) checkTakeover(info *rpc.Info) (bypassed string) {
+	owner := p.node.TableOf(wire.ServiceOf(info.Method)).Owner(info.Partition)
+	if !info.Failover || owner == "" || owner == p.node.Name() {
+		return ""
 	}
+	isLone := p.conditions.reachesOnlyByUDP(p.index, p.conditions.indexOf(owner))
+	p.cfg.Check(invTakeover, !isLone, "%s has taken over %s from %s, which answers its pings", p.node.Name(), info.Key(), owner)
+	return owner
 }
 
 // serveCounters serves a method that raises a key's value, in a service with a handoff. It returns what the method does.
