@@ -61,11 +61,17 @@ const (
 	BaseLevel Level = iota
 	// DemotionLevel lets the tables demote members, and omit those whose exit is proved.
 	DemotionLevel
+	// RolloutLevel denies the demotions that would give the version of a rollout more than its percentage. It also keeps the
+	// only two members from yielding their keys to each other while their link passes only UDP.
+	RolloutLevel
+
+	// NewestLevel is the highest level that this release supports.
+	NewestLevel = RolloutLevel
 )
 
 // Level returns the level that all members support.
 func (s *Snapshot) Level() Level {
-	level := DemotionLevel
+	level := NewestLevel
 	for i := range s.Members {
 		level = min(level, s.Members[i].Level)
 	}

@@ -54,7 +54,7 @@ type Announcer struct {
 }
 
 func New(n Node, cfg Config) *Announcer {
-	return &Announcer{cfg: cfg, node: n, announced: announcement{weight: cfg.Weight, level: member.DemotionLevel}}
+	return &Announcer{cfg: cfg, node: n, announced: announcement{weight: cfg.Weight, level: member.NewestLevel}}
 }
 
 // AddService announces that this node has handlers for a service. It fails if the list of
@@ -100,10 +100,10 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 		return false, err
 	}
 	// Announce the higher level only if its fields fit too.
-	largest.Level = member.DemotionLevel
+	largest.Level = member.NewestLevel
 	largest.Reasons = 1<<member.ReasonCount - 1
 	largest.LossPercent = 100
-	next.level = member.DemotionLevel
+	next.level = member.NewestLevel
 	if _, err := largest.Encode(); err != nil { // The services and labels take precedence.
 		next.level = member.BaseLevel
 	}

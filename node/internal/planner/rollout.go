@@ -11,7 +11,6 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/node/internal/routing"
-	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -129,12 +128,13 @@ func (c *rolloutChange) checkService() error {
 	return err
 }
 
-// isUnderWay reports whether a rollout divides the members of a service.
+// isUnderWay reports whether a rollout divides the members of a service, including the demoted ones.
 func (c *rolloutChange) isUnderWay(service string) bool {
 	id := wire.ServiceID(service)
-	canaries, percent := c.view.Canaries(id)
-	hashed := c.view.Announced(id).WithPlan(router.Plan{})
-	return hashed.WithPlan(router.Plan{Canaries: canaries, Percent: percent}) != hashed
+	canaries, _ := c.view.Canaries(id)
+	table := c.view.Announced(id)
+	serving := slices.DeleteFunc(canaries, func(name string) bool { return !table.Has(name) })
+	return len(serving) > 0 && len(serving) < table.Len()
 }
 
 // endsByMistake reports whether the request would replace a rollout under way by one that matches no member.

@@ -66,7 +66,7 @@ func (r *Router) DraftTables(own *member.Meta) {
 	self.Services = own.Services
 	self.Demoted = own.Demoted
 	self.Reasons = own.Reasons
-	draft := r.placer.place(&v.placements, slices.Insert(owners, at, serviceMemberOf(&self, v.Members.Level())))
+	draft := r.placer.place(&v.placements, slices.Insert(owners, at, serviceMemberOf(&self, v.Members.Level())), v.limitedVersions())
 	r.placer.computeOwners(&draft)
 	r.placer.draft.Store(&draft)
 }

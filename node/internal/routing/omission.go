@@ -75,7 +75,7 @@ func (pl *placer) omitExited(v *View, owners []serviceMember) {
 		return
 	}
 	remaining := slices.DeleteFunc(slices.Clone(owners), func(m serviceMember) bool { return v.HasProvedExit(m.Name) })
-	final := pl.place(&v.placements, remaining)
+	final := pl.place(&v.placements, remaining, v.limitedVersions())
 	for _, name := range pl.cfg.Stateful() {
 		id := wire.ServiceID(name)
 		v.omitting = append(v.omitting, id)

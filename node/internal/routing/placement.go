@@ -100,6 +100,7 @@ func (p *Placement) Owners(partition uint32, n int) []string {
 type serviceMember struct {
 	router.Member // for the cluster-wide table
 	offer
+	version uint32 // the placement.VersionID of its app
 }
 
 // offer is what a member announces about its services. Members with equal offers appear in the same tables.
@@ -111,7 +112,7 @@ type offer struct {
 
 // serviceMemberOf ignores the member's demotions unless all members are at a level that supports them.
 func serviceMemberOf(m *member.Info, level member.Level) serviceMember {
-	one := serviceMember{router.Member{Name: m.Name, Zone: m.Zone, Weight: m.Weight}, offer{services: m.Services}}
+	one := serviceMember{router.Member{Name: m.Name, Zone: m.Zone, Weight: m.Weight}, offer{services: m.Services}, m.Placement.Version}
 	if level < member.DemotionLevel {
 		return one
 	}
@@ -135,7 +136,7 @@ type placer struct {
 
 // place builds each service's table from the members that serve it. It reuses the tables of old
 // whose members have not changed. owners are sorted by name.
-func (pl *placer) place(old *placements, owners []serviceMember) placements {
+func (pl *placer) place(old *placements, owners []serviceMember, limited limitedVersions) placements {
 	all := make([]router.Member, len(owners))
 	var offers []offer                  // without duplicates; usually there is only one
 	offerOf := make([]int, len(owners)) // indices into offers
@@ -147,30 +148,41 @@ func (pl *placer) place(old *placements, owners []serviceMember) placements {
 		}
 	}
 	next := placements{Placement: pl.placementOf(old.Placement, all), services: make(map[uint64]*Placement)}
-	made := map[string]*Placement{} // keyed by the result of demotionsIn
+	type inputs struct {
+		demotions string // the result of demotionsIn
+		limited   uint32
+	}
+	made := map[inputs]*Placement{}
 	for _, o := range offers {
 		for id := range o.services.All() {
 			if next.services[id] != nil {
 				continue
 			}
-			demotions := demotionsIn(id, offers)
-			if made[string(demotions)] == nil {
-				var members []router.Member
-				for i, m := range all {
-					if role := demotions[offerOf[i]]; role != notInTable {
-						m.Demotion = router.Demotion(role)
-						members = append(members, m)
-					}
-				}
-				made[string(demotions)] = next.Placement
-				if !slices.Equal(members, all) {
-					made[string(demotions)] = pl.placementOf(old.Of(id).withoutOmissions(), members)
+			in := inputs{string(demotionsIn(id, offers)), limited[id]}
+			if made[in] == nil {
+				made[in] = next.Placement
+				if members := tableMembers(owners, offerOf, in.demotions, in.limited); !slices.Equal(members, all) {
+					made[in] = pl.placementOf(old.Of(id).withoutOmissions(), members)
 				}
 			}
-			next.services[id] = made[string(demotions)]
+			next.services[id] = made[in]
 		}
 	}
 	return next
+}
+
+// tableMembers returns the members of a service's table. offerOf has the index of each owner into demotions.
+func tableMembers(owners []serviceMember, offerOf []int, demotions string, limited uint32) (members []router.Member) {
+	var versions []uint32
+	for i, m := range owners {
+		if role := demotions[offerOf[i]]; role != notInTable {
+			m.Demotion = router.Demotion(role)
+			members = append(members, m.Member)
+			versions = append(versions, m.version)
+		}
+	}
+	spareOtherVersions(members, versions, limited)
+	return members
 }
 
 // placeAbsent adds an empty table for each service whose members own no keys yet, because they are

@@ -47,7 +47,7 @@ func TestPlacements(t *testing.T) {
 			for i := range 7 {
 				if services, there := serves[i]; there {
 					m := router.Member{Name: fmt.Sprint("n", i), Weight: 1}
-					owners = append(owners, serviceMember{m, offer{services: member.NewServices(services...).WithDown(down[i]...)}})
+					owners = append(owners, serviceMember{Member: m, offer: offer{services: member.NewServices(services...).WithDown(down[i]...)}})
 					want["mesh"] = append(want["mesh"], m)
 					for _, s := range services {
 						if idle[s] = append(idle[s], m); !slices.Contains(down[i], s) {
@@ -61,7 +61,7 @@ func TestPlacements(t *testing.T) {
 					want[s] = all
 				}
 			}
-			now = r.placer.place(&last, owners)
+			now = r.placer.place(&last, owners, nil)
 			for _, service := range append([]string{"mesh"}, names...) {
 				id := wire.ServiceID(service)
 				model, err := router.New(want[service], params)

@@ -70,7 +70,7 @@ func (r *Router) replaceLocked(old *View, s *member.Snapshot, peers map[string]*
 	}
 	next.Ready = next.Joined && r.mayServe(next)
 	if owners := next.servingMembers(); r.wantsTable(next, owners) {
-		next.placements = r.placer.place(cmp.Or(r.placer.draft.Swap(nil), &old.placements), owners)
+		next.placements = r.placer.place(cmp.Or(r.placer.draft.Swap(nil), &old.placements), owners, next.limitedVersions())
 		r.placer.placeAbsent(next)
 		next.applyRecords(old)
 		r.placer.omitExited(next, owners)

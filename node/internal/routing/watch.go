@@ -148,7 +148,7 @@ func infoOf(m *adminrpc.WatchMember) (_ member.Info, isValid bool) {
 		Name: m.Name, Addr: addr, Zone: m.Zone, Weight: m.Weight, State: state, Boot: m.Boot,
 		Services: services.WithAvailability(demoted, true), Deduplicated: services.Select(string(m.Deduplicated)),
 		Placement: member.Placement{Version: m.Version},
-		Level:     member.DemotionLevel, // The sender has applied the members' real level.
+		Level:     member.DemotionLevel, // The sender has applied the members' real level, so no further demotion is denied.
 		Demoted:   demoted,
 	}
 	if m.Flapping {
