@@ -21,17 +21,20 @@ type view struct {
 	joiners   []string // the members that have not announced their services yet; set only if peers is empty
 	hasQuorum bool
 	quorum    int // how many members that takes
-	// leaseExpiry is set while a process that the view lacks may still run keys on a lease from this node.
+	// leaseExpiry is set while a process that the view lacks may still run keys on a lease from this node, or on one that
+	// a restarted member has forgotten.
 	leaseExpiry time.Time
 }
 
+func (v *view) awaitsLease() bool { return !v.leaseExpiry.IsZero() }
+
 func (v *view) equals(other *view) bool {
-	return v.id == other.id && v.hasQuorum == other.hasQuorum && slices.Equal(v.joiners, other.joiners) && v.leaseExpiry.Equal(other.leaseExpiry)
+	return v.id == other.id && v.hasQuorum == other.hasQuorum && slices.Equal(v.joiners, other.joiners) && v.awaitsLease() == other.awaitsLease()
 }
 
 // mayOpen reports whether the members' confirmations prove that a majority's keys run nowhere else. The answers of members that
 // have left do not count, because those confirm nothing.
-func (v *view) mayOpen() bool { return v.leaseExpiry.IsZero() && len(v.peers)+1 >= v.quorum }
+func (v *view) mayOpen() bool { return !v.awaitsLease() && len(v.peers)+1 >= v.quorum }
 
 // claims decides which keys this node may run. It is pure. The rules are:
 //
@@ -41,6 +44,7 @@ func (v *view) mayOpen() bool { return v.leaseExpiry.IsZero() && len(v.peers)+1 
 //     confirm notServing instead, because two nodes that start together may each see the other as a joiner.
 //  4. It starts the keys of its open partitions, except those that a member named in its latest confirmation.
 //  5. While a process outside the view may hold a lease from this node, the node neither confirms the view nor opens a partition.
+//  6. The same holds while the view has a quorum of members, but too few of them are older than the longest lease; see ages.
 //
 // Invariant: no node opens a partition that one of its members has open. A partition stays open through later views, so a
 // silent member delays only the partitions that move.
@@ -111,8 +115,10 @@ func (c *claims) wants(partition int) bool {
 	return c.view.id != notServing && c.view.hasQuorum && c.view.table.Owner(uint32(partition)) == c.self
 }
 
-// awaits reports whether the member must be asked again.
-func (c *claims) awaits(peer string) bool { return c.unconfirmed[peer] || c.held[peer] != nil }
+// awaits reports whether the member must be asked again. The end of a wait for a lease is a new view, which voids all confirmations.
+func (c *claims) awaits(peer string) bool {
+	return c.unconfirmed[peer] && !c.view.awaitsLease() || c.held[peer] != nil
+}
 
 func (c *claims) ownerOf(key string) string { return c.view.table.Owner(c.view.table.Partition(key)) }
 

@@ -24,15 +24,17 @@ type process struct {
 // the smaller side of a partition is the last to notice it. It is pure.
 //
 // Invariant: an answer counts from the time when its heartbeat was sent. It counts for every group that the process
-// has ever confirmed, because a process never loses a group.
+// has ever confirmed, because a process never loses a group. It counts for no longer than that process's own timeout, which is
+// all that a successor without its memory waits for.
 type heartbeats struct {
-	timeout time.Duration
+	timeout time.Duration // this node's own
 	peers   map[process]*peerBeats
 }
 
 type peerBeats struct {
 	asked     time.Time            // for a group that it has confirmed
 	answered  time.Time            // when the latest answered heartbeat was sent
+	timeout   time.Duration        // its own; 0 if it has not said
 	confirmed map[string]bool      // the groups that it has
 	queried   map[string]time.Time // when it was last asked for each other group
 }
@@ -44,11 +46,23 @@ func (h *heartbeats) of(p process) *peerBeats {
 	return h.peers[p]
 }
 
+// shortestTimeout returns for how long an answer counts. That is the node's own timeout, unless the profiles differ.
+func (h *heartbeats) shortestTimeout() time.Duration {
+	shortest := h.timeout
+	for _, beats := range h.peers {
+		if beats.timeout > 0 {
+			shortest = min(shortest, beats.timeout)
+		}
+	}
+	return shortest
+}
+
 // heartbeatPlan is what one group must do.
 type heartbeatPlan struct {
-	ask    []process
-	expiry time.Time // of the quorum; in the past without one
-	wake   time.Time // when to plan again
+	ask     []process
+	timeout time.Duration // of those heartbeats
+	expiry  time.Time     // of the quorum; in the past without one
+	wake    time.Time     // when to plan again
 }
 
 // plan records the heartbeats that it returns as sent. At least one peer must be needed. plan prefers the peers with the latest answers, and then their order.
@@ -61,13 +75,14 @@ func (h *heartbeats) plan(now time.Time, group string, peers []process, needed i
 	}
 	peers = slices.Clone(peers)
 	slices.SortStableFunc(peers, func(a, b process) int { return answered(b).Compare(answered(a)) })
-	age := h.timeout
+	timeout := h.shortestTimeout()
+	age := timeout
 	if len(peers) >= needed {
 		age = min(age, now.Sub(answered(peers[needed-1])))
 	}
 
-	step := h.timeout / stepsPerTimeout
-	plan := heartbeatPlan{expiry: now.Add(h.timeout - age), wake: now.Add(step - age%step)}
+	step := timeout / stepsPerTimeout
+	plan := heartbeatPlan{timeout: timeout, expiry: now.Add(timeout - age), wake: now.Add(step - age%step)}
 	switch {
 	case age >= lateStep*step:
 		plan.ask = h.ask(now, group, peers, dueStep*step)
@@ -92,9 +107,16 @@ func (h *heartbeats) ask(now time.Time, group string, peers []process, gap time.
 	return due
 }
 
-// record applies the answer to a heartbeat for a group.
-func (h *heartbeats) record(p process, group string, sent time.Time) {
+// askUnknown returns the peers that have never answered, and were not asked within a step.
+func (h *heartbeats) askUnknown(now time.Time, group string, peers []process) []process {
+	unknown := slices.DeleteFunc(slices.Clone(peers), func(p process) bool { return !h.of(p).answered.IsZero() })
+	return h.ask(now, group, unknown, h.timeout/stepsPerTimeout)
+}
+
+// record applies the answer to a heartbeat for a group. timeout is that of the process, or 0.
+func (h *heartbeats) record(p process, group string, sent time.Time, timeout time.Duration) {
 	beats := h.of(p)
+	beats.timeout = timeout
 	beats.confirmed[group] = true
 	beats.answered = later(beats.answered, sent)
 	beats.asked = later(beats.asked, sent)

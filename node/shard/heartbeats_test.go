@@ -38,7 +38,7 @@ func TestGroupsShareAsFewHeartbeatsAsTheyNeed(t *testing.T) {
 			t.Fatalf("%+v: asks %q, and expires at %d", step, asks, expiry)
 		}
 		for _, name := range step.answers {
-			h.record(process{name: string(name)}, step.group, now)
+			h.record(process{name: string(name)}, step.group, now, 0)
 		}
 	}
 }

@@ -13,7 +13,8 @@ import (
 //
 // Invariant: a lease here ends after it has ended at its holder, who counts from the time when it sent the heartbeat.
 type leases struct {
-	length  time.Duration
+	timeout time.Duration // this node's own
+	longest time.Duration // the longest timeout that this node has heard of, including its own
 	granted map[process]lease
 }
 
@@ -22,20 +23,26 @@ type lease struct {
 	expiry time.Time
 }
 
-// newLeases returns leases that exceed the holder's timeout by a sixteenth, in which its canceled functions can return.
 func newLeases(timeout time.Duration) leases {
-	return leases{length: timeout + timeout/16, granted: map[process]lease{}}
+	return leases{timeout: timeout, longest: timeout, granted: map[process]lease{}}
 }
 
-// grant records an answer to a process, and reports whether it may be given. Only a listed process gets one.
-func (l *leases) grant(now time.Time, to process, members *membership.Snapshot) bool {
+// leaseLength exceeds the holder's timeout by a sixteenth, in which its canceled functions can return.
+func leaseLength(timeout time.Duration) time.Duration { return timeout + timeout/16 }
+
+// noteTimeout records the timeout of another process, which may have another profile.
+func (l *leases) noteTimeout(timeout time.Duration) { l.longest = max(l.longest, timeout) }
+
+// grant records an answer to a process with the given timeout, and reports whether it may be given. Only a listed process gets one.
+func (l *leases) grant(now time.Time, to process, timeout time.Duration, members *membership.Snapshot) bool {
 	maps.DeleteFunc(l.granted, func(_ process, one lease) bool { return !now.Before(one.expiry) })
 	m, _ := members.Find(to.name)
 	if m.Boot != to.boot {
 		return false
 	}
+	l.noteTimeout(timeout)
 	if m.State != membership.StateDraining {
-		l.granted[to] = lease{m, now.Add(l.length)}
+		l.granted[to] = lease{m, now.Add(leaseLength(max(timeout, l.timeout)))}
 	}
 	return true
 }

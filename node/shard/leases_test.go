@@ -31,10 +31,10 @@ func TestLeaseBindsUntilItsHolderHasStoppedForCertain(t *testing.T) {
 	} {
 		now := time.Now()
 		l := newLeases(4 * time.Second)
-		if l.grant(now, process{"a", 1}, &membership.Snapshot{Members: []membership.Member{successor}}) {
+		if l.grant(now, process{"a", 1}, time.Second, &membership.Snapshot{Members: []membership.Member{successor}}) {
 			t.Fatal("a process that is not listed has got a lease")
 		}
-		l.grant(now, process{"a", 1}, &membership.Snapshot{Members: []membership.Member{holder}})
+		l.grant(now, process{"a", 1}, time.Second, &membership.Snapshot{Members: []membership.Member{holder}})
 		if expiry := l.latestExpiry(tc.group, tc.peers, &membership.Snapshot{Members: tc.members}); expiry.After(now.Add(4*time.Second)) != tc.binds {
 			t.Errorf("%s: the lease ends after %v", name, expiry.Sub(now))
 		}

@@ -19,9 +19,16 @@ var (
 	// confirm asks a member of a group to confirm a view. The member waits up to confirmWait until it has that view
 	// and runs none of the caller's keys.
 	confirm = rpc.NewMethod[confirmRequest, confirmReply]("mesh.ShardConfirm", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
-	// heartbeat succeeds if a member has the named group, and lists the caller. The answer is a lease.
-	heartbeat = rpc.NewMethod[string, struct{}]("mesh.ShardHeartbeat", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
+	// heartbeat succeeds if a member has the named group, and lists the caller. The answer is a lease. The call's timeout
+	// is the longest time for which the caller counts on it.
+	heartbeat = rpc.NewMethod[string, heartbeatReply]("mesh.ShardHeartbeat", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 )
+
+// heartbeatReply is zero if the member runs the previous release.
+type heartbeatReply struct {
+	TimeoutMillis int64 `json:"timeout_ms,omitempty"` // the member's own
+	AgeMillis     int64 `json:"age_ms,omitempty"`     // see ages
+}
 
 type confirmRequest struct {
 	Group string `json:"group"`
@@ -50,6 +57,7 @@ func (g *Group) followViews(ctx context.Context, applied view, quorumChanges <-c
 	hasQuorum := applied.hasQuorum
 	var hasKeys, announced bool
 	for ctx.Err() == nil {
+		answered := g.heartbeats.nextAnswer()
 		v, changed := g.currentView(hasQuorum)
 		if !v.equals(&applied) {
 			applied = v
@@ -73,12 +81,15 @@ func (g *Group) followViews(ctx context.Context, applied view, quorumChanges <-c
 			_ = g.node.SetServiceServing(g.name, canWork) // fails only after the node has left
 		}
 		var leaseExpired <-chan time.Time
-		if !v.leaseExpiry.IsZero() {
+		if v.awaitsLease() {
 			leaseExpired = time.After(time.Until(v.leaseExpiry))
+		} else {
+			answered = nil
 		}
 		select {
 		case <-changed:
 		case <-leaseExpired:
+		case <-answered: // A member may be older than this node knew.
 		case <-g.keysSet:
 			hasKeys = true
 		case hasQuorum = <-quorumChanges:
@@ -143,7 +154,7 @@ func (g *Group) answer(ctx context.Context, asker string, view uint64) *confirmR
 	defer cancel()
 	var reply confirmReply
 	g.await(ctx, func() bool {
-		reply = confirmReply{Agrees: g.claims.view.id == view && g.claims.view.leaseExpiry.IsZero()}
+		reply = confirmReply{Agrees: g.claims.view.id == view && !g.claims.view.awaitsLease()}
 		if reply.Agrees {
 			reply.Held = g.heldLocked(asker)
 		}

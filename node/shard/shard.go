@@ -41,6 +41,9 @@ type Option func(*Group)
 // Quorum makes a node stop its work while it reaches fewer than n members that have the group, including itself.
 // The node stops its work within 4 s (LAN), 30 s (WAN) or 1 s (Local), and the members that have
 // answered it start none of its keys earlier. Only an n above half of the members keeps two sides of a partition from both working.
+//
+// A restarted member has forgotten whom it has answered. So no key starts until n members have run for longer than the longest of
+// those times in the group: after a first start, and after restarts in quick succession.
 func Quorum(n int) Option { return func(g *Group) { g.quorum = n } }
 
 // Group is one node's part in running a set of keys. It works until the node stops, and is safe for concurrent use.
@@ -49,7 +52,7 @@ type Group struct {
 	// function has returned.
 	//
 	// claims.go decides when a key may start, peers.go asks the other members, workers.go runs the functions,
-	// heartbeats.go, leases.go and quorum.go keep the quorum, and idle.go finds the keys that run nowhere.
+	// heartbeats.go, leases.go, ages.go and quorum.go keep the quorum, and idle.go finds the keys that run nowhere.
 
 	name       string
 	run        func(ctx context.Context, key string) error

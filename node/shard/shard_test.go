@@ -130,9 +130,10 @@ func must(t *testing.T, err error) {
 
 func TestKeysRunOnceThroughJoinsLeavesAndRestarts(t *testing.T) {
 	for seed := range testkit.Size[uint64](3, 100) {
-		l := newLedger(testkit.Size(1000, 10_000), shard.Quorum(1+int(seed%2)))
+		quorum := 1 + int(seed%2)
+		l := newLedger(testkit.Size(1000, 10_000), shard.Quorum(quorum))
 		l.test(t, sim.Config{Nodes: 5, Seed: seed + 1, Setup: l.setup}, func(t *testing.T, c *sim.Cluster) {
-			l.awaitRunning(t, 2*time.Second, len(l.keys), 0, 1, 2, 3, 4)
+			l.awaitRunning(t, leaseWait, len(l.keys), 0, 1, 2, 3, 4)
 			random := rand.New(rand.NewPCG(seed, 0))
 			var changes sync.WaitGroup
 			soon := func(change func()) {
@@ -146,6 +147,9 @@ func TestKeysRunOnceThroughJoinsLeavesAndRestarts(t *testing.T) {
 			for _, i := range random.Perm(4) {
 				must(t, c.Stop(i))
 				must(t, c.Restart(i))
+				if quorum > 1 { // The keys would wait for a lease if fewer members than the quorum were older than that.
+					time.Sleep(leaseWait / 3)
+				}
 			}
 			changes.Wait()
 			l.awaitRunning(t, 2*time.Second, len(l.keys), 0, 1, 2, 3, 5, 6)
@@ -170,7 +174,7 @@ func TestOnlyTheMajorityWorks(t *testing.T) {
 	for seed := range testkit.Size[uint64](5, 100) {
 		l := newLedger(60, shard.Quorum(3))
 		l.test(t, sim.Config{Nodes: 5, Seed: seed + 1, Setup: l.setup}, func(t *testing.T, c *sim.Cluster) {
-			l.awaitRunning(t, 2*time.Second, 60, 0, 1, 2, 3, 4)
+			l.awaitRunning(t, leaseWait, 60, 0, 1, 2, 3, 4)
 			time.Sleep(time.Duration(seed) * 210 * time.Millisecond)
 			c.Partition([]int{0, 1, 2}, []int{3, 4})
 			l.awaitRunning(t, time.Minute, 60, 0, 1, 2)
@@ -186,7 +190,7 @@ func TestNodeWithOnlyItsOpenConnectionsRunsNoKeyTwice(t *testing.T) {
 	for seed := range testkit.Size[uint64](3, 40) {
 		l := newLedger(60, shard.Quorum(3))
 		l.test(t, sim.Config{Nodes: 5, Seed: seed + 1, Setup: l.setup}, func(t *testing.T, c *sim.Cluster) {
-			l.awaitRunning(t, 2*time.Second, 60, 0, 1, 2, 3, 4)
+			l.awaitRunning(t, leaseWait, 60, 0, 1, 2, 3, 4)
 			onlyOpen := func(l *sim.Link) { l.NoDials, l.NoPackets = true, true }
 			c.Change(nil, []int{4}, onlyOpen)
 			c.Change([]int{4}, nil, onlyOpen)
@@ -198,7 +202,7 @@ func TestNodeWithOnlyItsOpenConnectionsRunsNoKeyTwice(t *testing.T) {
 func TestRestartAtTheSameAddressAwaitsNoLease(t *testing.T) {
 	l := newLedger(60, shard.Quorum(2))
 	l.test(t, sim.Config{Setup: l.setup}, func(t *testing.T, c *sim.Cluster) {
-		l.awaitRunning(t, 2*time.Second, 60, 0, 1, 2)
+		l.awaitRunning(t, leaseWait, 60, 0, 1, 2)
 		c.Crash(2)
 		time.Sleep(200 * time.Millisecond)
 		must(t, c.Boot(2))
@@ -209,7 +213,7 @@ func TestRestartAtTheSameAddressAwaitsNoLease(t *testing.T) {
 func TestCutLinkAndShortStallStopNoWork(t *testing.T) {
 	l := newLedger(60, shard.Quorum(3))
 	l.test(t, sim.Config{Setup: l.setup}, func(t *testing.T, c *sim.Cluster) {
-		l.awaitRunning(t, 2*time.Second, 60, 0, 1, 2)
+		l.awaitRunning(t, leaseWait, 60, 0, 1, 2)
 		began := time.Now()
 		c.Pause(2)
 		time.Sleep(time.Second)
@@ -331,7 +335,7 @@ func TestLiveNodeWithoutQuorumGivesUpItsKeys(t *testing.T) {
 		})
 	}
 	l.test(t, sim.Config{Setup: l.setup, Node: configure}, func(t *testing.T, _ *sim.Cluster) {
-		l.awaitRunning(t, 2*time.Second, 60, 0, 1, 2)
+		l.awaitRunning(t, leaseWait, 60, 0, 1, 2)
 		callsFail.Store(true)
 		l.awaitRunning(t, 6*time.Second, 60, 0, 1)
 		callsFail.Store(false)

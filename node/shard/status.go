@@ -65,7 +65,7 @@ func (g *Group) problem(s *Status) string {
 		return fmt.Sprintf("the function for %.128q ignores its context (stuck keys: %d)", s.Stuck[0], len(s.Stuck))
 	case len(g.keys) > 0 && !s.HasQuorum:
 		return fmt.Sprintf("it runs nothing, because it reaches fewer than %d members", g.quorum)
-	case len(s.Waiting) > 0 && len(silent) > 0 && time.Since(g.viewSince) > stuckAfter:
+	case len(s.Waiting) > 0 && len(silent) > 0 && !g.claims.view.awaitsLease() && time.Since(g.viewSince) > stuckAfter:
 		return fmt.Sprintf("keys wait for %s, which is silent or sees other members", silent[0])
 	case g.keys == nil && g.claims.view.table.Has(g.claims.self) && time.Since(g.viewSince) > idleAfter: // Any member with keys would own all.
 		return "it runs nothing, because Set has not been called"
@@ -99,12 +99,12 @@ func newRegistry(n *node.Node) *registry {
 		g.compareKeys(req, reply)
 		return reply, nil
 	})
-	heartbeat.Handle(n, func(ctx context.Context, name *string) (*struct{}, error) {
+	heartbeat.Handle(n, func(ctx context.Context, name *string) (*heartbeatReply, error) {
 		if _, err := find(*name); err != nil {
 			return nil, err
 		}
 		info, _ := rpc.InfoFrom(ctx)
-		return nil, r.heartbeats.grant(ctx, n, process{info.Peer, inbound.Of(info).Sender()})
+		return r.heartbeats.grant(ctx, n, process{info.Peer, inbound.Of(info).Sender()})
 	})
 	extension.Of(n).ReportShards(r.report)
 	extension.Of(n).Metrics.Add(r.collect)
