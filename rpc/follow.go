@@ -36,6 +36,9 @@ const (
 // message and the error, and stops, after any other error, if the handler set NeverRetry, if ctx is
 // done, or if c has stopped. A node's Stop does not wait for it.
 //
+// A request may crash the process that serves it. So Follow also stops, with Unavailable and NeverRetry, once three
+// different members have crashed in a row, each within a second of getting the request.
+//
 //go:noinline
 func (m Stream[In, Out]) Follow(ctx context.Context, c Caller, key string, resume func(last *Out) *In, opts ...CallOption) iter.Seq2[*Out, error] {
 	return func(yield func(*Out, error) bool) {
@@ -60,10 +63,12 @@ func (s *Spec) follow(ctx context.Context, c Caller, key string, opts []CallOpti
 	if c, ok := c.(interface{ Done() <-chan struct{} }); ok {
 		stopped = c.Done()
 	}
+	opts = append(opts[:len(opts):len(opts)], Key(key), CallOption{kind: optResumable})
+	streak := new(rpcstate.CrashStreak)
 	for wait := minFollowWait; ; wait = backoff.Next(wait, minFollowWait, maxFollowWait) {
 		more := true
 		start := time.Now()
-		opened, err := s.each(ctx, c, key, resume(), opts, func(out any) bool {
+		opened, err := s.each(ctx, c, resume(), opts, streak, func(out any) bool {
 			wait = minFollowWait / 2
 			more = yield(out)
 			return more
@@ -95,9 +100,9 @@ func (c *Call) timedOut(elapsed time.Duration) bool {
 }
 
 // each opens the stream once and passes its messages to yield until that returns false.
-func (s *Spec) each(ctx context.Context, c Caller, key string, req any, opts []CallOption, yield func(any) bool) (opened bool, err error) {
+func (s *Spec) each(ctx context.Context, c Caller, req any, opts []CallOption, streak *rpcstate.CrashStreak, yield func(any) bool) (opened bool, err error) {
 	var stream streamSide
-	if err := stream.open(ctx, c, s, append(opts[:len(opts):len(opts)], Key(key), CallOption{kind: optResumable})); err != nil {
+	if err := stream.open(ctx, c, s, opts, streak); err != nil {
 		return false, err
 	}
 	defer stream.raw.Close()

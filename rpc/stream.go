@@ -71,15 +71,16 @@ func isFromJSON(ctx context.Context) bool {
 // follow its key to a new owner; see [Stream.Follow].
 func (m Stream[In, Out]) Open(ctx context.Context, c Caller, opts ...CallOption) (*ClientStream[In, Out], error) {
 	s := new(ClientStream[In, Out])
-	if err := s.side.open(ctx, c, m.spec, opts); err != nil {
+	if err := s.side.open(ctx, c, m.spec, opts, nil); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
-// open makes m the caller's side of a new stream.
-func (m *streamSide) open(ctx context.Context, c Caller, spec *Spec, opts []CallOption) error {
+// open makes m the caller's side of a new stream. streak is nil unless Follow opens it.
+func (m *streamSide) open(ctx context.Context, c Caller, spec *Spec, opts []CallOption, streak *rpcstate.CrashStreak) error {
 	call := Call{Spec: spec}
+	rpcstate.OfCall(&call).Streak = streak
 	if err := call.apply(opOpen, opts); err != nil {
 		return err
 	} else if c == nil {

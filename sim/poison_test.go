@@ -269,15 +269,6 @@ func TestFollowOutlastsTwoCrashesWhileItOpens(t *testing.T) {
 	}
 }
 
-// An ordinary call gives up after it has crashed two nodes. Follow does not.
-func TestFollowOutlastsCrashesThatItsHandlerCauses(t *testing.T) {
-	p := &poisoned{how: (*sim.Cluster).Crash, most: 3}
-	testsim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
-		p.c = c
-		followUntil(t, c, keyOfOthers(c), func() bool { return p.ran.Load() > p.most })
-	})
-}
-
 // followUntil follows key from node 0 until done holds after a message. It fails the test if Follow ends before that.
 func followUntil(t *testing.T, c *sim.Cluster, key string, done func() bool) {
 	t.Helper()

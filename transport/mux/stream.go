@@ -203,6 +203,9 @@ func (s *Stream) Status() (*Reply, error) {
 	return s.reply, s.reply.parse()
 }
 
+// Context is done once a stream that Open has returned has ended, even if messages are unread. Its cause says why.
+func (s *Stream) Context() context.Context { return s.ctx }
+
 func (s *Stream) Close() {
 	s.abort(context.Canceled)
 	s.discard()

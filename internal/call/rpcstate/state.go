@@ -41,6 +41,8 @@ type CallState struct {
 	DetachableBytes int
 	// Attempts, if not nil, observes each attempt. Package telemetry sets it.
 	Attempts calltrace.Observer
+	// Streak is set by Follow, which passes the same one to each of its streams.
+	Streak *CrashStreak
 
 	reached    bool   // an attempt with this copy may have been executed
 	generation uint64 // identifies this use of the pooled call; 0 if copies are not tracked

@@ -77,7 +77,9 @@ func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Durat
 	switch {
 	case err != nil:
 		f, owner, failed := cc.handleFailure(ctx, t.name, err)
-		if f == ambiguous && rpcwire.BrokenByPeer(err) && !cc.isResumableStream() {
+		if mayHaveCrashed := f == ambiguous && rpcwire.BrokenByPeer(err); mayHaveCrashed && cc.isResumableStream() {
+			cc.noteBrokenOpen(t, start, err)
+		} else if mayHaveCrashed {
 			cc.recordCrash(member.Identity{Name: t.name, Boot: t.boot})
 		}
 		if f == ambiguous {
@@ -178,8 +180,7 @@ func (cc *clientCall) isFirstPass() bool { return cc.route.hops == 0 && cc.pause
 func (cc *clientCall) isRepeatable() bool { return cc.call.Spec.Idempotent() || cc.isResumableStream() }
 
 // isResumableStream reports whether the call opens a stream that its caller reopens whenever it breaks. Crashes during
-// such a call do not count towards maxCrashes. If they did, two crashes before the stream is accepted would stop Follow,
-// which outlasts any number of them afterwards.
+// such a call do not count towards maxCrashes, because Follow has a limit of its own; see streak.go.
 func (cc *clientCall) isResumableStream() bool {
 	return cc.call.Spec.IsStream() && rpcstate.OfCall(cc.call).Resumable
 }
@@ -360,6 +361,7 @@ func (cc *clientCall) openStream(ctx context.Context, conn *mux.Conn, peer strin
 		return refusal, err
 	}
 	dispatch.SetPeer(cc.call, peer)
+	cc.watchFollowed(conn.Peer(), s)
 	cc.call.Stream = rpcwire.RemoteStream(s, cc.call.Spec)
 	return nil, nil
 }

@@ -98,6 +98,11 @@ func (cc *clientCall) checkPoison(ctx context.Context, cause error) *rpc.Error {
 		}
 		return nil
 	}
+	return cc.abandonAsPoison(down)
+}
+
+// abandonAsPoison counts and logs a call during which the named nodes have crashed, and returns its error.
+func (cc *clientCall) abandonAsPoison(down []string) *rpc.Error {
 	names := strings.Join(down, ", ")
 	cc.caller.stats.Add(stats.PoisonCalls)
 	cc.caller.log.Warn().Str("method", cc.call.Spec.Name()).Str("key", cc.call.Dest.Key).Strs("nodes", down).

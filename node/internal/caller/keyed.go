@@ -65,6 +65,11 @@ func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, st
 	w := &cc.route
 	cc.lost = rpcwire.NotLost
 	cc.served = wire.ServedByOwner
+	if streak := rpcstate.OfCall(cc.call).Streak; streak != nil {
+		if poison := cc.checkStreak(ctx, streak); poison != nil {
+			return done, "", poison
+		}
+	}
 	if !v.Ready {
 		if err := v.CheckServed(cc.call.Spec.ServiceID()); err != nil {
 			return done, "", err

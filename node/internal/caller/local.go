@@ -54,6 +54,7 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 		cc.reached = true
 		if cc.call.Spec.IsStream() {
 			dispatch.SetPeer(cc.call, c.cfg.Name)
+			rpcstate.OfCall(cc.call).Streak.Reset() // If this node crashes, the Follow ends with it.
 		}
 		return done, nil
 	case server.Abandoned:

@@ -97,7 +97,7 @@ var counters = [counterCount]struct{ name, help string }{
 	MergeConflicts:       {"merge_conflicts", "Keys that had changed in both copies of a merged partition. Any increase may mean overwritten writes; for entities, the log names the keys."},
 	Panics:               {"panics", "Handlers, interceptors and hooks that panicked or called runtime.Goexit; their callers received Internal. Any increase is a bug; the log has the stack."},
 	StragglersCanceled:   {"stragglers_canceled", "Calls that went on after their quorum, and were canceled to make room for newer ones. A replica is frozen or cannot keep up."},
-	PoisonCalls:          {"poison_calls", "Outgoing calls abandoned because two nodes crashed while serving them. Any increase suggests requests that crash the server; the log names the method and the key."},
+	PoisonCalls:          {"poison_calls", "Outgoing calls abandoned because two nodes crashed while serving them, or three for a followed stream. Any increase suggests requests that crash the server; the log names the method and the key."},
 	BadBodies:            {"bad_bodies", "Requests that could not be decoded. An increase means mismatched request types or a broken encoder."},
 	KeyedUnserved:        {"keyed_unserved", "Keyed calls for a key that this node owns but a method that it does not serve. Either no member serves the service, or its members register different methods."},
 	CallersRefused:       {"callers_refused", "Forwarded calls rejected because the sender is not trusted to act for the original caller. Any increase means an unverified member or a spoofed identity."},
