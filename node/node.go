@@ -213,6 +213,7 @@ func (n *core) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	})
 	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{
 		OnFailure: n.fail, OnReconnect: n.epochs.Reset, BeforeServing: func(ctx context.Context) error { return n.syncer.Fetch(ctx) },
+		OnDatagram: n.epochs.ReceiveDatagram,
 	})
 	n.server = server.New(n.ctx, n.router, server.Config{
 		Name: cfg.Name, TLS: cfg.TLS != nil, Interceptors: cfg.Interceptors.Server, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout), Spill: cfg.Calls.Spill,

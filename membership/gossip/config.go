@@ -81,6 +81,8 @@ type Events struct {
 	// OnReconnect is called when this node refutes a report that it is suspect or dead, after it has heard no member for longer
 	// than Profile.MaxPause. The others may have removed it meanwhile. It must not block.
 	OnReconnect func()
+	// OnDatagram is called with what a peer has passed to SendDatagram. It must neither block nor retain the bytes.
+	OnDatagram func([]byte)
 	// OnLoss is called after each change of this node's Meta.LossPercent, with whether that is above 0. Calls are serial.
 	OnLoss func(isLossy bool)
 	// OnRejoin is called when a node that bootstrapped a cluster, which no other node has joined,

@@ -127,6 +127,10 @@ func (d delegate) OnMessage(b []byte) {
 		d.c.answerAskAlive(string(b[1:]))
 		return
 	}
+	if len(b) > 0 && b[0] == datagram && d.c.cfg.Events.OnDatagram != nil {
+		d.c.cfg.Events.OnDatagram(b[1:])
+		return
+	}
 	msg, ok := loss.Decode(b)
 	if _, isLive := d.c.roster.Get(msg.From); !ok || !isLive { // such as a beacon, or a message of a later release
 		return

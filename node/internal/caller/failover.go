@@ -100,7 +100,7 @@ func (cc *clientCall) needsConfirmation(ctx context.Context, v *routing.View, ra
 		}
 		// A firewall may block the pings too, but a relay gets around it. Without a relay, that is a partition with two owners.
 		_, err := links.Connect(ctx, owner, owner.Peer, mux.TryRelays)
-		return err == nil || ctx.Err() != nil
+		return err == nil || ctx.Err() != nil || !links.HasExited(ctx, owner) // It may have answered a ping meanwhile.
 	}
 	return true
 }

@@ -16,7 +16,8 @@
 //   - to the owner, if that is another node;
 //   - to every later owner, which may never have seen the partition move.
 //
-// Notices are retried until they are acknowledged or their recipient is no longer a member.
+// Notices are retried until they are acknowledged or their recipient is no longer a member. While no connection reaches the
+// recipient, they also travel by UDP (datagram.go).
 //
 // For apps, two precautions shorten the time in which an epoch is outdated. A node invalidates all epochs after
 // its process stalls. It also notifies the first fallback owner once per epoch, because the fallback owner may not

@@ -32,8 +32,7 @@ type servicePartition struct {
 //
 // Invariant: while it is in Tracker.queues, one goroutine is delivering it.
 type noticeQueue struct {
-	last    uint64
-	pending map[servicePartition]uint64 // the value of last when each was most recently queued
+	pending map[servicePartition]uint64 // the value of Tracker.queued when each was most recently queued
 }
 
 func (t *Tracker) queueLocked(to string, service uint64, partition uint32) {
@@ -46,8 +45,8 @@ func (t *Tracker) queueLocked(to string, service uint64, partition uint32) {
 		t.queues[to] = queue
 		t.tasks.Go(func() { t.deliver(to, queue) })
 	}
-	queue.last++
-	queue.pending[servicePartition{service, partition}] = queue.last
+	t.queued++
+	queue.pending[servicePartition{service, partition}] = t.queued
 }
 
 // maxNoticeDelay lets an owner learn of a failover within a second of its return.
@@ -76,25 +75,39 @@ func (t *Tracker) deliver(to string, queue *noticeQueue) {
 func (t *Tracker) Flush(to string) { t.send(t.ctx, to, 0) }
 
 func (t *Tracker) send(ctx context.Context, to string, final uint64) (delivered bool) {
-	var sent map[servicePartition]uint64
+	n := &notice{Final: final}
 	t.mu.Lock()
-	queue := t.queues[to]
-	if queue != nil {
-		sent = maps.Clone(queue.pending)
+	sequence := t.queued
+	if queue := t.queues[to]; queue != nil {
+		n.Served = slices.Collect(maps.Keys(queue.pending))
 	}
 	t.mu.Unlock()
-	if len(sent) == 0 && final == 0 {
+	if len(n.Served) == 0 && final == 0 {
 		return true
 	}
-	n := &notice{Served: slices.Collect(maps.Keys(sent)), Final: final}
+	t.sendDatagram(to)
 	_, err := notify.Call(ctx, outbound.PlusLatency(dispatch.IsolatedCaller{Caller: t.cfg.Caller}), n, rpc.Peer(to), rpc.Timeout(4*t.cfg.ProbeTimeout))
-	if queue == nil || err != nil {
-		return err == nil
+	if err == nil {
+		t.acknowledge(to, n.Served, sequence)
 	}
+	return err == nil
+}
+
+// acknowledge removes delivered notices, except those that were queued again after sequence. It reports whether it has removed any.
+func (t *Tracker) acknowledge(to string, served []servicePartition, sequence uint64) (hasRemoved bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(queue.pending, func(p servicePartition, queued uint64) bool { return sent[p] == queued })
-	return true
+	queue := t.queues[to]
+	if queue == nil {
+		return false
+	}
+	before := len(queue.pending)
+	for _, p := range served {
+		if queue.pending[p] <= sequence {
+			delete(queue.pending, p)
+		}
+	}
+	return len(queue.pending) < before
 }
 
 // Leave sends the final notice, so that the other members keep their epochs when this one is gone.
@@ -129,16 +142,23 @@ func (t *Tracker) HasPending(service uint64) bool {
 
 func (t *Tracker) receive(ctx context.Context, n *notice) (*struct{}, error) {
 	info, _ := rpc.InfoFrom(ctx)
+	t.endServed(n.Served)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, p := range n.Served {
+	if m, ok := t.cfg.Router.View().Members.Find(info.Peer); ok && m.Boot == n.Final {
+		t.left[m.Name] = m.Boot
+	}
+	return &struct{}{}, nil
+}
+
+// endServed ends the epochs of partitions that another node has served.
+func (t *Tracker) endServed(served []servicePartition) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range served {
 		if s := t.services[p.Service]; s != nil {
 			s.endLocked(p.Partition)
 			t.cfg.OnNotice(p.Service, p.Partition)
 		}
 	}
-	if m, ok := t.cfg.Router.View().Members.Find(info.Peer); ok && m.Boot == n.Final {
-		t.left[m.Name] = m.Boot
-	}
-	return &struct{}{}, nil
 }

@@ -45,6 +45,7 @@ type Tracker struct {
 	mu       sync.Mutex
 	services map[uint64]*Service
 	queues   map[string]*noticeQueue // by recipient
+	queued   uint64                  // the number of notices so far
 	left     map[string]uint64       // the boot ids of the members that have sent their final notice
 	lost     []uint64                // the boot ids of the last maxLost members that departed without one
 }

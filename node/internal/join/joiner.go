@@ -22,8 +22,9 @@ import (
 )
 
 type Events struct {
-	OnFailure   func(error) // the node had to rejoin its cluster, and was refused
-	OnReconnect func()      // see gossip.Events
+	OnFailure   func(error)  // the node had to rejoin its cluster, and was refused
+	OnReconnect func()       // see gossip.Events
+	OnDatagram  func([]byte) // see gossip.Events
 	// BeforeServing runs before the node announces that it serves. It fails only if its context is done.
 	BeforeServing func(context.Context) error
 }
@@ -86,6 +87,7 @@ func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	cfg.Events = gossip.Events{OnChange: onChange, OnSuspect: j.onSuspect, OnRejoin: j.rejoin, OnDamped: j.onDamped, OnPaused: j.router.SetPaused}
 	cfg.Events.OnAck = j.router.Endpoint.ObserveRoundTrip
 	cfg.Events.OnReconnect = j.events.OnReconnect
+	cfg.Events.OnDatagram = j.events.OnDatagram
 	cfg.Events.OnLoss = func(isLossy bool) { _ = j.announcer.Set(member.PacketLoss, isLossy) } // fails only after the node has left
 	if j.cfg.TLS != nil {
 		cfg.Network = portmux.GossipNetwork(j.cfg.TLS, cfg.Network)

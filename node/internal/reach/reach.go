@@ -143,8 +143,13 @@ func (m Machine) NeedsPings(now time.Duration) bool {
 // HasExited reports whether another process has answered, or the latest dial was refused and recent pings went unanswered too.
 // Their silence outlasts their freshness, so that no call has to wait for the next round.
 func (m Machine) HasExited(now time.Duration) bool {
-	isSilent := m.pings.Ended != 0 && !m.pings.Answered && now-m.pings.Ended < downTTL
-	return m.latest.IsReplaced(m.boot) || m.latest.Outcome == Refused && isSilent
+	return m.latest.IsReplaced(m.boot) || m.ReliesOn(m.pings, now)
+}
+
+// ReliesOn reports whether a round of pings is the latest, and HasExited holds because of its silence.
+func (m Machine) ReliesOn(round Pings, now time.Duration) bool {
+	isSilent := round.Ended != 0 && !round.Answered && now-round.Ended < downTTL
+	return round == m.pings && m.latest.Outcome == Refused && isSilent
 }
 
 // Confirmed records that both this node and another one have failed to reach the peer.

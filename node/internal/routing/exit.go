@@ -102,11 +102,29 @@ func (ls *Links) joinPings(p *Peer) (ended <-chan struct{}) {
 		defer l.mu.Unlock()
 		if ls.ctx.Err() == nil {
 			l.reach.Store(new(l.reach.Load().Pinged(round)))
+			go ls.keepPinging(p, round)
 		}
 		close(l.pings)
 		l.pings = nil
 	}()
 	return l.pings
+}
+
+// keepPinging ends the silence of a round as soon as p answers. One ping is always in flight, so a process that has only stalled
+// finds it when it resumes. Stop does not wait for that ping either.
+func (ls *Links) keepPinging(p *Peer, round reach.Pings) {
+	for ls.ctx.Err() == nil && p.link.reach.Load().ReliesOn(round, ls.router.Now()) {
+		earliest := time.Now().Add(DefaultProbeTimeout(ls.cfg.Profile)) // A ping may also fail at once.
+		if !ls.router.Cluster().Ping(p.Name()) {
+			pause.Sleep(ls.ctx, time.Until(earliest))
+			continue
+		}
+		answer := reach.Pings{Answered: true, Ended: ls.router.Now()}
+		p.link.apply(func(m reach.Machine) reach.Machine { return m.Pinged(answer) })
+		if ls.cfg.OnAnswer != nil {
+			ls.cfg.OnAnswer(p.Name())
+		}
+	}
 }
 
 // answersPings waits for 50 ms (WAN: 500 ms), or for several round trips if those are longer. Unlike Config.ProbeTimeout, that need not

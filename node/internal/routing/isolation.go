@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -115,11 +116,20 @@ func (is *Isolation) watch() {
 		}
 		wg.Wait()
 		cutRounds = is.reportCut(peers, links, cutRounds)
+		if is.isOneOfTwo() && slices.Equal(links, []linkCheck{linkUDPOnly}) {
+			continue // Either end may be at fault, and the first to yield would give its keys to the other.
+		}
 		if state = state.next(links); is.wasCalledAfter(began) { // A busy node is still called.
 			state = inboundState{}
 		}
 		is.reportInbound(state)
 	}
+}
+
+// isOneOfTwo reports whether this node has one other member, which does not yield its keys for their link either.
+func (is *Isolation) isOneOfTwo() bool {
+	members := is.router.Members()
+	return len(members.Members) == 2 && members.Level() >= member.RolloutLevel
 }
 
 // looksWell reports whether this node can call p, and any member can call this node. On an idle node, the pings of its

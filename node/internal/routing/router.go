@@ -49,7 +49,8 @@ type Config struct {
 	Stateful   func() []string // those with a handoff or a shard group; nil for a client
 	WhyWaiting func() string   // see join.Joiner.WhyWaiting; nil for a client
 	OnResume   func()          // runs after a long pause of the process, before it serves keys again
-	// OnAnswer runs when a member has answered a probe, before calls return to it. It may be nil.
+	// OnAnswer runs when a member has answered a probe, before calls return to it, or has answered a gossip ping after
+	// a silence. It may be nil.
 	OnAnswer func(name string)
 	// OnUnreachableInbound runs after each check of Isolation while no member can call this node, and once after that. withdrawn
 	// are the services whose other servers must not wait for its state.

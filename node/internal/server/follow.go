@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/node/internal/reach"
 	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
@@ -22,6 +23,7 @@ type servicePartition struct {
 type followedStream struct {
 	servicePartition
 	failover bool   // this node has accepted it as a fallback owner
+	isLocal  bool   // this node is its caller too
 	moved    func() // ends it
 }
 
@@ -133,5 +135,14 @@ func (s *Server) stillServes(v *routing.View, stream *followedStream) bool {
 		return false
 	}
 	probed, _ := s.router.Links.ProbeOwners(s.ctx, v, owners[:rank]) // fails only when the node stops
-	return probed.Reachable == nil
+	return probed.Reachable == nil && !s.needsConfirmation(v, stream, probed.Unconfirmed)
+}
+
+// needsConfirmation reports whether this node alone has taken a stream over from the only other server, which refuses connections
+// but answers gossip pings. owner may be nil. A store rejects a second writer, so its services need no confirmation.
+func (s *Server) needsConfirmation(v *routing.View, stream *followedStream, owner *routing.Peer) bool {
+	if !stream.isLocal || owner == nil || v.Of(stream.service).Table.Len() != 2 || v.IsDeduplicated(stream.service) {
+		return false
+	}
+	return s.router.Links.State(owner) == reach.Exited && !s.router.Links.HasExited(s.ctx, owner)
 }

@@ -117,7 +117,9 @@ func (s *Server) onAbort(h *handler, key *Key, info *rpc.Info, resumable bool, a
 	moved := func() { abort(errStreamMoved(h.Spec.Name(), key.Partition)) }
 	unregisterMove := key.permit.OnClose(moved)
 	if hasGate := key.permit != (handoff.Permit{}); resumable && key.Keyed && !hasGate {
-		unregisterMove = s.follow(&followedStream{servicePartition: servicePartition{h.Spec.ServiceID(), key.Partition}, failover: info.Failover, moved: moved})
+		unregisterMove = s.follow(&followedStream{
+			servicePartition: servicePartition{h.Spec.ServiceID(), key.Partition}, failover: info.Failover, isLocal: info.Peer == s.cfg.Name, moved: moved,
+		})
 	}
 	if h.Spec.Role() != rpc.RoleCall || !s.Policy.Restricts(info.Caller) {
 		return unregisterMove
