@@ -179,3 +179,82 @@
     - file: membership/internal/discovery/discovery.go
       old: 2*min(took,
       new: 0*min(took,
+
+- name: demotion-overrides-a-rollout
+  why: A demotion and a rollout are each right by themselves.
+  package: sim
+  test: TestDemotionGivesARolloutNoFurtherKeys
+  reports: version 2 owns
+  edits: &demotion-overrides-a-rollout
+    - file: node/internal/routing/rollout.go
+      old: 'undemoted >= MaxOwners'
+      new: 'undemoted >= 0'
+
+- name: demotion-overrides-a-rollout-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke rollouts-hold
+  edits: *demotion-overrides-a-rollout
+
+- name: one-old-server-is-enough
+  why: It owns all keys that the rollout withholds.
+  package: sim
+  test: TestDemotionMakesNoCanaryAFallbackOwner
+  reports: the owners are
+  edits:
+    - file: node/internal/routing/rollout.go
+      old: 'undemoted >= MaxOwners'
+      new: 'undemoted >= 1'
+
+- name: rollouts-need-no-level
+  why: All nodes seem to deny the same demotions.
+  package: node/internal/routing
+  test: TestRolloutDeniesDemotionsOnlyIfAllMembersDo
+  reports: the demoted members are
+  edits:
+    - file: node/internal/routing/rollout.go
+      old: 'member.RolloutLevel {'
+      new: 'member.DemotionLevel {'
+
+- name: granter-uses-its-own-timeout
+  why: All members seem to have the same profile.
+  package: node/shard
+  test: TestMixedProfilesAndRestartsRunNoKeyTwice/no_restart
+  reports: ran twice at once
+  edits: &granter-uses-its-own-timeout
+    - file: node/shard/leases.go
+      old: 'max(timeout, l.timeout)'
+      new: 'l.timeout'
+    - file: node/shard/heartbeats.go
+      old: 'beats.timeout > 0'
+      new: 'beats.timeout < 0'
+
+- name: granter-uses-its-own-timeout-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke shard-keys-run-once
+  edits: *granter-uses-its-own-timeout
+
+- name: holder-uses-its-own-timeout
+  why: Some member seems to remember the longest lease.
+  package: node/shard
+  test: TestMixedProfilesAndRestartsRunNoKeyTwice/all_others_restart
+  reports: ran twice at once
+  edits:
+    - file: node/shard/heartbeats.go
+      old: 'beats.timeout > 0'
+      new: 'beats.timeout < 0'
+
+- name: age-is-measured-against-the-own-lease
+  why: A predecessor seems to have had the same profile.
+  package: node/shard
+  test: TestMixedProfilesAndRestartsRunNoKeyTwice/a_change_of_the_profile
+  reports: ran twice at once
+  edits:
+    - file: node/shard/quorum.go
+      old: 'leaseLength(shared.leases.longest)'
+      new: 'leaseLength(shared.leases.timeout)'

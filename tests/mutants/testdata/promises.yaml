@@ -440,3 +440,87 @@
     - file: node/internal/caller/batchrequest.go
       old: 'cc.route.repeats = past.repeats'
       new: 'cc.route.repeats = 0'
+
+- name: restart-forgets-leases
+  why: A new process has granted no lease.
+  package: node/shard
+  test: TestRestartOfAGranterRunsNoKeyTwice
+  reports: ran twice at once
+  edits: &restart-forgets-leases
+    - file: node/shard/quorum.go
+      old: '.Add(leaseLength(shared.leases.longest))'
+      new: '.Add(0)'
+
+- name: restart-forgets-leases-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke shard-keys-run-once
+  edits: *restart-forgets-leases
+
+- name: late-answers-end-no-silence
+  why: The next round of pings follows soon.
+  package: sim
+  test: TestStallBesideADeadSidecarLeavesNoTakeoverAndNoStaleCache
+  reports: key of a server that answers
+  edits: &late-answers-end-no-silence
+    - file: node/internal/routing/exit.go
+      old: 'go ls.keepPinging(p, round)'
+      new: ''
+
+- name: late-answers-end-no-silence-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke no-lone-takeover
+  edits: *late-answers-end-no-silence
+
+- name: notices-need-a-connection
+  why: An owner that no connection reaches seems to serve nothing.
+  package: sim
+  test: TestStallBesideADeadSidecarEndsTheEpochsOfManyPartitions
+  reports: is stale
+  edits: &notices-need-a-connection
+    - file: node/internal/epoch/notice.go
+      old: 't.sendDatagram(to)'
+      new: ''
+
+- name: notices-need-a-connection-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke epochs-bound-staleness
+  edits: *notices-need-a-connection
+
+- name: follow-has-no-limit
+  why: A follower is meant to outlast crashes.
+  package: sim
+  test: TestFollowEndsAfterItHasCrashedThreeMembers
+  reports: processes went down
+  edits:
+    - file: node/internal/caller/streak.go
+      old: 'streak.Add(server.Name, server.Boot)'
+      new: ''
+
+- name: old-streams-count-as-poison
+  why: The crash has broken them too.
+  package: sim
+  test: TestInnocentFollowerOutlastsAPoisonFollower
+  reports: nodes crashed while serving
+  edits:
+    - file: node/internal/caller/streak.go
+      old: 'outlastedWindow.Store(ended.Err() == nil)'
+      new: 'outlastedWindow.Store(false)'
+
+- name: any-broken-open-counts-as-poison
+  why: A reset and a refused dial look like a crash.
+  package: sim
+  test: TestFollowOutlastsAFirewallThatRejectsEverything
+  reports: nodes crashed while serving
+  edits:
+    - file: node/internal/caller/streak.go
+      old: 'errors.Is(cause, io.EOF) ||'
+      new: 'cause != nil ||'
