@@ -53,7 +53,8 @@ func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts
 // are canceled.
 //
 // Those calls may arrive after later ones, so replicas must version their writes. Two quorums are certain to share a node
-// only while the members stay the same: nothing copies data to a new owner.
+// only while the members stay the same: nothing copies data to a new or restarted owner, so a rolling restart empties replicas
+// that are kept in memory.
 func Quorum(n int) CallOption { return CallOption{kind: optQuorum, n: n} }
 
 // ExceptSelf makes Gather leave out the calling node, as for a broadcast of what that node has already applied. If no other
