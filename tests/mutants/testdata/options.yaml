@@ -256,5 +256,5 @@
   reports: ran twice at once
   edits:
     - file: node/shard/quorum.go
-      old: 'leaseLength(shared.leases.longest)'
-      new: 'leaseLength(shared.leases.timeout)'
+      old: 'Add(leaseLength(shared.leases.longest))'
+      new: 'Add(leaseLength(shared.leases.timeout))'
