@@ -250,9 +250,9 @@
       new: 'beats.timeout < 0'
 
 - name: age-is-measured-against-the-own-lease
-  why: A predecessor seems to have had the same profile.
+  why: No holder seems to count for longer than its granter.
   package: node/shard
-  test: TestMixedProfilesAndRestartsRunNoKeyTwice/a_change_of_the_profile
+  test: TestHolderThatKnowsNoOtherTimeoutGetsItsOwnLease
   reports: ran twice at once
   edits:
     - file: node/shard/quorum.go
