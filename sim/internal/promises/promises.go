@@ -15,6 +15,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
@@ -139,6 +141,7 @@ func (w *Workload) Configure(i int, cfg *node.Config) {
 	w.options.Configure(cfg)
 	p := &process{Workload: w, index: i, clientConfig: w.options.Client}
 	p.clientConfig.Network = cfg.Network
+	p.clientConfig.Logger = zerolog.Nop()
 	w.booting.Store(i, p)
 	cfg.Interceptors.Server = []rpc.ServerInterceptor{p.intercept}
 	p.firstRound = w.secrets.presentRound()

@@ -393,8 +393,8 @@
   reports: ran on
   edits: &first-key-decides
     - file: node/internal/server/batch.go
-      old: if r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name ||
-      new: if len(r.admitted) == 0 && r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name ||
+      old: if r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name {
+      new: if len(r.admitted) == 0 && r.view.Of(service).Table.Owner(partition) != r.server.cfg.Name {
 
 - name: first-key-decides-by-search
   why: As above.
@@ -524,3 +524,31 @@
     - file: node/internal/caller/streak.go
       old: 'errors.Is(cause, io.EOF) ||'
       new: 'cause != nil ||'
+
+- name: later-items-overtake
+  why: A request that has failed seems to have ended.
+  package: sim
+  test: TestUnknownOutcomeFailsTheLaterItemsOfItsKey
+  reports: the items ran as
+  edits: &later-items-overtake
+    - file: node/internal/caller/batchsend.go
+      old: cause != nil && !rpc.NotExecuted(cause) {
+      new: cause != nil && false {
+
+- name: later-items-overtake-by-search
+  why: As above.
+  package: sim/runner
+  test: TestMeshKeepsItsPromises
+  tags: long
+  reports: broke batch-items-keep-order
+  edits: *later-items-overtake
+
+- name: group-waits-for-its-first-key
+  why: The partitions of one owner seem to open together.
+  package: sim
+  test: TestHeldPartitionDelaysNoItemOfAnother
+  reports: items of other partitions have failed
+  edits:
+    - file: node/internal/server/batchgate.go
+      old: return AwaitPartition(brief, v, opened) != nil && wait > 0
+      new: return AwaitPartition(brief, v, opened) != nil && wait < 0
