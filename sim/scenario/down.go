@@ -12,7 +12,7 @@ const rejoinTime = 2 * time.Second
 // mostDown returns the largest number of nodes that a test's timeline has down at once. All others then run, and reach each
 // other. A node counts until rejoinTime after its fault. The scenario must be valid.
 func (s *Scenario) mostDown() (most int) {
-	events, _ := s.events()
+	events, _ := s.events(s.population())
 	upAt := map[int]time.Duration{}
 	for i := range events {
 		ev := &events[i]
