@@ -55,7 +55,7 @@ func TestKnownPeersPreventBootstrap(t *testing.T) {
 		if b.Joined() {
 			t.Error("it says that it has joined")
 		}
-		if text := b.logs.String(); !strings.Contains(text, "failed to join any known peer") {
+		if text := b.logs.String(); !strings.Contains(text, "waiting to join a known peer") {
 			t.Errorf("the log does not say so: %s", text)
 		}
 		a := h.open(h.config("a"), gone.addr)
