@@ -63,8 +63,8 @@ type Config struct {
 	// bound address. If that is 0.0.0.0 or ::, the node uses its source address for the first remote
 	// seed or known peer, or else the host's first global unicast address, and logs why.
 	//
-	// Start waits up to a minute for a name to appear. If the name's address is not one of this host, it may be that of a NAT, or
-	// be outdated. The node then uses it, but follows the name's changes until it has met another member.
+	// Start waits up to a minute for a name to appear. An address that does not belong to this host may be a NAT's,
+	// or outdated. The node uses such an address, but follows the name's changes until it has met another member.
 	Advertise string
 	// Seeds are the members to join through: "ip:port", "host:port" for every address of a name, or
 	// "dnssrv+name" for the hosts and ports in its SRV records. A name must also list nodes that are not ready. Give all

@@ -48,7 +48,7 @@ type Handoff struct {
 	Drop func(partition uint32)
 	// Size estimates the bytes that Export would write, so that Config.Rebalance can count the cost of a
 	// move. It must be fast, and runs concurrently with calls and the other functions. Nil: moves are free.
-	// Return 0 only for an empty partition, because "meshnode leave" discards that without asking.
+	// Return 0 only for an empty partition, because "meshnode leave" discards empty partitions without --force.
 	Size func(partition uint32) int
 	// Interrupt runs if calls are still in flight InterruptAfter after their partition was closed.
 	// Use it to cancel them: the handoff waits until they have returned. May be nil.
@@ -172,7 +172,8 @@ func clusterOf(v *routing.View, service uint64) handoff.Cluster {
 			isWaiting := m.State == membership.StateJoining || m.State == membership.StateStandby || m.State == membership.StateCordoned
 			isUnverified := m.State == membership.StateServing && !v.IsVerified(m.Name)
 			c.Successor = c.Successor || m.Name != v.Members.Self && (isWaiting || isUnverified)
-			c.HasOtherServer = c.HasOtherServer || m.Name != v.Members.Self && m.State == membership.StateServing && !isUnverified
+			isOtherServer := m.Name != v.Members.Self && m.State == membership.StateServing && !isUnverified
+			c.HasOtherServer = c.HasOtherServer || isOtherServer
 		}
 	}
 	return c

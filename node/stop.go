@@ -188,7 +188,7 @@ func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	return handlers, err
 }
 
-// reportOutcome tells those who have asked for the leave how it went, while they are still connected.
+// reportOutcome sends the result of the leave to the callers of adminrpc.Shutdown, before their connections close.
 func (n *core) reportOutcome(err error, isFinished bool) {
 	if err == nil && !isFinished {
 		err = fmt.Errorf("calls or drain functions were still running near the end of its drain timeout of %v", n.cfg.Limits.DrainTimeout)
@@ -200,7 +200,7 @@ func (n *core) broadcastLeave(cluster *gossip.Cluster) {
 	ctx, cancel := context.WithTimeout(n.ctx, leaveTimeout)
 	defer cancel()
 	if err := cluster.Leave(ctx); err != nil {
-		// With few members, the repetitions of gossip can outlast leaveTimeout. A member that has missed them all warns itself.
+		// With few members, the repetitions of gossip can outlast leaveTimeout. A member that has missed them all logs the warning.
 		n.log.Info().Err(err).Msg("the broadcast of the leave has not finished")
 	}
 }

@@ -28,7 +28,7 @@ func RegisterType[T any]() {
 
 // IgnoreUnexported declares that the fields of T that are not sent may be lost, like the tag msgpack:"-" on each. It changes
 // no encoding. You need it for a type of another package that has such fields and a method like MarshalJSON, if a declaration
-// cannot show that this method ignores them. Call it before you declare a method or kind that uses T.
+// panics because that method may need them. Call it before you declare a method or kind that uses T.
 func IgnoreUnexported[T any]() { types().IgnoreUnexported(reflect.TypeFor[T]()) }
 
 // RegisterJSON is RegisterType for a type whose data only its MarshalJSON and UnmarshalJSON reach, such as

@@ -260,7 +260,7 @@ func (s *dependencyServer) applyOutages(ctx context.Context, p *process, hang, f
 	return nil
 }
 
-// awaitEnd fails if the caller gives up or exits first.
+// awaitEnd waits for the outage to end. It fails if the caller gives up or exits first.
 func (o *outage) awaitEnd(ctx context.Context, p *process) error {
 	select {
 	case <-o.ended:

@@ -2,7 +2,7 @@
 // move, and writes a checkpoint of each changed partition to your database.
 //
 // A partition can have several copies, as during a network partition. No copy ever replaces another: they are merged. So a saved
-// write is never lost, and an unsaved one only with the process that holds it.
+// write is never lost. An unsaved write is lost only if the process that holds it crashes.
 package checkpoint
 
 import (
@@ -181,7 +181,7 @@ func (s *service) hasUnsaved() bool {
 	return false
 }
 
-// checkpoint merges what other nodes have saved, and saves the changed partitions. The next one repeats what has failed.
+// checkpoint merges what other nodes have saved, and saves the changed partitions. The next checkpoint retries any failure.
 func (s *service) checkpoint(ctx context.Context) (succeeded bool) {
 	err := errors.Join(s.refresh(ctx), s.save(ctx))
 	if err != nil {
@@ -190,7 +190,7 @@ func (s *service) checkpoint(ctx context.Context) (succeeded bool) {
 	return err == nil
 }
 
-// refresh covers idle partitions too. Their copies would otherwise never get the writes that another node has saved.
+// refresh merges the later checkpoints into this node's copies. It includes idle partitions, whose reads would otherwise stay stale.
 func (s *service) refresh(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -215,7 +215,7 @@ func (s *service) refresh(ctx context.Context) error {
 	return err
 }
 
-// save returns one of the errors, if there are any.
+// save writes a checkpoint of each dirty partition, concurrently. If several writes fail, it returns one of their errors.
 func (s *service) save(ctx context.Context) (failure error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()

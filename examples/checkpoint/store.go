@@ -7,10 +7,10 @@ import (
 
 // Store keeps the latest checkpoint of each partition. Postgres implements it.
 type Store interface {
-	// Load takes a version for each of some partitions, and returns the checkpoints that are later than those.
+	// Load returns the checkpoints that are later than the versions in known, which is keyed by partition.
 	Load(ctx context.Context, known map[uint32]uint64) ([]Checkpoint, error)
 	// Save stores a checkpoint, or fails with ErrConflict if the store has that version or a later one. It is atomic. After
-	// any other error, the checkpoint may have been stored, or may still be.
+	// any other error, the checkpoint may have been stored, or may be stored later.
 	Save(ctx context.Context, c Checkpoint) error
 }
 

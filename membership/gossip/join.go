@@ -57,11 +57,11 @@ func (c *Cluster) JoinAddrs(ctx context.Context, addrs []string) error {
 	return c.discovery.JoinAddrs(ctx, addrs)
 }
 
-// HadOthers reports whether any other node has ever been a member for this one.
+// HadOthers reports whether this node has ever listed another member.
 func (c *Cluster) HadOthers() bool { return c.roster.HadOthers(c.cfg.Name) }
 
-// Successor returns a Cluster like c that has not started, is in StateJoining, and advertises another address, which memberlist
-// cannot change. Stop c before you start it. It is only for a Cluster that has had no other members.
+// Successor returns a new Cluster with c's configuration that advertises addr, because memberlist cannot change its address.
+// The successor is in StateJoining. Stop c before you start the successor. Call this only if c has had no other members.
 func (c *Cluster) Successor(addr netip.AddrPort) (*Cluster, error) {
 	cfg := c.cfg
 	cfg.Advertise = addr

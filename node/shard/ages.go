@@ -6,10 +6,12 @@ import (
 	"time"
 )
 
-// ages knows since when processes have been members. A process that is younger than a lease may have a predecessor whose leases are
-// still valid, and has forgotten them. So only a quorum of older processes is certain to include a granter of each holder. It is pure.
+// ages records since when each process has been a member. It is pure.
 //
-// Invariant: all times are of this node's monotonic clock, and none precedes the true one. Processes exchange only durations.
+// A restart forgets the leases that the previous process granted, and those stay valid for up to one lease length. So only a
+// quorum of processes that are older than a lease is certain to include a granter of each lease holder.
+//
+// Invariant: no age is overestimated. All times are of this node's monotonic clock, and processes exchange only durations.
 type ages struct {
 	since map[process]time.Time
 }
@@ -29,7 +31,8 @@ func (a *ages) of(now time.Time, p process) time.Duration {
 	return 0
 }
 
-// quorumSince returns since when quorum of the processes have been members, or the zero time if there are too few.
+// quorumSince returns since when at least quorum of the processes have been members, or the zero time if there are too few.
+// It records an unknown process with the age 0.
 func (a *ages) quorumSince(now time.Time, processes []process, quorum int) time.Time {
 	var times []time.Time
 	for _, p := range processes {

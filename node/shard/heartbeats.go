@@ -24,8 +24,8 @@ type process struct {
 // the smaller side of a partition is the last to notice it. It is pure.
 //
 // Invariant: an answer counts from the time when its heartbeat was sent. It counts for every group that the process
-// has ever confirmed, because a process never loses a group. It counts for no longer than that process's own timeout, which is
-// all that a successor without its memory waits for.
+// has ever confirmed, because a process never loses a group. It counts for no longer than that process's own timeout, because
+// after a restart that process waits only so long for the leases that it has forgotten.
 type heartbeats struct {
 	timeout time.Duration // this node's own
 	peers   map[process]*peerBeats
@@ -34,7 +34,7 @@ type heartbeats struct {
 type peerBeats struct {
 	asked     time.Time            // for a group that it has confirmed
 	answered  time.Time            // when the latest answered heartbeat was sent
-	timeout   time.Duration        // its own; 0 if it has not said
+	timeout   time.Duration        // the peer's own; 0 if it has not reported one
 	confirmed map[string]bool      // the groups that it has
 	queried   map[string]time.Time // when it was last asked for each other group
 }

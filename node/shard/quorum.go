@@ -93,7 +93,8 @@ func (g *Group) watchQuorum(ctx context.Context, changes chan<- bool) {
 		shared.retain(g.isLive)
 		shared.ages.retain(g.isLive)
 		plan := shared.plan(now, g.name, peers, g.quorum-1)
-		if isYoung := shared.ages.of(now, processOf(g.node)) < leaseLength(shared.leases.longest); isYoung { // It needs the ages of more members.
+		isYoung := shared.ages.of(now, processOf(g.node)) < leaseLength(shared.leases.longest)
+		if isYoung { // This node does not count towards a quorum of old members, so it needs the ages of more peers.
 			plan.ask = append(plan.ask, shared.askUnknown(now, g.name, peers)...)
 		}
 		answered := shared.answered

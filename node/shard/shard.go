@@ -42,8 +42,9 @@ type Option func(*Group)
 // The node stops its work within 4 s (LAN), 30 s (WAN) or 1 s (Local), and the members that have
 // answered it start none of its keys earlier. Only an n above half of the members keeps two sides of a partition from both working.
 //
-// A restarted member has forgotten whom it has answered. So no key starts until n members have run for longer than the longest of
-// those times in the group: after a first start, and after restarts in quick succession.
+// A restarted member has forgotten whom it has answered. So no key starts until n members have run for longer than the
+// group's longest lease, which is slightly above those times. That delays keys after a first start, and after restarts in
+// quick succession.
 func Quorum(n int) Option { return func(g *Group) { g.quorum = n } }
 
 // Group is one node's part in running a set of keys. It works until the node stops, and is safe for concurrent use.

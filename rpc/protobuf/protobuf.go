@@ -83,8 +83,8 @@ func (adapter) Append(dst []byte, message any, limit int) ([]byte, error) {
 	return wire.AppendBin(dst, b), err
 }
 
-// IsWireFormat has a choice only for the well-known types, some of which protojson reads from a string. It then requires that
-// data has only the message's fields.
+// IsWireFormat returns true for all but the well-known types, some of which protojson also reads from a string. For those,
+// it returns true only if all fields in data belong to the message.
 func (adapter) IsWireFormat(data []byte, message any) bool {
 	m, ok := message.(proto.Message)
 	if !ok || m.ProtoReflect().Descriptor().ParentFile().Package() != "google.protobuf" {

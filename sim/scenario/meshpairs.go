@@ -9,8 +9,9 @@ import (
 	"github.com/meshnode/meshnode/sim/internal/options"
 )
 
-// addCombinations extends a scenario of RandomMesh with what its other faults rarely meet. It has a random source of its own, and puts
-// its faults last, so that the mutants that need the earlier part of a script keep failing.
+// addCombinations extends a scenario of RandomMesh with a rollout and pairs of faults, which independent draws rarely
+// produce. It has its own random source, and appends its faults, so that it does not change the rest of a seed's timeline.
+// Mutants depend on that part.
 func (g meshGenerator) addCombinations() {
 	const combinationStream = 0x7061697273 // any number that no other stream of this seed has
 	g.rnd = rand.New(rand.NewPCG(g.Seed, combinationStream))

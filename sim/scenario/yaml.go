@@ -31,7 +31,7 @@ func encode(value any) ([]byte, error) {
 	return yaml.Dump(value, yaml.WithIndent(2), yaml.WithCompactSeqIndent(false), yaml.WithLineWidth(-1), yaml.WithQuotePreference(yaml.QuoteDouble))
 }
 
-// decode leaves only scalars to the library, which takes quadratic time for the keys of a mapping.
+// decode fills a T from a tree. It uses the library only for scalars, because the library takes quadratic time for a mapping.
 func decode[T any](root *yaml.Node) (*T, error) {
 	value := new(T)
 	return value, decodeValue(root, reflect.ValueOf(value).Elem())
@@ -156,7 +156,7 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 // isAbsent reports whether n is null, or stands for a value that the file lacks.
 func isAbsent(n *yaml.Node) bool { return n.IsZero() || yamltree.IsNull(n) }
 
-// errorAt names the position of n, unless an override has made n.
+// errorAt prefixes an error with the position of n. A node that an override has created has no position.
 func errorAt(n *yaml.Node, format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
 	if n.Line == 0 {

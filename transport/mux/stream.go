@@ -203,7 +203,8 @@ func (s *Stream) Status() (*Reply, error) {
 	return s.reply, s.reply.parse()
 }
 
-// Context is done once a stream that Open has returned has ended, even if messages are unread. Its cause says why.
+// Context returns a context that is done once the stream has ended, even if messages are unread. Its cause says why.
+// Use it only on the caller's side.
 func (s *Stream) Context() context.Context { return s.ctx }
 
 func (s *Stream) Close() {

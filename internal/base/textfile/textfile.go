@@ -1,5 +1,5 @@
-// Package textfile reads the text files that users write: UTF-8, or UTF-8 and UTF-16 with a byte order mark, and with
-// either line ending. Its functions return UTF-8 with LF. They guess no other encoding.
+// Package textfile reads the text files that users write. It accepts UTF-8 with or without a byte order mark, UTF-16 with
+// one, and lines that end in LF or CRLF. Its functions return UTF-8 with LF. They guess no other encoding.
 package textfile
 
 import (
@@ -76,7 +76,7 @@ func ReadAll(r io.Reader, limit int) ([]byte, error) {
 	return text, nil
 }
 
-// readBounded joins the parts only at the end, so a refused text takes limit bytes. With io.ReadAll, it takes more than twice that.
+// readBounded joins the parts only at the end, so refusing a text allocates only limit bytes. io.ReadAll allocates over twice that.
 func readBounded(r io.Reader, limit int) ([]byte, error) {
 	var parts [][]byte
 	buffer := make([]byte, 4096)
@@ -94,8 +94,8 @@ func readBounded(r io.Reader, limit int) ([]byte, error) {
 	}
 }
 
-// Lines yields each line without its ending, or else one error, which is the last element. It holds one line of at most
-// limit bytes in memory, which is valid until the next iteration.
+// Lines yields each line without its ending, and stops after the first error. A line has at most limit bytes, and is
+// valid only until the next iteration.
 func Lines(r io.Reader, limit int) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		// A bufio.Scanner would search a long line again after each of the decoder's short reads.

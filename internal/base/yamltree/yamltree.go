@@ -18,9 +18,9 @@ import (
 const (
 	maxDepth = 32
 	maxKey   = 1024 // bytes
-	// maxTagDirectives protects the library, which compares each with all others.
+	// maxTagDirectives bounds the library's time, which is quadratic in the number of %TAG directives.
 	maxTagDirectives = 100
-	// maxCommas protects it too: it takes over 1 KB for each element in brackets.
+	// maxCommas bounds the library's memory, which is over 1 KB for each element in brackets.
 	maxCommas = 100_000
 	// maxExpanded limits the nodes plus the bytes of their values, with each alias replaced. A file of 1 MiB exceeds it
 	// only through aliases.
@@ -100,14 +100,14 @@ func syntaxError(err error, text string) error {
 	case e.Stage == yaml.ScannerStage && e.ContextMark.Line > 0: // the start of the token, such as an unclosed quote
 		line = e.ContextMark.Line
 	}
-	// After "key:" and such a space, the text runs on, so the library fails only in the next line.
+	// A no-break space after "key:" makes the key plain text, so the library fails only in the next line.
 	for _, suspect := range []int{line, line - 1} {
 		if space := OddSpace(lineOf(text, suspect)); space != "" {
 			return fmt.Errorf("line %d: %s; replace it with a plain space", suspect, space)
 		}
 	}
 	message := e.Message
-	if strings.HasPrefix(message, "unknown anchor") { // The rest is the value.
+	if strings.HasPrefix(message, "unknown anchor") { // The rest of the message quotes a value, which may be a secret.
 		message = "unknown anchor"
 	}
 	switch source := strings.TrimLeft(lineOf(text, line), " "); {

@@ -30,7 +30,7 @@ func FromJSON(isJSON bool) rpc.MethodOption {
 	return func(s *rpc.Spec) { rpcstate.OfSpec(s).FromJSON = isJSON }
 }
 
-// IsFromJSON returns the argument of FromJSON.
+// IsFromJSON reports whether spec was declared with FromJSON(true).
 func IsFromJSON(spec *rpc.Spec) bool { return rpcstate.OfSpec(spec).FromJSON }
 
 // PlusLatency returns a caller for which the rpc.Timeout of a call to a named member covers only that member's work.

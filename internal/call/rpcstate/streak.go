@@ -6,7 +6,7 @@ import "slices"
 // goroutine of that Follow uses it.
 type CrashStreak struct {
 	Suspects []Process // oldest first; no name occurs twice
-	// ConcludeLatest applies the end of the latest stream. It is nil once that has happened.
+	// ConcludeLatest extends or resets the streak, depending on how the latest stream has ended. It is nil once it has run.
 	ConcludeLatest func()
 }
 
@@ -16,7 +16,7 @@ type Process struct {
 	Boot uint64
 }
 
-// Add appends a process, and removes its predecessor.
+// Add appends a process, and removes any earlier process with the same name.
 func (s *CrashStreak) Add(name string, boot uint64) {
 	s.Suspects = append(slices.DeleteFunc(s.Suspects, func(p Process) bool { return p.Name == name }), Process{name, boot})
 }

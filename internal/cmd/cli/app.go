@@ -103,7 +103,7 @@ func (a *App) PrintLines(lines ...string) error {
 	return nil
 }
 
-// maxArg limits the JSON of a request in a file, in bytes. That may be much longer than the request.
+// maxArg limits the JSON of a request in a file, in bytes. JSON can be much longer than the encoded request.
 const maxArg = 16 << 20
 
 // ReadArg returns the text of the file for "@file", standard input for "-", and otherwise arg

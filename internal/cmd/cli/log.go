@@ -54,29 +54,29 @@ func (f *LogFlags) Logger(w io.Writer) zerolog.Logger {
 	}))
 }
 
-// ConsoleWriter formats log events for people. Only its own colors are escape sequences.
+// ConsoleWriter formats log events for people. It writes no escape sequences but its own colors.
 func ConsoleWriter(w io.Writer) zerolog.ConsoleWriter {
 	return zerolog.ConsoleWriter{
 		Out: render.Raw(w), NoColor: !render.UseColor(w), TimeFormat: "15:04:05.000",
 		FormatPrepare: func(event map[string]any) error {
-			disarm(event)
+			sanitize(event)
 			return nil
 		},
 	}
 }
 
-// disarm makes the strings of a decoded JSON value short and inert. It changes maps and slices in place.
-func disarm(value any) any {
+// sanitize applies render.Shorten and render.Inert to the strings of a decoded JSON value. It changes maps and slices in place.
+func sanitize(value any) any {
 	switch value := value.(type) {
 	case string:
 		return render.Inert(render.Shorten(value))
 	case []any:
 		for i, element := range value {
-			value[i] = disarm(element)
+			value[i] = sanitize(element)
 		}
 	case map[string]any:
 		for key, element := range value {
-			value[key] = disarm(element)
+			value[key] = sanitize(element)
 		}
 	}
 	return value

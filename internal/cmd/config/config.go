@@ -31,7 +31,7 @@ func (s *Setting) Errorf(format string, args ...any) error {
 	return fmt.Errorf("line %d: %.64s: %w", s.Line, name, shortError{fmt.Errorf(format, args...)})
 }
 
-// shortError limits an error that quotes a value, because a failed reload logs it.
+// shortError truncates an error that may quote a long value, because a failed reload logs it.
 type shortError struct{ error }
 
 func (e shortError) Error() string { return render.Shorten(e.error.Error()) }

@@ -104,12 +104,12 @@ func replaceNullKeys(rule *yaml.Node) {
 	}
 }
 
-// checkSeparators rejects several patterns in one value, which would never match. Keys often have spaces, but the
-// other patterns are names.
+// checkSeparators rejects several patterns in one value, which would never match. A space counts as a separator only in
+// callers and methods, because keys often have spaces.
 func checkSeparators(s *Setting) error {
-	isOneString := !s.IsList && strings.Contains(s.Values[0], ",")
-	hasNames := s.Name == "callers" || s.Name == "methods"
-	if isOneString || s.hasUnquoted(",") || hasNames && s.hasUnquoted(" ") {
+	isScalarWithComma := !s.IsList && strings.Contains(s.Values[0], ",")
+	hasSpaceInName := (s.Name == "callers" || s.Name == "methods") && s.hasUnquoted(" ")
+	if isScalarWithComma || s.hasUnquoted(",") || hasSpaceInName {
 		return s.errWantList()
 	}
 	return nil

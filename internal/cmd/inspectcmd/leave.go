@@ -94,13 +94,13 @@ func runLeave(ctx context.Context, a *cli.App, f leaveFlags) error {
 	bounded, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
 	defer context.AfterFunc(bounded, c.Close)() // ends awaitOutcome
-	outcome, unknown := awaitOutcome()
+	outcome, outcomeErr := awaitOutcome()
 	if err := awaitStop(bounded, a, before, f.timeout); err != nil {
 		return err
 	}
 	switch {
-	case unknown != nil:
-		return cli.Failf(rpc.Unavailable, "%s has released %s, but the outcome of its handoff is unknown, because %w; see its log and its exit status", before.Node, a.Addr, unknown)
+	case outcomeErr != nil:
+		return cli.Failf(rpc.Unavailable, "%s has released %s, but the outcome of its handoff is unknown, because %w; see its log and its exit status", before.Node, a.Addr, outcomeErr)
 	case outcome.Type != adminrpc.ShutdownDrained:
 		return cli.Failf(rpc.Internal, "%s has exited, but not cleanly: %s", before.Node, outcome.Error)
 	case len(outcome.Discarded) == 0:
@@ -125,9 +125,9 @@ func beginLeave(ctx context.Context, c *client.Client, force bool) (outcomeWaite
 	if err := stream.Send(&adminrpc.ShutdownRequest{Force: force}); err != nil && !errors.Is(err, io.EOF) { // Recv has the status.
 		return nil, err
 	}
-	hang := time.AfterFunc(node.DefaultCallTimeout, stream.Close)
+	timer := time.AfterFunc(node.DefaultCallTimeout, stream.Close)
 	_, err = stream.Recv()
-	if !hang.Stop() {
+	if !timer.Stop() {
 		return nil, rpc.Errorf(rpc.DeadlineExceeded, "the node has not answered within %v; it may still leave", node.DefaultCallTimeout)
 	}
 	return func() (*adminrpc.ShutdownEvent, error) {
@@ -139,7 +139,8 @@ func beginLeave(ctx context.Context, c *client.Client, force bool) (outcomeWaite
 	}, err
 }
 
-// beginUnconfirmedLeave is beginLeave for a node of 0.6. That does not say which of its services have a handoff, so any may.
+// beginUnconfirmedLeave is beginLeave for a node of 0.6. Such a node does not say which of its services have a handoff,
+// so the check assumes that all do.
 func beginUnconfirmedLeave(ctx context.Context, c rpc.Caller, force bool) (outcomeWaiter, error) {
 	if !force {
 		if err := checkOtherServers(ctx, c); err != nil {
@@ -177,7 +178,7 @@ const stopPoll = 50 * time.Millisecond
 // awaitStop waits until the process that sent the ping reply before has released its port:
 // connections to --addr are refused, or a different process replies. Other errors do not count,
 // because a node that drops connections may still be leaving and one that times out may be frozen.
-// ctx has the timeout already.
+// The deadline of ctx ends the wait; timeout only appears in the error.
 func awaitStop(ctx context.Context, a *cli.App, before *adminrpc.PingReply, timeout time.Duration) error {
 	for {
 		pingCtx, cancelPing := context.WithTimeout(ctx, cli.PollTimeout)

@@ -42,10 +42,10 @@ func isActive(r rune) bool {
 	return unicode.IsControl(r) && r != '\n' && r != '\t' || unicode.Is(unicode.Bidi_Control, r)
 }
 
-// MaxMessage is the limit of Shorten, in bytes. An rpc.Error has the same.
+// MaxMessage is the limit of Shorten, in bytes. The message of an rpc.Error has the same limit.
 const MaxMessage = 8 << 10
 
-// Shorten cuts the middle out of a long message, because the cause and the advice stand around the quoted value.
+// Shorten cuts the middle out of a long message, because a quoted value usually stands between the cause and the advice.
 func Shorten(text string) string {
 	if len(text) <= MaxMessage {
 		return text
@@ -57,9 +57,9 @@ func Shorten(text string) string {
 
 // Notes returns a writer for errors and remarks, which may echo an argument, a file or a peer. It applies Shorten and Inert
 // to each line of each write.
-func Notes(w io.Writer) io.Writer { return &filter{Raw(w), noteOf} }
+func Notes(w io.Writer) io.Writer { return &filter{Raw(w), sanitizeLines} }
 
-func noteOf(text string) string {
+func sanitizeLines(text string) string {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
 		lines[i] = Inert(Shorten(line))

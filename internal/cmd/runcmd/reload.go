@@ -35,7 +35,7 @@ type watchedFile struct {
 	keyPath    string                  // for a certificate, its key, which is reloaded with it
 	text       string                  // initial contents
 	apply      func(text string) error // grants nothing new if it fails
-	revoke     func(text string)       // gets the contents in place of apply if they are not UTF-8; may be nil
+	revoke     func(text string)       // runs instead of apply if the file is not UTF-8; may be nil
 
 	reloaded atomic.Pointer[string] // the contents of the latest successful reload
 	failing  atomic.Bool            // the latest reload has failed

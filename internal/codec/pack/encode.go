@@ -219,8 +219,8 @@ func appendBytes(dst, b []byte, end int) []byte {
 	return wire.AppendBin(dst, clip(b, dst, end))
 }
 
-// clip cuts content that would take dst beyond end, so that a huge value is not copied before it is refused. With its
-// header, the rest still exceeds end.
+// clip cuts content that would take dst beyond end, so that a huge value is not copied before it is refused. The clipped
+// content and its header still exceed end, so the size check fails.
 func clip[T string | []byte](content T, dst []byte, end int) T {
 	if room := end - len(dst); len(content) > room {
 		return content[:max(room, 0)]

@@ -114,7 +114,7 @@ func (r *reader) binaryFromJSON(v reflect.Value) error {
 	return v.Interface().(encoding.BinaryUnmarshaler).UnmarshalBinary(data)
 }
 
-var errTwoReadings = errors.New("the string is valid both as this type's text and as the base64 of another value; send it as MessagePack")
+var errAmbiguousString = errors.New("the string is valid both as this type's text and as the base64 of another value; send it as MessagePack")
 
 // textOrBinaryFromJSON reads a string into v, whose type is sent as binary but also accepts its text.
 func (r *reader) textOrBinaryFromJSON(codec *customCodec, v reflect.Value) error {
@@ -129,7 +129,7 @@ func (r *reader) textOrBinaryFromJSON(codec *customCodec, v reflect.Value) error
 	case err != nil:
 		v.Elem().Set(asBinary.Elem())
 	case !hasBinaryForm(v, data):
-		return errTwoReadings
+		return errAmbiguousString
 	}
 	return nil
 }

@@ -10,8 +10,8 @@ import (
 
 var errExtensions = errors.New("the message has protobuf extensions, which would be lost; send the bytes of its Marshal instead")
 
-// addUnknownFields lets a protobuf message that is encoded as a struct keep what its generated code does not know, although
-// the tags skip that. A message without unknown fields keeps its encoding.
+// addUnknownFields encodes the XXX_ fields in which a legacy protobuf message keeps its unknown fields, although their
+// tags say "-". They are omitted when empty, so they change no other message's encoding.
 func (c *compiler) addUnknownFields(n *node) error {
 	if !protobridge.IsLegacyMessage(n.typ) {
 		return nil

@@ -44,9 +44,10 @@ func (c *compiler) visitHidden(v reflect.Value, depth int, visit func(hiddenFiel
 		}
 	case reflect.Struct:
 		for f, value := range v.Fields() {
+			isEmbeddedStruct := f.Anonymous && indirect(f.Type).Kind() == reflect.Struct
 			switch _, skip, _ := c.tag(f); {
 			case c.holdsNoData(f):
-			case skip, !f.IsExported() && !(f.Anonymous && indirect(f.Type).Kind() == reflect.Struct):
+			case skip, !f.IsExported() && !isEmbeddedStruct:
 				visit(hiddenField{v.Type(), f.Name}, settable(value))
 			default:
 				enter(settable(value))
@@ -62,7 +63,7 @@ func (c *compiler) holdsNoData(f reflect.StructField) bool {
 	return isEmpty || isHandle(f.Type) || f.Tag.Get(c.types.cfg.Tag) == "-" || strings.HasPrefix(f.Name, "XXX_")
 }
 
-// dropHidden makes an addressable value what its receiver would get.
+// dropHidden zeroes the hidden fields of an addressable value, as sending it would.
 func (c *compiler) dropHidden(v reflect.Value) {
 	c.eachHidden(v, func(_ hiddenField, value reflect.Value) { value.SetZero() })
 }

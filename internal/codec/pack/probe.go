@@ -89,13 +89,13 @@ func (f *ownEncoding) remedy(t reflect.Type) string {
 
 // findings is what the samples of a type show.
 type findings struct {
-	unneeded []hiddenField // were set in a value that lost nothing
+	unneeded []hiddenField // were set in a sample whose own encoding was the same without them
 	loses    bool          // a value from the type's own decoder lost data
-	mayLose  bool          // a sample lost data, but it may be invalid
+	mayLose  bool          // a sample lost data, but that sample may be invalid
 }
 
 func (c *compiler) probe(t reflect.Type) (found findings) {
-	if isActive(t) {
+	if hasChannel(t) {
 		return found
 	}
 	for _, sample := range c.samplesOf(t) {
@@ -122,7 +122,7 @@ func (c *compiler) probe(t reflect.Type) (found findings) {
 	return found
 }
 
-// throughOwnEncoding returns what the type's own decoder makes of a sample, unless it rejects that.
+// throughOwnEncoding encodes and decodes a sample with the type's own methods. ok is false if either fails or is missing.
 func throughOwnEncoding(sample reflect.Value) (decoded reflect.Value, ok bool) {
 	defer func() { _ = recover() }() // The sample is invalid.
 	text, err := ownEncodingOf(sample).encode()
@@ -140,7 +140,7 @@ const (
 	changed
 )
 
-// effectOfSending zeroes the hidden fields of v.
+// effectOfSending compares the own encoding of v with and without its hidden fields. It leaves those fields zero.
 func (c *compiler) effectOfSending(v reflect.Value) (e effect) {
 	defer func() { _ = recover() }() // The value is invalid, or is unusable without its hidden fields.
 	own := ownEncodingOf(v)

@@ -12,8 +12,9 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// This file applies the rule FromJSON to a type that the library decodes. Its plan does not say where it has bytes, but its
-// own encoding does. So the value is decoded, encoded again as a model, and restored wherever that model has bytes.
+// This file applies the rule FromJSON to a type that the msgpack library decodes. The plan does not say where such a type has
+// bytes, but its encoding does. So the input is decoded and encoded again, which gives the model. Wherever the model has
+// bytes and the input has a string, that string is decoded as base64.
 
 // maxRestorations bounds the rounds. More than one is needed only if the decoder has rejected the input.
 const maxRestorations = 4
@@ -126,7 +127,7 @@ func textOf(value []byte) []byte {
 // contentOf returns the encoded values in an array or a map.
 func contentOf(container []byte) []byte { return container[containerHeaderLen(container):] }
 
-// cutValue splits off the first of some well-formed values. It is empty if there is none.
+// cutValue splits off the first of some well-formed values. first is empty if there is none.
 func cutValue(values []byte) (first, rest []byte) {
 	size, _ := wire.Skip(values, wire.MaxDepth)
 	return values[:size], values[size:]

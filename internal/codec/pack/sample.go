@@ -62,8 +62,8 @@ func isHandle(t reflect.Type) bool {
 	return slices.Contains([]string{"sync", "os", "reflect", "unique", "weak"}, indirect(t).PkgPath())
 }
 
-// isActive reports whether t is a struct with a channel, on which the methods of a sample could wait for ever.
-func isActive(t reflect.Type) bool {
+// hasChannel reports whether t is a struct with a channel, on which the methods of a sample could wait for ever.
+func hasChannel(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct {
 		return false
 	}
@@ -80,7 +80,7 @@ func settable(v reflect.Value) reflect.Value {
 	return reflect.NewAt(v.Type(), v.Addr().UnsafePointer()).Elem()
 }
 
-// setToOne sets an addressable value to 1 or its like, which most parsers accept.
+// setToOne sets an addressable value to 1, "1" or true, which most parsers accept.
 func setToOne(v reflect.Value, depth int) {
 	v = settable(v)
 	t := v.Type()
@@ -90,7 +90,7 @@ func setToOne(v reflect.Value, depth int) {
 		return elem
 	}
 	switch kind := t.Kind(); {
-	case depth < 0 || isHandle(t) || kind == reflect.Uintptr || isActive(t):
+	case depth < 0 || isHandle(t) || kind == reflect.Uintptr || hasChannel(t):
 	case (kind == reflect.Pointer || kind == reflect.Slice || kind == reflect.Map) && t.Elem().Size() > maxSampleBytes:
 	case t == reflect.TypeFor[time.Time]():
 		v.Set(reflect.ValueOf(time.Unix(1e9, 0).UTC()))

@@ -74,15 +74,16 @@ func splitOptions(text string) (options []string) {
 	return append(options, strings.TrimSpace(text[start:]))
 }
 
-// checkAgainstLibrary refuses a tag that means something else to the msgpack library, from which users know these tags. Adopting
-// that meaning would change the name in stored data, and older nodes would read zero.
+// checkAgainstLibrary refuses a tag that the msgpack library reads differently, because users expect the library's meaning.
+// Adopting that meaning would rename the field in stored data, and older nodes would read zero.
 func checkAgainstLibrary(key, text string, isEmbedded bool) error {
 	name, options, hasOptions := strings.Cut(text, ",")
 	if hasOptions {
 		options = "," + options
 	}
 	trimmed := strings.TrimSpace(name)
-	meant, kept := "", "'"+name+"'"+options
+	var meant string                   // the tag that the user probably wanted
+	kept := "'" + name + "'" + options // the tag that keeps the stored name
 	switch {
 	case strings.HasPrefix(text, "'"):
 		return nil

@@ -47,7 +47,7 @@ type Types struct {
 	registered sync.Map
 	// checked has the types that have passed Check.
 	checked sync.Map
-	// unexportedIgnored has the arguments of IgnoreUnexported.
+	// unexportedIgnored has the types that were passed to IgnoreUnexported.
 	unexportedIgnored sync.Map
 }
 
@@ -192,7 +192,7 @@ const (
 	inlineArenaInput = 128 // the longest input, in bytes, whose value gets that arena
 )
 
-// Decode decodes b, which must consist of one value. The result does not refer to b, unless that is Owned. It fails on
+// Decode decodes b, which must consist of one value. The result does not refer to b, except under the rule Owned. It fails on
 // malformed input, a type mismatch or the memory limit; errors within a field may be a *PathError.
 func (c *Codec) Decode(b []byte, rules Rules) (any, error) {
 	var r reader // a composite literal would cost a copy

@@ -2,7 +2,7 @@ package adminrpc
 
 import "github.com/meshnode/meshnode/rpc"
 
-// Shutdown is Leave with a check and a result. The caller sends one request. Unless that has Force, the stream fails with
+// Shutdown is Leave with a check and a result. The caller sends one request. Unless Force is set, the stream fails with
 // FailedPrecondition if the node holds handoff state that no other member can take. Otherwise the node sends ShutdownBegun, and
 // one more event just before it closes its connections. Closing the stream does not end the leave.
 //

@@ -1,7 +1,7 @@
 // Package lookup resolves the seeds of nodes and clients.
 //
 // A lookup may take much longer than its caller wants to wait: a resolver asks its second name server only after 5 s, and does
-// so again for each search domain. So lookups run at once and in the background, and no caller's impatience cancels one.
+// so again for each search domain. So lookups run concurrently in the background, and outlive their caller's timeout.
 // A caller uses the answers that have arrived, and gets the others next time.
 package lookup
 
@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// Timeout only ends a hang. Resolvers have shorter timeouts of their own.
+	// Timeout limits a lookup that hangs. The system's resolver normally times out earlier.
 	Timeout = time.Minute
-	// Patience is long enough for the second name server.
+	// Patience is how long a caller waits for a name that it needs. That is enough for the second name server to answer.
 	Patience = 6 * time.Second
 )
 

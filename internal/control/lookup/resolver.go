@@ -70,8 +70,8 @@ func (r *Resolver) Close() {
 func (r *Resolver) Refresh(ctx context.Context, seeds []member.Seed) []Answer {
 	ctx, cancel := context.WithDeadline(ctx, r.start(seeds).Add(r.grace))
 	defer cancel()
-	isWorthWaiting := func(a Answer) bool { return a.isRunning && time.Since(a.Began) < r.grace }
-	return r.Await(ctx, func(answers []Answer) bool { return !slices.ContainsFunc(answers, isWorthWaiting) })
+	isWithinGrace := func(a Answer) bool { return a.isRunning && time.Since(a.Began) < r.grace }
+	return r.Await(ctx, func(answers []Answer) bool { return !slices.ContainsFunc(answers, isWithinGrace) })
 }
 
 // Await returns the answers once isEnough accepts them, no lookup is under way, or ctx is done.
@@ -141,14 +141,14 @@ func (r *Resolver) run(e *Answer) {
 	defer cancel()
 	var found []netip.AddrPort // guarded by r.mu
 	err := resolve(ctx, r.network, e.Seed, func(addrs []netip.AddrPort) {
-		r.update(e, func() (isNews bool) {
+		r.update(e, func() (hasNewAnswer bool) {
 			before := len(e.Addrs)
 			found = union(found, addrs)
 			e.Addrs = union(e.Addrs, addrs)
 			return len(e.Addrs) > before
 		})
 	})
-	r.update(e, func() (isNews bool) {
+	r.update(e, func() (hasNewAnswer bool) {
 		isFirst := errors.Is(e.Err, ErrPending)
 		e.Addrs = found
 		e.Err = err
@@ -157,7 +157,7 @@ func (r *Resolver) run(e *Answer) {
 	})
 }
 
-func (r *Resolver) update(e *Answer, edit func() (isNews bool)) {
+func (r *Resolver) update(e *Answer, edit func() (hasNewAnswer bool)) {
 	r.mu.Lock()
 	isLate := edit() && time.Since(e.Began) >= r.grace
 	r.mu.Unlock()

@@ -6,7 +6,7 @@ import "github.com/meshnode/meshnode/rpc"
 // keeps it, because every replay must see the same value.
 type Source uint8
 
-// The sources. All other values of a journal have FromJournal.
+// The sources. A journal value that is neither an input nor a signal has FromJournal.
 const (
 	FromJournal Source = iota // also a request from before clusterversion.RestrictedReads
 	FromMessagePack

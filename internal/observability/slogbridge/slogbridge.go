@@ -19,8 +19,8 @@ func To(log *slog.Logger) zerolog.Logger {
 	return zerolog.New(&slogWriter{func() *slog.Logger { return log }})
 }
 
-// OrDefault returns log, unless that is zero. It then returns a logger whose warnings and errors go to slog.Default(),
-// even if the application sets that later.
+// OrDefault returns log, unless it is the zero value. The default logger writes warnings and errors to slog.Default(),
+// and follows later calls of slog.SetDefault.
 func OrDefault(log zerolog.Logger) zerolog.Logger {
 	if !reflect.ValueOf(log).IsZero() {
 		return log

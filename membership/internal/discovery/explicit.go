@@ -56,7 +56,7 @@ func (c *Controller) JoinAddrs(ctx context.Context, addrs []string) error {
 	}
 }
 
-// joinAll joins each target that is no member yet. It reports whether any of them is a member afterwards, and returns the
+// joinAll joins each target that is not a member yet. It reports whether any of them is a member afterwards, and returns the
 // errors of the others, except for this node itself.
 func (c *Controller) joinAll(ctx context.Context, targets []target) (failed seedErrors, isJoined bool) {
 	var wg sync.WaitGroup
@@ -64,7 +64,7 @@ func (c *Controller) joinAll(ctx context.Context, targets []target) (failed seed
 	results := c.preferJoined(c.probeAll(ctx, targets, &wg), len(targets), &wg)
 	for range targets {
 		out := <-results
-		if areMembers := c.isMember(out.peer) && out.peer.listsSelf; out.err == nil && !areMembers {
+		if listEachOther := c.isMember(out.peer) && out.peer.listsSelf; out.err == nil && !listEachOther {
 			if out.err = c.joinUnlessDeferred(ctx, out.peer); out.err == nil {
 				c.recordJoin(out.peer)
 				pause.Wake(c.join.wake) // discoveryLoop may be backing off, or have to announce this node again.

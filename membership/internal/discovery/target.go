@@ -60,7 +60,8 @@ func usablePeers(cfg *Config) []member.KnownPeer {
 	return usable
 }
 
-// resolve returns targetsOf the seeds, without waiting long for a slow name.
+// resolve looks up the seeds, and returns their targets and errors. It waits at most lookup.Patience for a slow name,
+// and only while this node has not joined.
 func (d *search) resolve(ctx context.Context) ([]target, seedErrors) {
 	c := d.c
 	found, failed := c.findSeeds(ctx)

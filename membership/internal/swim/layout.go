@@ -26,9 +26,9 @@ func CheckMemberlist() error {
 }
 
 func layoutOf(list reflect.Type) (l layout, err error) {
-	unsupported := func(part, harm string) (layout, error) {
+	unsupported := func(part, consequence string) (layout, error) {
 		return layout{}, fmt.Errorf("the linked github.com/hashicorp/memberlist is not supported: %s was not found, so %s; "+
-			"remove the replace directive for it from go.mod, or use version 0.7.0", part, harm)
+			"remove the replace directive for it from go.mod, or use version 0.7.0", part, consequence)
 	}
 	if l.broadcasts = indexOf(list, "broadcasts", reflect.TypeFor[*memberlist.TransmitLimitedQueue]()); l.broadcasts == nil {
 		return unsupported("its broadcast queue", "refutations could be lost")

@@ -84,7 +84,7 @@ func RelativeIncarnation(boot uint64, incarnation uint32) uint32 {
 	if first := firstIncarnation(boot); incarnation >= first {
 		return incarnation - first
 	}
-	return incarnation // a process of 0.6 with a fork of memberlist has started at 1
+	return incarnation // With a fork of memberlist, a process of 0.6 starts at 1.
 }
 
 // setIncarnation sets the incarnation of a newly created list.

@@ -30,7 +30,7 @@ type Config struct {
 
 const (
 	findSeedsTimeout = 2 * time.Second
-	// seedGrace is how long a slow name of a seed keeps its precedence over the later seeds and the known peers.
+	// seedGrace is how long to wait for a seed's name before using a later seed or a known peer instead.
 	seedGrace = 500 * time.Millisecond
 )
 

@@ -43,8 +43,8 @@ func (c *Config) awaitConfigured(ctx context.Context, bound netip.AddrPort) (net
 	}
 }
 
-// Follow calls move with each new address of the name in Advertise. It returns once isSettled, or once the advertised address
-// is one of this host. Any other address may be right, as behind a NAT, or be that of the node's previous machine.
+// Follow calls move with each new address of the name in Advertise. It returns once isSettled returns true, or the advertised
+// address belongs to this host. Any other address may be correct, as behind a NAT, or belong to the node's previous machine.
 func (c *Config) Follow(ctx context.Context, bound, advertised netip.AddrPort, isSettled func() bool, move func(netip.AddrPort)) {
 	host, _, err := split(c.Advertise)
 	if err != nil || !(member.Seed{Host: host}).IsName() {
@@ -86,8 +86,7 @@ func (c *Config) configured(ctx context.Context, bound netip.AddrPort) (netip.Ad
 	return addrs[0], Check(addrs[0].String())
 }
 
-// best returns the most suitable of a name's addresses. Of the usable ones, it prefers the bound one, then those that are on
-// loopback only if the bound one is, then those of its family, and then those of this host.
+// best returns the most suitable of a name's addresses. Each preference narrows the list, unless no address satisfies it.
 func (c *Config) best(addrs []netip.AddrPort, bound netip.Addr) []netip.AddrPort {
 	prefer := func(matches func(netip.Addr) bool) {
 		if kept := slices.DeleteFunc(slices.Clone(addrs), func(a netip.AddrPort) bool { return !matches(a.Addr()) }); len(kept) > 0 {

@@ -61,7 +61,7 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 	if rpcstate.OfCall(cc.call).Attempts != nil && !dedup.IsRefusal(err) {
 		cc.observe(&t, start, f, owner, err)
 	}
-	if f == redirect && owner == t.name && rpcstate.OfCall(cc.call).ManyKeys { // see isHeld
+	if f == redirect && owner == t.name && rpcstate.OfCall(cc.call).ManyKeys { // see isPartitionClosed
 		return done, "", err
 	}
 	return f, owner, err

@@ -28,8 +28,8 @@ import (
 // The items of a key share a request. If they do not fit into one, they skip the first step, and are sent in order.
 //
 // A batch sends a request again only if it has failed for being part of a batch. It splits a request that is too large for a
-// server, or whose other keys would wait for the partition of the first. It delays one that its own other requests have
-// crowded out (batchwindow.go).
+// server, or whose other keys would wait for the partition of the first. It delays a request that a server has refused
+// because the batch's other requests filled the connection (batchwindow.go).
 
 const (
 	// maxRequestBytes limits a request with several items, so that it does not hold up the other calls of its connection.

@@ -97,7 +97,7 @@ func (s batchSender) startToOwner(ctx context.Context, items []*batchItem) {
 	s.spawn(func() { s.sendToOwner(ctx, items) })
 }
 
-// sendToOwner takes the first step, and starts the second.
+// sendToOwner makes one attempt at the owner (step 1 in batch.go), and regroups the items that remain.
 func (s batchSender) sendToOwner(ctx context.Context, items []*batchItem) {
 	call, past, err := s.send(ctx, items, rpc.Dest{Kind: rpc.ToPeer, Peer: s.owner}, History{})
 	if len(items) > 1 && isTooLarge(call, err) {
@@ -111,7 +111,8 @@ func (s batchSender) sendToOwner(ctx context.Context, items []*batchItem) {
 	s.regroup(ctx, items, past, len(items))
 }
 
-// regroup starts the second step for the rest of one request. A group takes no further key once it has maxItems.
+// regroup starts keyed calls (step 2 in batch.go) for the remaining items of one request.
+// A group takes no further key once it has maxItems.
 func (s batchSender) regroup(ctx context.Context, items []*batchItem, past History, maxItems int) {
 	if len(items) == 0 {
 		return
@@ -133,7 +134,7 @@ func (s batchSender) regroup(ctx context.Context, items []*batchItem, past Histo
 	}
 }
 
-// startKeyed takes the second step for a group, whose items are sorted by key. The items of several keys must fit into one request.
+// startKeyed starts the keyed call for a group, whose items are sorted by key. The items of several keys must fit into one request.
 func (s batchSender) startKeyed(ctx context.Context, items []*batchItem, past History) {
 	s.keyedSlots <- struct{}{}
 	s.spawn(func() {
@@ -145,10 +146,10 @@ func (s batchSender) startKeyed(ctx context.Context, items []*batchItem, past Hi
 		call, latest, err := s.send(ctx, items, rpc.Dest{Kind: rpc.ToKey, Key: items[0].key}, past)
 		<-s.keyedSlots
 		var rest []*batchItem
-		if isTooLarge(call, err) || isHeld(call, err) {
-			others := slices.IndexFunc(items, func(item *batchItem) bool { return item.key != items[0].key })
-			s.startKeyed(ctx, items[:others], latest)
-			rest = items[others:]
+		if isTooLarge(call, err) || isPartitionClosed(call, err) {
+			secondKey := slices.IndexFunc(items, func(item *batchItem) bool { return item.key != items[0].key })
+			s.startKeyed(ctx, items[:secondKey], latest)
+			rest = items[secondKey:]
 		} else {
 			rest = recordKeyed(items, call, err, past)
 		}
@@ -194,7 +195,7 @@ func (s batchSender) send(ctx context.Context, items []*batchItem, dest rpc.Dest
 	for {
 		entry := s.window.enter(sizeOf(items))
 		call, latest, err := s.invoke(ctx, items, dest, past)
-		if !s.window.leave(entry, isOverLimit(err)) {
+		if !s.window.leave(entry, isConnectionFull(err)) {
 			return call, latest, err
 		}
 	}
@@ -238,17 +239,18 @@ func isTooLarge(call *rpc.Call, err error) bool {
 	return rpc.CodeOf(err) == rpc.ResourceExhausted && rpc.AsError(err).RetryAfter < 0 && maySendAgain(call, err)
 }
 
-// isHeld reports whether the owner has returned a request with many keys, because the first key's partition stays closed.
-func isHeld(call *rpc.Call, err error) bool {
+// isPartitionClosed reports whether the owner has refused a request with many keys, because the first key's partition stays closed.
+func isPartitionClosed(call *rpc.Call, err error) bool {
 	return rpc.CodeOf(err) == rpc.NotOwner && maySendAgain(call, err)
 }
 
-// maySendAgain excludes the errors of interceptors, and replies that were too large.
+// maySendAgain reports whether a failed request is safe to resend. It is false for an interceptor's error, and for a reply
+// that was too large.
 func maySendAgain(call *rpc.Call, err error) bool {
 	return rpc.NotExecuted(err) || call.Spec.Idempotent() && call.Peer == ""
 }
 
-// isOverLimit reports whether a server's transport had no room for a request. Admission control asks for a delay instead.
-func isOverLimit(err error) bool {
+// isConnectionFull reports whether a server's transport had no room for a request. A refusal by admission control has a RetryAfter.
+func isConnectionFull(err error) bool {
 	return rpc.CodeOf(err) == rpc.ResourceExhausted && rpc.AsError(err).RetryAfter == 0 && rpc.NotExecuted(err)
 }

@@ -17,8 +17,12 @@ type window struct {
 	entered  int       // requests so far
 }
 
-// windowEntry describes a request, and its window when it entered.
-type windowEntry struct{ size, inFlight, entered int }
+// windowEntry describes a request in a window.
+type windowEntry struct {
+	size     int // of the request, in bytes
+	inFlight int // window.inFlight just after the request entered
+	entered  int // window.entered just after the request entered
+}
 
 func newWindow() *window {
 	w := &window{limit: maxWindow}
@@ -26,7 +30,7 @@ func newWindow() *window {
 	return w
 }
 
-// enter waits until a request fits. It needs no context, because the requests in flight end with the same one.
+// enter waits until a request fits. It needs no context, because the batch's deadline also ends the requests in flight.
 func (w *window) enter(size int) windowEntry {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -38,7 +42,8 @@ func (w *window) enter(size int) windowEntry {
 	return windowEntry{size: size, inFlight: w.inFlight, entered: w.entered}
 }
 
-// leave reports whether to send a refused request again, because other requests of the batch may have taken its room.
+// leave removes a request that has ended. If the server refused it while other requests of the batch were in flight,
+// leave shrinks the window, and reports that the request must be sent again.
 func (w *window) leave(e windowEntry, isRefused bool) (again bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -129,7 +129,7 @@ func (cc *clientCall) awaitPartition(ctx context.Context, v *routing.View, again
 	defer cc.endWait(cc.beginWait())
 	ctx, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
-	if rpcstate.OfCall(cc.call).ManyKeys && server.StaysClosed(ctx, v, again) { // see isHeld
+	if rpcstate.OfCall(cc.call).ManyKeys && server.StaysClosed(ctx, v, again) { // see isPartitionClosed
 		return done, "", rpc.Errorf(rpc.NotOwner, "node %s is not ready to serve the partition", cc.caller.cfg.Name)
 	}
 	err := server.AwaitPartition(ctx, v, again)

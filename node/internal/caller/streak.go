@@ -17,14 +17,14 @@ import (
 
 // A Follow ends once maxFollowCrashes different members have crashed in a row, each within followCrashWindow of getting its request.
 //
-// Each crash also breaks the streams of other followers, which may then meet the next crashes. Their first stream was older than
-// the window, so they count one crash less than the Follow that causes them.
+// Each crash also breaks the streams of other followers, which may then meet the next crashes too. If such a follower's first
+// stream was older than the window, it counts one crash less than the Follow that causes the crashes, and so goes on.
 const (
 	maxFollowCrashes  = 3
 	followCrashWindow = time.Second
 )
 
-// watchFollowed makes the end of an accepted stream extend or end the streak of its Follow, if it has one.
+// watchFollowed watches an accepted stream of a Follow. An early crash of the server extends the streak, and any other end resets it.
 func (cc *clientCall) watchFollowed(server mux.Identity, s *mux.Stream) {
 	streak := rpcstate.OfCall(cc.call).Streak
 	if streak == nil {
@@ -44,7 +44,7 @@ func (cc *clientCall) watchFollowed(server mux.Identity, s *mux.Stream) {
 }
 
 // noteBrokenOpen counts a connection that broke before the stream of a Follow was accepted, because its handler may have started.
-// That needs an orderly close. A firewall resets each connection at its next use, and so would fake a streak.
+// Only an orderly close counts. A firewall resets each connection at its next use, which would look like a streak of crashes.
 func (cc *clientCall) noteBrokenOpen(t *attempt, start time.Duration, cause error) {
 	isOrderly := errors.Is(cause, io.EOF) || errors.Is(cause, io.ErrUnexpectedEOF)
 	if streak := rpcstate.OfCall(cc.call).Streak; streak != nil && isOrderly && cc.caller.router.Now()-start < followCrashWindow {

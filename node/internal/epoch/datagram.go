@@ -6,8 +6,8 @@ import (
 	"github.com/meshnode/meshnode/node/internal/reach"
 )
 
-// datagram is a notice that travels by UDP, or its acknowledgement, which repeats it. A member that no connection reaches may
-// still answer gossip, and serve from its caches.
+// datagram is a notice that travels by UDP, or an acknowledgement, which echoes the notice. UDP is needed because a member
+// that no connection reaches may still answer gossip, and serve from its caches.
 type datagram struct {
 	isAck    bool
 	sequence uint64 // Tracker.queued when the notice was sent
@@ -69,7 +69,8 @@ func (t *Tracker) sendDatagram(to string) {
 	d.sequence = t.queued
 	if queue := t.queues[to]; queue != nil {
 		for served := range queue.pending {
-			if d.served = append(d.served, served); len(d.served) == maxServedPerDatagram {
+			d.served = append(d.served, served)
+			if len(d.served) == maxServedPerDatagram {
 				break
 			}
 		}

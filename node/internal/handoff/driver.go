@@ -41,7 +41,7 @@ type Cluster struct {
 	Changed <-chan struct{} // closed when there is a newer Cluster
 	// Successor says that another member may own partitions soon: it is joining, standing by, or not verified.
 	Successor bool
-	// Ends says that no other member of the cluster stays, whatever it serves.
+	// Ends says that the whole cluster is stopping: there is no other member of any service, or all are draining.
 	Ends bool
 	// HasOtherServer says that another member would own partitions at once if this node left.
 	HasOtherServer bool

@@ -41,7 +41,7 @@ type Joiner struct {
 	announcer *announce.Announcer
 	caller    rpc.Caller
 	requested atomic.Int64 // the end of the latest hold-down that confirmHoldDown has seen, in Unix nanoseconds
-	// gossiping has one element while gossip runs, and none before Start and during Readvertise. See runningCluster.
+	// gossiping is a lock whose wait can be canceled. It is held (empty) before Start and during Readvertise.
 	gossiping chan struct{}
 
 	// Start sets these. Read them only after the router has a Cluster.
@@ -107,7 +107,7 @@ func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	return cluster, nil
 }
 
-// Readvertise replaces the gossip of a node that has had no other members by one at another address, and joins again. It
+// Readvertise restarts gossip at another address, and joins again. The node must have had no other members. Readvertise
 // calls setKeys before the new gossip starts.
 func (j *Joiner) Readvertise(addr netip.AddrPort, setKeys func() error) (*gossip.Cluster, error) {
 	<-j.gossiping

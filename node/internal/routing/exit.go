@@ -110,8 +110,8 @@ func (ls *Links) joinPings(p *Peer) (ended <-chan struct{}) {
 	return l.pings
 }
 
-// keepPinging ends the silence of a round as soon as p answers. One ping is always in flight, so a process that has only stalled
-// finds it when it resumes. Stop does not wait for that ping either.
+// keepPinging pings p for as long as an unanswered round makes HasExited true. One ping is always in flight, so a process that
+// has only stalled answers as soon as it resumes, which ends the takeover. Stop does not wait for that ping.
 func (ls *Links) keepPinging(p *Peer, round reach.Pings) {
 	for ls.ctx.Err() == nil && p.link.reach.Load().ReliesOn(round, ls.router.Now()) {
 		earliest := time.Now().Add(DefaultProbeTimeout(ls.cfg.Profile)) // A ping may also fail at once.

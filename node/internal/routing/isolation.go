@@ -126,7 +126,8 @@ func (is *Isolation) watch() {
 	}
 }
 
-// isOneOfTwo reports whether this node has one other member, which does not yield its keys for their link either.
+// isOneOfTwo reports whether the cluster has exactly two members, and both keep their keys while their link passes only UDP.
+// Below member.RolloutLevel, the other member may yield its keys.
 func (is *Isolation) isOneOfTwo() bool {
 	members := is.router.Members()
 	return len(members.Members) == 2 && members.Level() >= member.RolloutLevel

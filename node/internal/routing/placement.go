@@ -181,7 +181,7 @@ func tableMembers(owners []serviceMember, offerOf []int, demotions string, limit
 			versions = append(versions, m.version)
 		}
 	}
-	spareOtherVersions(members, versions, limited)
+	denyUnsafeDemotions(members, versions, limited)
 	return members
 }
 

@@ -10,7 +10,8 @@ import (
 // limitedVersions has, by wire.ServiceID, the placement.VersionID that a rollout limits to less than all keys.
 type limitedVersions map[uint64]uint32
 
-// limitedVersions is empty below member.RolloutLevel, and so for a client, which gets only the demotions that were granted.
+// limitedVersions returns nil below member.RolloutLevel. A client's view is always below that level, because its contact
+// node sends only the demotions that apply.
 func (v *View) limitedVersions() limitedVersions {
 	if v.Records.Digest() == 0 || v.Members.Level() < member.RolloutLevel {
 		return nil
@@ -24,10 +25,10 @@ func (v *View) limitedVersions() limitedVersions {
 	return limited
 }
 
-// spareOtherVersions denies the demotions of the servers that lack the limited version, if that could make a canary the owner or a
+// denyUnsafeDemotions denies the demotions of the servers that lack the limited version, if that could make a canary the owner or a
 // fallback owner of their keys. Canaries follow the other servers in those lists of owners, but precede all demoted ones.
 // versions has the version of each server.
-func spareOtherVersions(servers []router.Member, versions []uint32, limited uint32) {
+func denyUnsafeDemotions(servers []router.Member, versions []uint32, limited uint32) {
 	hasCanary := false
 	undemoted := 0
 	for i, m := range servers {

@@ -16,7 +16,7 @@ import (
 const maxGroupWait = 100 * time.Millisecond
 
 // StaysClosed waits for a partition on behalf of a request with many keys, and reports whether the request must be split. It
-// leaves most of the time until the deadline to the other keys.
+// waits for at most a quarter of the remaining timeout, so that the other keys have time for their own calls.
 func StaysClosed(ctx context.Context, v *routing.View, opened <-chan struct{}) bool {
 	wait := maxGroupWait
 	if due, bounded := ctx.Deadline(); bounded {
@@ -27,8 +27,9 @@ func StaysClosed(ctx context.Context, v *routing.View, opened <-chan struct{}) b
 	return AwaitPartition(brief, v, opened) != nil && wait > 0 && ctx.Err() == nil
 }
 
-// returnsGroup rejects a keyed request of a batch if its partition stays closed, and it has items of other keys. The refusal
-// names this node as the owner. So a caller that does not split the request sends it here again.
+// returnsGroup waits briefly for the partition of a batch's keyed request. If the partition stays closed, and the request has
+// items of other keys, it replies with NotOwner and returns true. The refusal names this node as the owner, so a caller
+// that does not split the request sends it here again.
 func (s *Server) returnsGroup(in *mux.Incoming, h *handler, v *routing.View, opened <-chan struct{}) bool {
 	if !StaysClosed(in.Context(), v, opened) {
 		return false

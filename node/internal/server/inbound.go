@@ -216,7 +216,7 @@ type handlerTimer struct {
 	items  int    // of a batch's request
 }
 
-// begin takes the decoded request, or nil.
+// begin starts the timer. req is the decoded request, or nil if it is not decoded yet.
 func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info, req any) {
 	if entries, isBatch := req.(*batch.List); isBatch {
 		t.items = len(*entries)

@@ -58,7 +58,7 @@ type Method struct {
 	name     string
 	isShared bool                       // it is otherMethods
 	failed   [destKinds]ByCode          // failed outgoing calls
-	others   [destKinds]metrics.Counter // outgoing calls not addressed to a key; under ToKey, the batches
+	others   [destKinds]metrics.Counter // outgoing calls not addressed to a key; others[rpc.ToKey] counts batches
 	items    ByCode                     // of outgoing batches
 	Took     metrics.Histogram          // latency of outgoing calls, including all attempts
 	P95      *metrics.Recent            // recent 95th percentile of Took

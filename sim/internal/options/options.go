@@ -32,7 +32,7 @@ const (
 	RotatingSecret = "rotating"
 )
 
-// MixedProfiles is the choice that gives all nodes but the first the profile local, whatever that of the scenario.
+// MixedProfiles is the choice that gives all nodes but the first the profile local, regardless of the scenario's profile.
 const MixedProfiles = "node.Config.Profile=local"
 
 // Write gives a key a value. The values of a key grow.

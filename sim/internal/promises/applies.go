@@ -90,7 +90,7 @@ func (c *conditions) onlyOthersFailed(service string) bool {
 	return len(c.eventsSince(time.Time{}, hitsServer)) == 0 && len(c.cfg.Plan.Links) == 0 && !c.harmSince(time.Time{}, breaksAll)
 }
 
-// mayEndFollow reports whether enough servers of a service have crashed for a stream to be taken for the cause.
+// mayEndFollow reports whether enough servers of a service have crashed for a Follow to be abandoned as their cause.
 func (c *conditions) mayEndFollow(service string) bool {
 	const maxCrashes = 3
 	crashed := map[int]bool{}

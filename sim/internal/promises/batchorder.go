@@ -38,10 +38,10 @@ type appendHistory struct {
 
 // appendedBatch is what has become of the entries of one batch. appendHistory.mu guards it.
 type appendedBatch struct {
-	work     time.Duration // of each of the first requests
-	next     [logsPerBatch]int
-	hasRun   []bool // by position
-	isDenied []bool // the caller was told that the entry was not executed
+	work          time.Duration // of each of the first requests
+	next          [logsPerBatch]int
+	hasRun        []bool // by position
+	isNotExecuted []bool // the caller was told that the entry was not executed
 }
 
 func (h *appendHistory) add(b *appendedBatch) (firstLog int64) {
@@ -67,7 +67,7 @@ func (p *process) serveAppends() {
 			case <-p.node.Stopping():
 			}
 		}
-		if p.cfg.Cluster.Node(p.index) == p.node { // A dead process has no effect.
+		if p.isAlive() { // A dead process has no effect.
 			p.runEntries(b, items)
 		}
 		return make([]rpc.Result[struct{}], len(items))
@@ -78,12 +78,13 @@ func (p *process) runEntries(b *appendedBatch, items []rpc.Item[logEntry]) {
 	p.appends.mu.Lock()
 	defer p.appends.mu.Unlock()
 	for _, item := range items {
-		position, next := item.Req.position(), &b.next[item.Req.log()%logsPerBatch]
+		position := item.Req.position()
+		next := &b.next[item.Req.log()%logsPerBatch]
 		if position < *next {
 			p.cfg.Check(invBatchOrder, false, "%s runs item %d of the key %s after item %d", p.node.Name(), position, item.Key, *next-1)
 			return
 		}
-		if b.isDenied[position] {
+		if b.isNotExecuted[position] {
 			p.cfg.Check(invBatchOrder, false, "%s runs item %d of the key %s, which has failed as not executed", p.node.Name(), position, item.Key)
 			return
 		}
@@ -99,11 +100,11 @@ func (c *caller) appendToLogs() {
 		if isLong := c.rnd.IntN(3) > 0; isLong {
 			count += batch.MaxItems
 		}
-		b := &appendedBatch{work: time.Duration(c.rnd.Int64N(int64(maxAppendWork))), hasRun: make([]bool, count), isDenied: make([]bool, count)}
+		b := &appendedBatch{work: time.Duration(c.rnd.Int64N(int64(maxAppendWork))), hasRun: make([]bool, count), isNotExecuted: make([]bool, count)}
 		firstLog := c.appends.add(b)
 		entries := make([]logEntry, count)
 		for i := range entries {
-			log := firstLog // It is hot.
+			log := firstLog // Most entries go to one log, which then needs several requests.
 			if c.rnd.IntN(20) == 0 {
 				log += c.rnd.Int64N(logsPerBatch)
 			}
@@ -119,8 +120,8 @@ func (c *caller) checkAppended(b *appendedBatch, results []rpc.Result[struct{}])
 	c.appends.mu.Lock()
 	defer c.appends.mu.Unlock()
 	for i, r := range results {
-		b.isDenied[i] = r.Err != nil && rpc.NotExecuted(r.Err)
-		if b.isDenied[i] && b.hasRun[i] {
+		b.isNotExecuted[i] = r.Err != nil && rpc.NotExecuted(r.Err)
+		if b.isNotExecuted[i] && b.hasRun[i] {
 			c.cfg.Check(invBatchOrder, false, "item %d of %s has run, but has failed as not executed: %v", i, c.node.Name(), r.Err)
 			return
 		}

@@ -164,7 +164,7 @@ func (c *conditions) hasWorkingLinks(i int, from time.Time) bool {
 	return c.upSince(i, from) && len(c.eventsSince(from, blocksLinks)) == 0 && len(c.cfg.Plan.Links) == 0 && len(c.lossySinceAbove(from, heavyLoss)) == 0
 }
 
-// exchangesPackets reports whether no packet between two nodes could get lost since one time, and neither was paused since another.
+// exchangesPackets reports whether no packet between two nodes could get lost since losslessFrom, and neither was paused since awakeFrom.
 func (c *conditions) exchangesPackets(i, j int, losslessFrom, awakeFrom time.Time) bool {
 	cluster := c.cfg.Cluster
 	isSampled := time.Since(c.start) < c.cfg.Scenario.Duration.D()

@@ -77,8 +77,8 @@ func (w *Workflow) awaitStart(ctx context.Context, query bool) (mayStart bool) {
 	}
 }
 
-// source returns how the input or the signal of this call has arrived. While a node of the previous release may replay the
-// run, all nodes must decode as that one does.
+// source returns the format in which this call's input or signal has arrived. It returns FromJournal while a node of the
+// previous release may replay the run, because that node ignores the source, and all replays must decode the same value.
 func (t *txn) source() wf.Source {
 	switch {
 	case t.w.cfg.Load().App, t.w.clusterVersion() < clusterversion.RestrictedReads:
