@@ -90,7 +90,8 @@ func (n *Node) Run(ctx context.Context) error { return n.core.Run(ctx) }
 //
 // It succeeds if at least one of those nodes is a member afterwards, or if there is none but this one. Members and the tables
 // then include them. Otherwise the error has the reason for each address, and the node goes on as before. If the node is
-// not listening yet, Join waits for that. The error is [ErrStopped] once it is stopping.
+// not listening yet, Join waits for that. The error wraps [ErrStopped] once it is stopping, and the cause. If both clusters have
+// a node of one name, the newer of those stops.
 //
 // A node without seeds owns all keys until it has joined others. To prevent that, set Config.Join.MinMembers, and call Join
 // while Run or Start waits.

@@ -160,13 +160,13 @@ func (n *core) handoffConfig(service string, h Handoff) handoff.Config {
 
 // clusterOf returns a service's table and the members with handlers for it, which may hold state.
 func clusterOf(v *routing.View, service uint64) handoff.Cluster {
-	c := handoff.Cluster{Table: v.Announced(service), Changed: v.Changed, Ends: true}
+	c := handoff.Cluster{Table: v.Announced(service), Changed: v.Changed, IsStopping: true}
 	if !v.Joined {
 		c.Table, _ = v.Table.With(nil) // a table without members can always be made
 	}
 	for i := range v.Members.Members {
 		m := &v.Members.Members[i]
-		c.Ends = c.Ends && (m.Name == v.Members.Self || m.State == membership.StateDraining)
+		c.IsStopping = c.IsStopping && (m.Name == v.Members.Self || m.State == membership.StateDraining)
 		if serves, _ := m.Services.Has(service); serves && !v.Omits(service, m.Name) {
 			c.Members = append(c.Members, handoff.Process{Name: m.Name, Boot: m.Boot})
 			isWaiting := m.State == membership.StateJoining || m.State == membership.StateStandby || m.State == membership.StateCordoned

@@ -149,6 +149,9 @@ func (n *core) Join(ctx context.Context, addrs ...string) error {
 		err = n.joiner.JoinAddrs(ctx, addrs)
 	}
 	if n.router.Stopping() {
+		if cause := n.life.reason(nil); cause != nil {
+			return fmt.Errorf("%w: %w", ErrStopped, cause)
+		}
 		return ErrStopped
 	}
 	return err

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
+
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -92,7 +94,7 @@ func codecFor(t goType) Codec {
 	return Codec{format: &typedFormat{goType: t}, nilPointer: t.nilPointer}
 }
 
-// rawFormat sends a []byte unchanged.
+// rawFormat sends a []byte unchanged. A string from JSON is base64, as in a reply.
 type rawFormat struct{}
 
 func (rawFormat) custom() bool { return false }
@@ -116,6 +118,10 @@ func (rawFormat) append(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 }
 
 func (rawFormat) decode(b []byte, rules pack.Rules) (any, error) {
+	if rules&pack.FromJSON != 0 && len(b) > 0 && msgpcode.IsString(b[0]) {
+		data := new([]byte)
+		return data, decode(b, data, pack.FromJSON)
+	}
 	if rules&pack.Owned != 0 {
 		return new(b), nil
 	}

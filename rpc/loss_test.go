@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -151,6 +152,8 @@ func (m *money[Tag]) UnmarshalJSON(b []byte) error {
 type validatedName struct {
 	Name   string
 	length int
+	Ctx    context.Context `json:"-"`
+	Deep   []*struct{ Next *line }
 }
 
 func (v validatedName) MarshalJSON() ([]byte, error) { return json.Marshal(v.Name) }
@@ -187,6 +190,13 @@ func TestTypeIsRefusedUnlessSamplesShowThatNothingIsLost(t *testing.T) {
 		if !strings.Contains(tt.got, tt.want) {
 			t.Errorf("got the panic %q, want %q", tt.got, tt.want)
 		}
+	}
+	var stored money[int]
+	if err := Decode([]byte("\x81\xa8Currency\xa3EUR"), &stored); err != nil || stored.Currency != "EUR" {
+		t.Errorf("a stored value: %v, %v", stored, err)
+	}
+	if _, err := Encode(nil, []any{stored}); err == nil || !strings.Contains(err.Error(), "has the field micros") {
+		t.Errorf("inside an any: %v", err)
 	}
 	RegisterJSON[money[string]]()
 	IgnoreUnexported[money[byte]]()

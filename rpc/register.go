@@ -50,7 +50,7 @@ func RegisterJSON[T any, Pointer interface {
 	decode := func(d *msgpack.Decoder, v reflect.Value) error {
 		text, err := d.DecodeBytes()
 		if err != nil {
-			return err
+			return fmt.Errorf("want a string that holds the JSON of %v", v.Type())
 		}
 		return json.Unmarshal(text, v.Addr().Interface()) // It rejects the invalid JSON that UnmarshalJSON need not expect.
 	}

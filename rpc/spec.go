@@ -3,6 +3,7 @@ package rpc
 import (
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -77,6 +78,16 @@ func (s *Spec) MessageRetries() (attempts int, backoff time.Duration) {
 // Unstable: it serves implementations of Caller and Registrar.
 func (s *Spec) Request() *Codec { return &s.request }
 
+// RequestFrom is Request for a body that may have been converted from JSON.
+//
+// Unstable: it serves implementations of Registrar.
+func (s *Spec) RequestFrom(isJSON bool) *Codec {
+	if isJSON && !rpcstate.OfSpec(s).TakesEncoded {
+		return s.request.with(pack.FromJSON)
+	}
+	return &s.request
+}
+
 // Reply returns the codec of the method's replies, or of the messages from a stream's handler.
 //
 // Unstable: it serves implementations of Caller and Registrar.
@@ -149,14 +160,6 @@ func (c *Codec) DecodeOwned(b []byte) (any, error) { return c.decode(b, c.rules|
 
 // Strict returns a codec that rejects unknown fields, as with the option Strict.
 func (c *Codec) Strict() *Codec { return c.with(pack.Strict) }
-
-// FromJSON returns the codec for a body that was converted from JSON, or c if isJSON is false.
-func (c *Codec) FromJSON(isJSON bool) *Codec {
-	if isJSON {
-		return c.with(pack.FromJSON)
-	}
-	return c
-}
 
 func (c *Codec) with(rules pack.Rules) *Codec {
 	changed := *c

@@ -54,7 +54,9 @@ func (m Stream[In, Out]) Handle(r Registrar, fn func(ctx context.Context, s *Ser
 	m.spec.handle(r, fn == nil, func(ctx context.Context, req any) (any, error) {
 		s := new(ServerStream[In, Out])
 		s.side = streamSide{raw: req.(RawStream), out: &m.spec.reply, in: &m.spec.request, name: m.spec.name}
-		s.side.mayBeJSON = isFromJSON(ctx)
+		if isFromJSON(ctx) {
+			s.side.fromJSON = m.spec.RequestFrom(true)
+		}
 		return nil, fn(ctx, s)
 	})
 }
@@ -104,8 +106,8 @@ type streamSide struct {
 	name    string
 	buf     []byte // used by the sending goroutine
 	slab    slab   // used by the receiving goroutine
-	// mayBeJSON means that the sender marks the messages that it has converted from JSON; see wire.MarkFromJSON.
-	mayBeJSON bool
+	// fromJSON decodes the messages that have the mark of wire.MarkFromJSON. It is nil if the sender sets no marks.
+	fromJSON *Codec
 }
 
 // Send sends a message, and blocks while the flow-control window is full. It does not retain msg.
@@ -161,10 +163,13 @@ func (m *streamSide) recv() (any, error) {
 	if err != nil {
 		return nil, streamError(err)
 	}
-	if m.in.raw {
+	codec := m.in
+	if m.fromJSON != nil && wire.IsMarkedFromJSON(b) {
+		codec = m.fromJSON
+	} else if codec.raw {
 		return m.slab.copy(b), nil
 	}
-	v, err := m.in.FromJSON(m.mayBeJSON && wire.IsMarkedFromJSON(b)).Decode(b)
+	v, err := codec.Decode(b)
 	if err != nil {
 		return nil, Errorf(InvalidArgument, "message of %s: %v", m.name, err)
 	}

@@ -32,7 +32,7 @@ func NewDependency(name string) *Dependency { return &Dependency{name} }
 var ErrOutage = errors.New("sim: the connection to the dependency has failed")
 
 // Call runs f as a request of n's process, and returns the error of f. The round trip takes 0.4 to 1.2 ms of virtual time, and f runs
-// in its middle, on the caller's goroutine. The functions of one dependency run one at a time, so they need no lock, and each is a
+// in its middle. The functions of one dependency run one at a time, so they need no lock, and each is a
 // transaction. f may sleep, but must not call the same dependency. Do not hold a sync.Mutex across Call; see [Test].
 //
 // A paused process neither sends nor receives. A request that was sent before a crash may still run, and a later one never does.

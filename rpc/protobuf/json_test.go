@@ -20,6 +20,10 @@ func TestJSONCarriesAMessageAsBase64OrAsProtojson(t *testing.T) {
 		`"100s"`:               &durationpb.Duration{Seconds: 100},
 		`"0s"`:                 &durationpb.Duration{},
 		`"eAF4AXgB"`:           wrapperspb.String("eAF4AXgB"), // also the base64 of unknown fields
+		`"INFO"`:               structpb.NewStringValue("INFO"),
+		`"COIN"`:               structpb.NewStringValue("COIN"),
+		`"CORE"`:               wrapperspb.String("CORE"),
+		`"CAE="`:               wrapperspb.Bytes([]byte{8, 1}),
 		`""`:                   structpb.NewStringValue(""),
 	} {
 		reply, _ := rpc.Encode(nil, want)

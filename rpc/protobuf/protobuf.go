@@ -32,6 +32,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/protobridge"
@@ -83,29 +84,35 @@ func (adapter) Append(dst []byte, message any, limit int) ([]byte, error) {
 	return wire.AppendBin(dst, b), err
 }
 
-// IsWireFormat returns true for all but the well-known types, some of which protojson also reads from a string. For those,
-// it returns true only if all fields in data belong to the message.
+// IsWireFormat has a choice only for the well-known types, some of which protojson reads from a string. Their data must be
+// exactly what Append writes for a valid message, or short words such as "INFO" would pass.
 func (adapter) IsWireFormat(data []byte, message any) bool {
 	m, ok := message.(proto.Message)
-	if !ok || m.ProtoReflect().Descriptor().ParentFile().Package() != "google.protobuf" {
+	if !ok {
 		return true
 	}
 	descriptor := m.ProtoReflect().Descriptor()
+	if descriptor.ParentFile().Package() != "google.protobuf" || estimate(data, descriptor, maxDepth) > maxTrialBytes {
+		return true
+	}
 	if len(data) == 0 {
 		return descriptor.Name() != "Value" // An empty Value is invalid.
 	}
-	for len(data) > 0 {
-		number, _, length := protowire.ConsumeField(data)
-		if length < 0 || descriptor.Fields().ByNumber(number) == nil {
-			return false
-		}
-		data = data[length:]
+	trial := m.ProtoReflect().New().Interface()
+	if (proto.UnmarshalOptions{RecursionLimit: maxDepth, DiscardUnknown: true}).Unmarshal(data, trial) != nil {
+		return false
 	}
-	return true
+	if value, ok := trial.(*structpb.Value); ok && value.GetNullValue() != structpb.NullValue_NULL_VALUE {
+		return false
+	}
+	written, err := proto.MarshalOptions{Deterministic: true}.Marshal(trial)
+	return err == nil && bytes.Equal(written, data)
 }
 
 const (
 	maxDepth = 100 // of nested messages, as in protobuf for C++ and Java
+	// maxTrialBytes bounds the memory of IsWireFormat. Text does not parse as that many nested messages.
+	maxTrialBytes = 1 << 20
 	// These estimate the memory of a decoded message.
 	messageBytes    = 48
 	fieldBytes      = 16

@@ -140,7 +140,7 @@ func (r Refusal) HTTP() bool { return isHTTP(r.Err) }
 var (
 	// errNoData means that a connection closed or timed out before its first byte.
 	errNoData = errors.New("transport: connection sent no data")
-	// errClosed means that a connection was accepted while the port was closing.
+	// errClosed means that a connection was accepted or in its handshake while the port was closing.
 	errClosed = errors.New("transport: closed")
 	// errNoHandler means that the protocol has no handler.
 	errNoHandler = errors.New("transport: protocol not enabled on this port")
@@ -234,6 +234,8 @@ func (p *Port) dispatch(nc net.Conn, entry *connlimit.Entry, h *Handlers) {
 	}
 	if evicted := entry.Evicted(); evicted != nil {
 		err = evicted
+	} else if errors.Is(err, net.ErrClosed) && p.isClosed() {
+		err = errClosed
 	}
 	h.refused(nc, kind, err)
 	explain(stream, kind, err, h.TLS != nil)

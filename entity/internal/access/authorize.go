@@ -224,7 +224,7 @@ func (g *Guard) checkMessage(key string, req *entityrpc.AccessRequest) (any, err
 	if m == nil || len(req.Users) != 1 {
 		return nil, rpc.Errorf(rpc.Unimplemented, "%s has no method %.128q", g.kind.Name(), req.Method)
 	}
-	decoded, err := m.Spec.Request().FromJSON(req.FromJSON).Decode(req.Request)
+	decoded, err := m.Spec.RequestFrom(req.FromJSON).Decode(req.Request)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "the request of %s: %s", req.Method, rpc.AsError(err).Message)
 	}

@@ -63,8 +63,9 @@ func UntypedStream(name string, opts ...rpc.MethodOption) (*rpc.Spec, error) {
 	return withUncheckedOptions(rpc.NewStream[[]byte, []byte](name).Spec(), opts), nil
 }
 
-// withUncheckedOptions applies opts to a new spec, even those that a declaration would reject.
+// withUncheckedOptions applies opts to a new untyped spec, even those that a declaration would reject.
 func withUncheckedOptions(s *rpc.Spec, opts []rpc.MethodOption) *rpc.Spec {
+	rpcstate.OfSpec(s).TakesEncoded = true
 	for _, o := range opts {
 		o(s)
 	}

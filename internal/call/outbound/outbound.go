@@ -30,6 +30,12 @@ func FromJSON(isJSON bool) rpc.MethodOption {
 	return func(s *rpc.Spec) { rpcstate.OfSpec(s).FromJSON = isJSON }
 }
 
+// TakesEncoded declares that a method with the request []byte wants a value in MessagePack. So it gets a string from JSON as
+// such a value, and not as the bytes of its base64.
+func TakesEncoded() rpc.MethodOption {
+	return func(s *rpc.Spec) { rpcstate.OfSpec(s).TakesEncoded = true }
+}
+
 // IsFromJSON reports whether spec was declared with FromJSON(true).
 func IsFromJSON(spec *rpc.Spec) bool { return rpcstate.OfSpec(spec).FromJSON }
 

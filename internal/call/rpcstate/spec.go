@@ -11,6 +11,8 @@ type SpecState struct {
 	Mailbox bool
 	// FromJSON means that the requests were converted from JSON. Only an untyped Spec has it; see wire.Meta.
 	FromJSON bool
+	// TakesEncoded means that a request of the type []byte stands for a MessagePack value, and not for bytes.
+	TakesEncoded bool
 	// Batch is set for an rpc.BatchMethod, whose Spec has the codecs of a batch.List.
 	Batch *batch.Method
 }

@@ -105,7 +105,7 @@ func (s *Setting) add(item *yaml.Node) error {
 	case item.Kind == yaml.MappingNode && s.Name == "label":
 		return s.Errorf("want a list of name=value, such as [%s]", labelsOf(item))
 	case item.Kind == yaml.MappingNode:
-		return s.Errorf("want a value or a list of values (put values that start with { in quotes)")
+		return s.Errorf("want a value or a list of values (put values that start with { or end with : in quotes)")
 	case item.Kind != yaml.ScalarNode || losesPrefix || yamltree.IsNull(item):
 		return s.Errorf("want a value or a list of values")
 	}

@@ -22,7 +22,7 @@ func arrives[T any](t *testing.T, text string, isMarked bool) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	req, err := rpc.NewMethod[T, int]("s.M").Spec().Request().FromJSON(isMarked).Decode(body)
+	req, err := rpc.NewMethod[T, int]("s.M").Spec().RequestFrom(isMarked).Decode(body)
 	if err != nil {
 		return err.Error()
 	}
@@ -90,6 +90,22 @@ func (s *sealed) DecodeMsgpack(d *msgpack.Decoder) error {
 	return nil
 }
 
+// hexID is sent as two bytes, and its decoder also accepts four hex digits, which are valid base64 too.
+type hexID [2]byte
+
+func (h hexID) EncodeMsgpack(e *msgpack.Encoder) error { return e.EncodeBytes(h[:]) }
+
+func (h *hexID) DecodeMsgpack(d *msgpack.Decoder) error {
+	b, err := d.DecodeBytes()
+	if len(b) == 2*len(h) {
+		b, err = hex.DecodeString(string(b))
+	}
+	if copy(h[:], b); len(b) != len(h) {
+		return errors.New("bad id")
+	}
+	return err
+}
+
 type extension struct{ data []byte }
 
 func (e *extension) MarshalMsgpack() ([]byte, error) { return e.data, nil }
@@ -103,10 +119,16 @@ func TestJSONRequestHasBytesAsBase64(t *testing.T) {
 		{arrives[blob](t, `{"Data":"AQID"}`, false), "{[65 81 73 68]}"},
 		{arrives[blob](t, `{"Data":"tea"}`, true), `Data: "tea" is not base64`},
 		{arrives[struct{ Data any }](t, `{"Data":["AQID"]}`, true), "{[AQID]}"},
+		{arrives[[]byte](t, `"AQID"`, true), "[1 2 3]"},
+		{arrives[[]byte](t, `"tea"`, true), "is not base64"},
+		{arrives[[]byte](t, `[7]`, true), "[145 7]"},
+		{arrives[hexID](t, `"0a0b"`, true), "[10 11]"},
+		{arrives[hexID](t, `"Cgs="`, true), "[10 11]"},
 		{arrives[[4]byte](t, `"AQID"`, true), "the base64 of 3 bytes where 4 go"},
 		{arrives[map[int8]bool](t, `{"-1":true}`, true), "map[-1:true]"},
 		{arrives[map[int8]bool](t, `{"128":true}`, true), "128 does not fit int8"},
-		{arrives[map[uint]bool](t, `{"1":true,"01":false}`, true), `"01" is no uint`},
+		{arrives[map[uint]bool](t, `{"1":true,"01":false}`, true), "[1]: the key comes twice"},
+		{arrives[map[uint]bool](t, `{"one":true}`, true), `"one" is no uint`},
 		{arrives[[]float32](t, `["NaN","-Inf"]`, true), fmt.Sprint([]float64{math.NaN(), math.Inf(-1)})},
 		{arrives[[]float64](t, `["1"]`, true), "[0]: a string where a number goes"},
 		{arrives[[]netip.Addr](t, `["wAACAQ==","192.0.2.2"]`, true), "[192.0.2.1 192.0.2.2]"},

@@ -26,8 +26,7 @@ const (
 	byText
 	byEither // for decoding: strings as text, everything else as binary
 	byProtobuf
-	verbatim          // for Raw
-	refusedExtensions // for encoding; see addUnknownFields
+	verbatim // for Raw
 )
 
 // Raw is one encoded value, which must be valid, or is empty. Unlike every other type it keeps a decoded nil, so a
@@ -38,6 +37,7 @@ type Raw []byte
 type customCodec struct {
 	encode, decode mechanism
 	under          *node // the plan for its kind; nil if that kind cannot be encoded
+	refusal        error // why its values must not be encoded; usually nil
 	mayKeepInput   bool  // a value has room for the argument of its UnmarshalBinary or UnmarshalText
 }
 
@@ -182,6 +182,8 @@ func (r *reader) methods(codec *customCodec, v any) error {
 // encodeCustom encodes a value with its type's custom encoder, or else by its kind. nil stays nil.
 func (w *writer) encodeCustom(n *node, p unsafe.Pointer) error {
 	switch how := n.custom.encode; {
+	case n.custom.refusal != nil:
+		return n.custom.refusal
 	case n.nilValue(p), how == verbatim && len(*(*Raw)(p)) == 0:
 		w.dst = append(w.dst, 0xc0)
 		return nil
@@ -190,8 +192,6 @@ func (w *writer) encodeCustom(n *node, p unsafe.Pointer) error {
 	case how == verbatim:
 		w.dst = append(w.dst, *(*Raw)(p)...)
 		return nil
-	case how == refusedExtensions:
-		return errExtensions
 	case how == byLibrary:
 		out, err := w.types.cfg.Library.Append(w.dst, reflect.NewAt(n.typ, p).Elem(), Bounds{
 			Size: w.end - len(w.dst), Depth: w.maxDepth - w.depth, Sorted: w.sorted,

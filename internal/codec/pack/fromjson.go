@@ -81,21 +81,23 @@ func (r *reader) keyFromJSON(n *node, p unsafe.Pointer) error {
 	return r.decodeRestored(key, n, p)
 }
 
-// packKey accepts only one spelling of an integer, because two names such as "1" and "01" would overwrite each other.
 func packKey(o op, text string) (packed []byte, ok bool) {
 	switch {
 	case o == opBool:
 		return wire.AppendBool(nil, text == "true"), text == "true" || text == "false"
 	case o <= opInt64:
-		i, _ := strconv.ParseInt(text, 10, 64)
-		return wire.AppendInt(nil, i), strconv.FormatInt(i, 10) == text
+		i, err := strconv.ParseInt(text, 10, 64)
+		return wire.AppendInt(nil, i), err == nil
 	case o <= opUint64:
-		u, _ := strconv.ParseUint(text, 10, 64)
-		return wire.AppendUint(nil, u), strconv.FormatUint(u, 10) == text
+		u, err := strconv.ParseUint(text, 10, 64)
+		return wire.AppendUint(nil, u), err == nil
 	}
 	f, err := strconv.ParseFloat(text, 64)
 	return wire.AppendFloat64(nil, f), err == nil
 }
+
+// errRepeatedKey is for two names in JSON that stand for one key, such as "1" and "01".
+var errRepeatedKey = errors.New("the key comes twice, in different spellings")
 
 // decodeRestored decodes the MessagePack form of the value that r has just read in its JSON form.
 func (r *reader) decodeRestored(packed []byte, n *node, p unsafe.Pointer) error {

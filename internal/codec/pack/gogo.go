@@ -30,7 +30,7 @@ func (c *compiler) addUnknownFields(n *node) error {
 			f.node = plan
 			f.omit = true
 		case "XXX_InternalExtensions": // It has no exported form.
-			f.node = &node{op: opCustom, typ: from.Type, custom: &customCodec{encode: refusedExtensions}}
+			f.node = &node{op: opCustom, typ: from.Type, custom: &customCodec{refusal: errExtensions}}
 			f.zero = func(p unsafe.Pointer) bool { return !hasEntries(reflect.NewAt(from.Type, p).Elem()) }
 		default:
 			continue

@@ -1,6 +1,7 @@
 package pack
 
 import (
+	"context"
 	"reflect"
 	"strings"
 )
@@ -59,7 +60,7 @@ func (c *compiler) visitHidden(v reflect.Value, depth int, visit func(hiddenFiel
 // holdsNoData reports whether a field cannot hold data, or its tag msgpack:"-" says that a loss is intended. "XXX_" marks the
 // bookkeeping of old protobuf generators; see addUnknownFields.
 func (c *compiler) holdsNoData(f reflect.StructField) bool {
-	isEmpty := f.Name == "_" || f.Type.Size() == 0 || f.Type.Kind() == reflect.Func
+	isEmpty := f.Name == "_" || f.Type.Size() == 0 || f.Type.Kind() == reflect.Func || f.Type == reflect.TypeFor[context.Context]()
 	return isEmpty || isHandle(f.Type) || f.Tag.Get(c.types.cfg.Tag) == "-" || strings.HasPrefix(f.Name, "XXX_")
 }
 

@@ -86,7 +86,11 @@ func (r *reader) mapOf(n *node, p unsafe.Pointer) error {
 		if err := r.decode(n.elem, elem.UnsafePointer()); err != nil {
 			return atKey(err, key.Elem().Interface())
 		}
+		before := m.Len()
 		m.SetMapIndex(key.Elem(), elem.Elem())
+		if r.rules&FromJSON != 0 && m.Len() == before {
+			return atKey(errRepeatedKey, key.Elem().Interface())
+		}
 	}
 	r.depth--
 	return nil

@@ -1,6 +1,7 @@
 package pack
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/bits"
@@ -123,7 +124,11 @@ func (c *compiler) choose(t reflect.Type, n *node) (*node, error) {
 		return &node{op: opCustom, typ: t}, nil
 	}
 	custom := c.customCodecOf(t)
-	if err := c.checkLoss(t, custom); err != nil {
+	if err := c.checkLoss(t, custom); errors.Is(err, errUnproven) && !c.checkOnly {
+		// Stored values of such a type must still decode, such as the results in a workflow's journal.
+		custom = cmp.Or(custom, new(customCodec))
+		custom.refusal = err
+	} else if err != nil {
 		return nil, err
 	}
 	from := len(c.done)

@@ -2,6 +2,7 @@ package pack
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -48,6 +49,9 @@ func ownEncodingOf(v reflect.Value) *ownEncoding {
 	return nil
 }
 
+// errUnproven is wrapped if a type is refused only for lack of a proof.
+var errUnproven = errors.New("may need it")
+
 // checkHiddenData refuses a type unless samples show that its own encoding needs none of its hidden fields.
 func (c *compiler) checkHiddenData(t reflect.Type) error {
 	if reflect.PointerTo(t).NumMethod() == 0 || c.asStruct != nil || c.types.ignoresUnexported(t) {
@@ -57,7 +61,7 @@ func (c *compiler) checkHiddenData(t reflect.Type) error {
 	if own == nil {
 		return nil
 	}
-	unproven, _ := c.hiddenIn(fullSample(t))
+	unproven, _ := c.hiddenIn(c.fullSample(t))
 	if len(unproven) == 0 {
 		return nil
 	}
@@ -71,9 +75,9 @@ func (c *compiler) checkHiddenData(t reflect.Type) error {
 	case len(unproven) == 0, c.isRegistered(t) && !found.mayLose: // A registration says that its functions encode the type.
 		return nil
 	}
-	return fmt.Errorf(`%v (from %s) has the field %s, which is not sent, although its %s may need it; to send that data, %s; `+
+	return fmt.Errorf(`%v (from %s) has the field %s, which is not sent, although its %s %w; to send that data, %s; `+
 		`if the field may be lost, keep the encoding by tagging it msgpack:"-", or by calling rpc.IgnoreUnexported[%v]() %s`,
-		t, t.PkgPath(), unproven[0].name, own.name, own.remedy(t), t, when)
+		t, t.PkgPath(), unproven[0].name, own.name, errUnproven, own.remedy(t), t, when)
 }
 
 // remedy says how to send all data of t.
@@ -112,8 +116,8 @@ func (c *compiler) probe(t reflect.Type) (found findings) {
 		}
 	}
 	// The decoder may reject all samples, or leave a field zero. The encoder can still show that it ignores the field.
-	_, set := c.hiddenIn(fullSample(t))
-	small := c.effectOfSending(fullSample(t))
+	_, set := c.hiddenIn(c.fullSample(t))
+	small := c.effectOfSending(c.fullSample(t))
 	large := c.effectOfSending(c.largeSample(t))
 	if small == unchanged && large == unchanged {
 		found.unneeded = append(found.unneeded, set...)

@@ -23,11 +23,14 @@ var errNotRestored = errors.New("JSON cannot carry the bytes of this type; send 
 
 // libraryFromJSON decodes one well-formed value into v.
 func (ts *Types) libraryFromJSON(value []byte, v reflect.Value) error {
+	var accepted []byte // the latest form that the decoder has accepted
 	for range maxRestorations {
 		v.SetZero()
 		invalid := ts.cfg.Library.Decode(value, v)
-		if invalid != nil {
-			v.SetZero()
+		if invalid == nil {
+			accepted = value
+		} else if v.SetZero(); accepted != nil { // The string is a text form of the type, because no reply could show it.
+			return ts.cfg.Library.Decode(accepted, v)
 		}
 		model, err := ts.Append(nil, v.Addr().Interface(), Bounds{Size: int(allowance(0))})
 		if err != nil || bytes.Equal(model, value) {

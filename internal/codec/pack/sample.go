@@ -18,17 +18,22 @@ const (
 )
 
 // fullSample returns a value of t with all fields set. Like any sample, it may be invalid.
-func fullSample(t reflect.Type) reflect.Value {
+func (c *compiler) fullSample(t reflect.Type) reflect.Value {
 	v := reflect.New(t).Elem()
 	setToOne(v, sampleDepth)
+	c.eachHidden(v, func(_ hiddenField, value reflect.Value) {
+		if value.IsZero() { // It is beyond sampleDepth.
+			setToOne(value, sampleDepth)
+		}
+	})
 	return v
 }
 
 // samplesOf returns values of t with all fields set, with only the encoded ones, and with each hidden field alone.
 func (c *compiler) samplesOf(t reflect.Type) []reflect.Value {
-	withoutHidden := fullSample(t)
+	withoutHidden := c.fullSample(t)
 	c.dropHidden(withoutHidden)
-	samples := []reflect.Value{fullSample(t), c.largeSample(t), withoutHidden}
+	samples := []reflect.Value{c.fullSample(t), c.largeSample(t), withoutHidden}
 	c.eachHidden(reflect.New(t).Elem(), func(only hiddenField, _ reflect.Value) {
 		v := reflect.New(t).Elem()
 		c.eachHidden(v, func(f hiddenField, value reflect.Value) {
@@ -43,7 +48,7 @@ func (c *compiler) samplesOf(t reflect.Type) []reflect.Value {
 
 // largeSample is fullSample with larger integers in the hidden fields.
 func (c *compiler) largeSample(t reflect.Type) reflect.Value {
-	sample := fullSample(t)
+	sample := c.fullSample(t)
 	c.eachHidden(sample, func(_ hiddenField, v reflect.Value) {
 		switch {
 		case v.Type() == reflect.TypeFor[time.Duration]():

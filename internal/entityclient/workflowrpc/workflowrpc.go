@@ -55,7 +55,7 @@ func methodsOf(name string, fromJSON bool) Methods {
 	admin := rpc.Requires(rpc.RoleAdmin)
 	// The queries are unlimited, because they may wait for a Start, which would need their admission slots.
 	return Methods{
-		Start:   rpc.NewMethod[[]byte, Status](name+"Start", durable, method, outbound.FromJSON(fromJSON)),
+		Start:   rpc.NewMethod[[]byte, Status](name+"Start", durable, method, outbound.TakesEncoded(), outbound.FromJSON(fromJSON)),
 		Signal:  rpc.NewMethod[Signal, Status](name+"Signal", durable, method, outbound.FromJSON(fromJSON)),
 		Cancel:  rpc.NewMethod[Cancel, Status](name+"Cancel", rpc.Strict(), durable, method),
 		Retry:   rpc.NewMethod[Retry, Status](name+"Retry", rpc.Strict(), durable, method, admin),

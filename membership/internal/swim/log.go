@@ -2,6 +2,8 @@ package swim
 
 import (
 	"bytes"
+	"io"
+	"net"
 	"sync/atomic"
 	"time"
 
@@ -62,7 +64,7 @@ func (w *logWriter) Write(line []byte) (int, error) {
 	if w.onRefute != nil && (bytes.HasPrefix(text, []byte("Refuting a suspect ")) || bytes.HasPrefix(text, []byte("Refuting a dead "))) {
 		w.onRefute()
 	}
-	if routine(text) || w.repeated(text) {
+	if routine(text) || abortedByStop(text) || w.repeated(text) {
 		level = zerolog.DebugLevel
 	}
 	w.log.WithLevel(level).Str("from", "gossip").Msg(string(text))
@@ -87,6 +89,11 @@ func (w *logWriter) repeated(text []byte) bool {
 func routine(text []byte) bool {
 	return bytes.HasPrefix(text, []byte("Refuting a dead ")) || bytes.HasPrefix(text, []byte("Refuting an alive ")) ||
 		bytes.HasPrefix(text, []byte("ignoring alive message")) && bytes.HasSuffix(text, []byte(ErrTombstone.Error()))
+}
+
+// abortedByStop reports whether a line is about a stream that this node has closed itself, as it does when it stops.
+func abortedByStop(text []byte) bool {
+	return bytes.Contains(text, []byte(io.ErrClosedPipe.Error())) || bytes.Contains(text, []byte(net.ErrClosed.Error()))
 }
 
 // between returns the part of text between a prefix and the first occurrence of end.

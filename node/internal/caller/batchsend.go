@@ -171,11 +171,19 @@ func (s batchSender) sendInOrder(ctx context.Context, items []*batchItem, past H
 		}
 		items = items[len(next):]
 		recordKeyed(next, call, err, past)
-		if cause := next[0].err; cause != nil && !rpc.NotExecuted(cause) {
+		if cause := next[0].err; cause != nil && mayStillRun(call, cause) {
 			failAfter(items, rpc.AsError(cause), past)
 			return
 		}
 	}
+}
+
+// mayStillRun reports whether a request that has failed with err may yet run, or be running. It has ended if its owner has
+// answered, unless that answer can also come from a node that has given up on it.
+func mayStillRun(call *rpc.Call, err error) bool {
+	code := rpc.CodeOf(err)
+	hasEnded := call.Peer != "" && code != rpc.Unavailable && code != rpc.DeadlineExceeded && code != rpc.Canceled
+	return !rpc.NotExecuted(err) && !hasEnded
 }
 
 // failAfter fails the items that could overtake an earlier one of their key, which has failed with cause.

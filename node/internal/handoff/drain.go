@@ -57,7 +57,7 @@ func (d *Driver) drainResult(late bool) (progress <-chan struct{}, err error) {
 	busy := holds || slices.ContainsFunc(d.machine.partitions, func(s partition) bool { return s.phase == dropping })
 	switch {
 	case holds && d.table.Len() == 0 && d.deadOwner == "" && !d.cfg.Cluster().Successor:
-		if d.cfg.Cluster().Ends {
+		if d.cfg.Cluster().IsStopping {
 			d.cfg.Log.Info().Msg("the whole cluster stops; the service's state is discarded")
 		} else {
 			d.cfg.Log.Warn().Msg("no other member serves the service; its state is discarded")

@@ -41,8 +41,8 @@ type Cluster struct {
 	Changed <-chan struct{} // closed when there is a newer Cluster
 	// Successor says that another member may own partitions soon: it is joining, standing by, or not verified.
 	Successor bool
-	// Ends says that the whole cluster is stopping: there is no other member of any service, or all are draining.
-	Ends bool
+	// IsStopping says that the whole cluster is stopping: there is no other member of any service, or all are draining.
+	IsStopping bool
 	// HasOtherServer says that another member would own partitions at once if this node left.
 	HasOtherServer bool
 }

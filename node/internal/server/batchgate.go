@@ -27,10 +27,10 @@ func StaysClosed(ctx context.Context, v *routing.View, opened <-chan struct{}) b
 	return AwaitPartition(brief, v, opened) != nil && wait > 0 && ctx.Err() == nil
 }
 
-// returnsGroup waits briefly for the partition of a batch's keyed request. If the partition stays closed, and the request has
+// rejectGroupIfClosed waits briefly for the partition of a batch's keyed request. If the partition stays closed, and the request has
 // items of other keys, it replies with NotOwner and returns true. The refusal names this node as the owner, so a caller
 // that does not split the request sends it here again.
-func (s *Server) returnsGroup(in *mux.Incoming, h *handler, v *routing.View, opened <-chan struct{}) bool {
+func (s *Server) rejectGroupIfClosed(in *mux.Incoming, h *handler, v *routing.View, opened <-chan struct{}) bool {
 	if !StaysClosed(in.Context(), v, opened) {
 		return false
 	}

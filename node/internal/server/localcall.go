@@ -53,7 +53,7 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 }
 
 func (c *localCall) decodeRequest(body []byte) (any, error) {
-	return c.h.Spec.Request().FromJSON(rpcstate.OfInfo(&c.Info).FromJSON()).Decode(body)
+	return c.h.Spec.RequestFrom(rpcstate.OfInfo(&c.Info).FromJSON()).Decode(body)
 }
 
 // Run runs the handler, encodes its reply, and delivers the result, even if the handler panics or

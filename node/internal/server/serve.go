@@ -85,7 +85,7 @@ func describeKind(spec *rpc.Spec) string {
 func (s *Server) decodeRequest(spec *rpc.Spec, in *mux.Incoming) (any, error) {
 	var req any
 	var err error
-	if codec := spec.Request().FromJSON(in.Meta.FromJSON); in.OwnsBody() {
+	if codec := spec.RequestFrom(in.Meta.FromJSON); in.OwnsBody() {
 		req, err = codec.DecodeOwned(in.Body)
 	} else {
 		req, err = codec.Decode(in.Body)
@@ -187,7 +187,10 @@ func (s *Server) admitOwned(in *mux.Incoming, h *handler, key *Key) bool {
 				s.stats.Add(stats.HeldCalls)
 			}
 		}
-		if h.batch != nil && s.returnsGroup(in, h, v, opened) || !s.awaitPartitionRemote(in, v, opened) {
+		if h.batch != nil && s.rejectGroupIfClosed(in, h, v, opened) {
+			return false
+		}
+		if !s.awaitPartitionRemote(in, v, opened) {
 			return false
 		}
 		if s.router.Paused(time.Now()) {

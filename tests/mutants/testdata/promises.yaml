@@ -532,7 +532,7 @@
   reports: the items ran as
   edits: &later-items-overtake
     - file: node/internal/caller/batchsend.go
-      old: cause != nil && !rpc.NotExecuted(cause) {
+      old: cause != nil && mayStillRun(call, cause) {
       new: cause != nil && false {
 
 - name: later-items-overtake-by-search
