@@ -151,13 +151,18 @@ func New(cfg Config) (*Node, error) {
 		Warnings: n.warnings, Outcome: n.life.outcome,
 	})
 	n.wireRecords()
+	n.registerProtocols()
+	return &Node{n.extensible, n}, nil
+}
+
+// registerProtocols serves the methods that the parts of a node call on other members.
+func (n *core) registerProtocols() {
 	n.epochs.Register(n)
 	n.exits.Register(n)
 	n.router.Isolation.Register(n)
 	join.Reach.Handle(n, n.joiner.AnswerReach)
 	n.handoffs.Register(whileSenderLives{n}, n.process())
 	forward.Register(n, n.router.Identity())
-	return &Node{n.extensible, n}, nil
 }
 
 // wireRecords creates the parts that hold what all members share.

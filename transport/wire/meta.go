@@ -241,6 +241,7 @@ func (c *cursor) meta(m *Meta) {
 	}
 }
 
+//nolint:funlen // It has one case for each field, and a second switch would slow down every call.
 func (c *cursor) metaField(m *Meta) {
 	switch c.uint() {
 	case keyTimeout:
