@@ -48,7 +48,7 @@ func (c *Conn) fail(err error) {
 		c.failed.Store(true)
 		close(c.closed)
 		if c.goaway.Load() {
-			_ = c.nc.Close()
+			closeAtOnce(c.nc)
 		} else {
 			c.ep.closeAbruptly(c.nc)
 		}

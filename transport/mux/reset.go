@@ -10,9 +10,31 @@ import (
 func (ep *Endpoint) closeAbruptly(nc net.Conn) {
 	if socket := socketOf(nc); socket != nil && ep.cfg.Name != "" {
 		_ = socket.SetLinger(0)
-		_ = socket.Close() // before TLS can announce an orderly close
+	}
+	closeAtOnce(nc)
+}
+
+// closeAtOnce closes what lies below TLS first. TLS would otherwise announce an orderly close, and wait for seconds if the
+// peer does not read.
+func closeAtOnce(nc net.Conn) {
+	for below := nc; below != nil; below = unwrapOnce(below) {
+		if secure, ok := below.(interface{ NetConn() net.Conn }); ok {
+			_ = secure.NetConn().Close()
+			break
+		}
 	}
 	_ = nc.Close()
+}
+
+// unwrapOnce returns the connection that nc wraps, or nil.
+func unwrapOnce(nc net.Conn) net.Conn {
+	switch c := nc.(type) {
+	case interface{ NetConn() net.Conn }:
+		return c.NetConn()
+	case interface{ Unwrap() net.Conn }:
+		return c.Unwrap()
+	}
+	return nil
 }
 
 // isOrderlyClose reports whether err is the end of a direct connection, by a FIN that neither side has announced.
@@ -35,16 +57,10 @@ type resettable interface {
 
 // socketOf returns the socket below TLS and other wrappers, or nil if there is none, as for a relayed connection.
 func socketOf(nc net.Conn) resettable {
-	for {
-		switch c := nc.(type) {
-		case resettable:
-			return c
-		case interface{ NetConn() net.Conn }:
-			nc = c.NetConn()
-		case interface{ Unwrap() net.Conn }:
-			nc = c.Unwrap()
-		default:
-			return nil
+	for ; nc != nil; nc = unwrapOnce(nc) {
+		if socket, ok := nc.(resettable); ok {
+			return socket
 		}
 	}
+	return nil
 }
