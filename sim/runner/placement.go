@@ -3,9 +3,11 @@ package runner
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/traffic/placement"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/router"
@@ -107,6 +109,15 @@ func (r *run) randomPlan(n *node.Node, service string, rnd *rand.Rand) *placemen
 	return &placementRecords{[]placement.Record{{Kind: placement.KindPlan, Service: service, Counter: counter, Author: n.Name(), Plan: plan}}}
 }
 
+// omitsServer reports whether a table lacks a listed server, whose exit n has proved. Until gossip removes that one, the
+// others keep their partitions.
+func omitsServer(n *node.Node, table *router.Table, service uint64) bool {
+	return slices.ContainsFunc(n.Members().Members, func(m membership.Member) bool {
+		_, isAvailable := m.Services.Has(service)
+		return isAvailable && m.State == membership.StateServing && !table.Has(m.Name)
+	})
+}
+
 // onServicesConverged runs while all live nodes have the tables and records of n. It checks that each table
 // follows from its members, their true versions and the records, and counts the moves that records have caused.
 func (t *tables) onServicesConverged(n *node.Node) {
@@ -123,7 +134,7 @@ func (t *tables) onServicesConverged(n *node.Node) {
 		if _, latest := t.run.control.Placement(n); latest != digest {
 			return // a record has just arrived
 		}
-		if t.services[s.name] = now; records.Digest() == 0 || old == nil {
+		if t.services[s.name] = now; records.Digest() == 0 || old == nil || omitsServer(n, now, id) {
 			continue
 		}
 		rollout := records.Get(placement.KindRollout, id).Rollout
