@@ -11,6 +11,7 @@ import (
 	"math"
 	"strconv"
 	"time"
+	"unsafe"
 
 	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
@@ -27,10 +28,8 @@ func toJSON(b []byte, exact bool) ([]byte, error) {
 	if err := wire.Scan(b, wire.MaxBodyDepth); err != nil {
 		return nil, cmp.Or(rpc.Decode(b, new(msgpack.RawMessage)), err) // it words the error
 	}
-	r := reader{dec: msgpack.GetDecoder(), exact: exact}
-	defer msgpack.PutDecoder(r.dec)
-	r.dec.Reset(bytes.NewReader(b))
-	text, err := r.value(make([]byte, 0, len(b)+16))
+	r := reader{rest: b, exact: exact}
+	text, err := r.value(make([]byte, 0, len(b)+len(b)/2+16))
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 	}
@@ -39,65 +38,77 @@ func toJSON(b []byte, exact bool) ([]byte, error) {
 
 // reader converts msgpack values to JSON. ToJSON has already validated depth and lengths.
 type reader struct {
-	dec   *msgpack.Decoder
+	rest  []byte
 	exact bool
 	inKey bool // reading a map key that is itself a map or array
 }
 
+func isArray(code byte) bool {
+	return msgpcode.IsFixedArray(code) || code == msgpcode.Array16 || code == msgpcode.Array32
+}
+
+func isMap(code byte) bool {
+	return msgpcode.IsFixedMap(code) || code == msgpcode.Map16 || code == msgpcode.Map32
+}
+
 func (r *reader) value(dst []byte) ([]byte, error) {
-	code, err := r.dec.PeekCode()
-	if err != nil {
-		return dst, err
-	}
-	switch {
-	case msgpcode.IsFixedArray(code), code == msgpcode.Array16, code == msgpcode.Array32:
-		return r.array(dst)
-	case msgpcode.IsFixedMap(code), code == msgpcode.Map16, code == msgpcode.Map32:
-		return r.object(dst)
+	size, children, _ := wire.ScanHead(r.rest)
+	head := r.rest[:size] // for a scalar, its whole encoding
+	r.rest = r.rest[size:]
+	switch code := head[0]; {
+	case isArray(code):
+		return r.array(dst, children)
+	case isMap(code) && r.exact:
+		return r.exactObject(dst, children/2)
+	case isMap(code):
+		return r.object(dst, children/2)
 	case r.exact:
-		packed, err := r.dec.DecodeRaw()
-		if err != nil {
-			return dst, err
-		}
-		return append(dst, exactScalar(packed)...), nil
+		return append(dst, exactScalar(head)...), nil
+	}
+	return appendScalar(dst, head[0], head[1:])
+}
+
+// appendScalar converts a value that is neither an array nor a map. b has the bytes after its code.
+func appendScalar(dst []byte, code byte, b []byte) ([]byte, error) {
+	switch {
+	case msgpcode.IsFixedString(code):
+		return appendString(dst, asString(b)), nil
+	case msgpcode.IsFixedNum(code):
+		return strconv.AppendInt(dst, int64(int8(code)), 10), nil
 	case msgpcode.IsString(code):
-		s, err := r.dec.DecodeString()
-		return appendString(dst, s), err
+		return appendString(dst, asString(b[1<<(code-msgpcode.Str8):])), nil
+	case code >= msgpcode.Uint8 && code <= msgpcode.Uint64:
+		return strconv.AppendUint(dst, bigEndian(b), 10), nil
+	case code >= msgpcode.Int8 && code <= msgpcode.Int64:
+		unusedBits := 64 - 8*len(b)
+		return strconv.AppendInt(dst, int64(bigEndian(b)<<unusedBits)>>unusedBits, 10), nil
+	case code == msgpcode.Double:
+		return appendFloat(dst, math.Float64frombits(bigEndian(b)), 64), nil
+	case code == msgpcode.Float:
+		return appendFloat(dst, float64(math.Float32frombits(uint32(bigEndian(b)))), 32), nil
+	case code == msgpcode.True, code == msgpcode.False:
+		return strconv.AppendBool(dst, code == msgpcode.True), nil
+	case code == msgpcode.Nil:
+		return append(dst, "null"...), nil
 	case msgpcode.IsBin(code):
-		b, err := r.dec.DecodeBytes()
-		return appendBase64(dst, b), err
-	case msgpcode.IsExt(code):
-		return r.extension(dst)
+		return appendBase64(dst, b[1<<(code-msgpcode.Bin8):]), nil
+	case !msgpcode.IsFixedExt(code):
+		b = b[1<<(code-msgpcode.Ext8):]
 	}
-	return r.scalar(dst, code)
+	return appendExtension(dst, int8(b[0]), b[1:])
 }
 
-func (r *reader) scalar(dst []byte, code byte) ([]byte, error) {
-	switch code {
-	case msgpcode.Nil:
-		return append(dst, "null"...), r.dec.DecodeNil()
-	case msgpcode.True, msgpcode.False:
-		b, err := r.dec.DecodeBool()
-		return strconv.AppendBool(dst, b), err
-	case msgpcode.Float:
-		f, err := r.dec.DecodeFloat32()
-		return appendFloat(dst, float64(f), 32), err
-	case msgpcode.Double:
-		f, err := r.dec.DecodeFloat64()
-		return appendFloat(dst, f, 64), err
-	case msgpcode.Uint8, msgpcode.Uint16, msgpcode.Uint32, msgpcode.Uint64:
-		n, err := r.dec.DecodeUint64()
-		return strconv.AppendUint(dst, n, 10), err
+func bigEndian(b []byte) (n uint64) {
+	for _, digit := range b {
+		n = n<<8 | uint64(digit)
 	}
-	n, err := r.dec.DecodeInt64()
-	return strconv.AppendInt(dst, n, 10), err
+	return n
 }
 
-func (r *reader) array(dst []byte) ([]byte, error) {
-	n, err := r.dec.DecodeArrayLen()
-	if err != nil {
-		return dst, err
-	}
+// asString returns a string that shares the memory of b. Do not retain it.
+func asString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+
+func (r *reader) array(dst []byte, n int) (_ []byte, err error) {
 	dst = append(dst, '[')
 	for i := range n {
 		if i > 0 {
@@ -110,25 +121,16 @@ func (r *reader) array(dst []byte) ([]byte, error) {
 	return append(dst, ']'), nil
 }
 
-func (r *reader) object(dst []byte) ([]byte, error) {
-	n, err := r.dec.DecodeMapLen()
-	if err != nil {
-		return dst, err
-	}
-	if r.exact {
-		return r.exactObject(dst, n)
-	}
+func (r *reader) object(dst []byte, n int) (_ []byte, err error) {
 	dst = append(dst, '{')
 	for i := range n {
 		if i > 0 {
 			dst = append(dst, ',')
 		}
-		key, err := r.key()
-		if err != nil {
+		if dst, err = r.key(dst); err != nil {
 			return dst, err
 		}
-		dst = append(append(dst, key...), ':')
-		if dst, err = r.value(dst); err != nil {
+		if dst, err = r.value(append(dst, ':')); err != nil {
 			return dst, err
 		}
 	}
@@ -139,42 +141,36 @@ func (r *reader) object(dst []byte) ([]byte, error) {
 // be quoted again, so the output would grow exponentially.
 var errNestedKeys = errors.New("a map has a key with such keys that JSON has no room for it")
 
-// key reads a map key as a JSON string. A key of another type is converted to JSON and quoted.
-func (r *reader) key() ([]byte, error) {
-	code, err := r.dec.PeekCode()
-	if err != nil {
-		return nil, err
+// key appends a map key as a JSON string. A key of another type is converted to JSON and quoted.
+func (r *reader) key(dst []byte) (_ []byte, err error) {
+	code := r.rest[0]
+	if msgpcode.IsFixedString(code) { // Half of all values are such names.
+		name := r.rest[1 : 1+code&msgpcode.FixedStrMask]
+		r.rest = r.rest[1+len(name):]
+		return appendString(dst, asString(name)), nil
 	}
-	if msgpcode.IsFixedArray(code) || msgpcode.IsFixedMap(code) || code >= msgpcode.Array16 && code <= msgpcode.Map32 {
+	if isArray(code) || isMap(code) {
 		if r.inKey {
 			return nil, errNestedKeys
 		}
 		r.inKey = true
 		defer func() { r.inKey = false }()
 	}
-	key, err := r.value(nil)
-	if err != nil || key[0] == '"' {
-		return key, err
+	start := len(dst)
+	if dst, err = r.value(dst); err != nil || dst[start] == '"' {
+		return dst, err
 	}
-	return appendString(nil, string(key)), nil
+	return appendString(dst[:start], string(dst[start:])), nil
 }
 
-// extension reads an extension value: a msgpack timestamp or an application-defined type.
-func (r *reader) extension(dst []byte) ([]byte, error) {
-	kind, size, err := r.dec.DecodeExtHeader()
-	if err != nil {
-		return dst, err
-	}
-	data := make([]byte, size)
-	if err := r.dec.ReadFull(data); err != nil {
-		return dst, err
-	}
+// appendExtension converts an extension value: a msgpack timestamp or an application-defined type.
+func appendExtension(dst []byte, kind int8, data []byte) ([]byte, error) {
 	t, ok, err := timestamp(kind, data)
 	if err != nil {
 		return dst, err
 	}
 	if ok {
-		return appendString(dst, t.UTC().Format(time.RFC3339Nano)), nil
+		return append(t.UTC().AppendFormat(append(dst, '"'), time.RFC3339Nano), '"'), nil
 	}
 	dst = fmt.Appendf(dst, `{"ext":%d,"data":`, kind)
 	return append(appendBase64(dst, data), '}'), nil
@@ -229,12 +225,19 @@ func appendString(dst []byte, s string) []byte {
 // isPlain reports whether s needs no escaping in JSON.
 func isPlain(s string) bool {
 	for i := range len(s) {
-		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
+		if !plainBytes[s[i]] {
 			return false
 		}
 	}
 	return true
 }
+
+var plainBytes = func() (table [256]bool) {
+	for c := ' '; c <= '~'; c++ {
+		table[c] = c != '"' && c != '\\'
+	}
+	return table
+}()
 
 func appendBase64(dst, b []byte) []byte {
 	dst = append(dst, '"')

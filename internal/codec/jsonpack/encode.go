@@ -6,10 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonscan"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -25,7 +28,7 @@ func fromJSON(text []byte, exact bool) ([]byte, error) {
 	}
 	in := jsonscan.Open(text)
 	defer in.Close()
-	packed, err := parser{in, exact}.value(nil, 0)
+	packed, err := parser{in, exact}.value(make([]byte, 0, len(text)+8), 0)
 	if err = cmp.Or(err, in.End()); err != nil {
 		return nil, cmp.Or(syntaxError(text), err)
 	}
@@ -78,33 +81,70 @@ type parser struct {
 
 // value appends the next value, which is nested in depth containers.
 func (p parser) value(dst []byte, depth int) ([]byte, error) {
-	token, err := p.in.ReadToken()
-	if err != nil {
-		return nil, err
+	kind := p.in.PeekKind()
+	if kind != '{' && kind != '[' {
+		return p.scalar(dst)
 	}
-	switch token.Kind() {
-	case 'n':
-		return wire.AppendNil(dst), nil
-	case 't', 'f':
-		return wire.AppendBool(dst, token.Bool()), nil
-	case '"':
-		return wire.AppendStr(dst, token.String()), nil
-	case '0':
-		return appendNumber(dst, token.String())
+	if _, err := p.in.ReadToken(); err != nil {
+		return nil, err
 	}
 	// In the exact form, the innermost level may be a tagged scalar or an empty container.
 	if depth > wire.MaxBodyDepth || depth == wire.MaxBodyDepth && !p.exact {
 		return nil, fmt.Errorf("it nests deeper than %d levels", wire.MaxBodyDepth)
 	}
-	if token.Kind() == '{' {
+	if kind == '{' {
 		return p.object(dst, depth+1)
 	}
-	elems, count, err := p.elements(depth + 1)
-	return append(wire.AppendArrayHeader(dst, count), elems...), err
+	start := len(dst)
+	dst, count, err := p.elements(append(dst, 0), depth+1)
+	if err != nil {
+		return nil, err
+	}
+	return setHeader(dst, start, wire.AppendArrayHeader(make([]byte, 0, maxHeader), count)), nil
+}
+
+// maxHeader is the size in bytes of the longest header of an array or a map.
+const maxHeader = 5
+
+// setHeader replaces the byte that was reserved at dst[start], before the number of elements was known.
+func setHeader(dst []byte, start int, header []byte) []byte {
+	if len(header) == 1 {
+		dst[start] = header[0]
+		return dst
+	}
+	return slices.Replace(dst, start, start+1, header...)
+}
+
+func (p parser) scalar(dst []byte) ([]byte, error) {
+	text, err := p.in.ReadValue()
+	if err != nil {
+		return nil, err
+	}
+	switch text[0] {
+	case 'n':
+		return wire.AppendNil(dst), nil
+	case 't', 'f':
+		return wire.AppendBool(dst, text[0] == 't'), nil
+	case '"':
+		return wire.AppendStr(dst, unquote(text)), nil
+	}
+	return appendNumber(dst, asString(text))
+}
+
+// unquote returns the content of a well-formed string, which may share its memory.
+func unquote(quoted []byte) string {
+	if bytes.IndexByte(quoted, '\\') < 0 {
+		return asString(quoted[1 : len(quoted)-1])
+	}
+	content, _ := jsontext.AppendUnquote(make([]byte, 0, len(quoted)), quoted) // fromJSON reports unpaired surrogates.
+	return asString(content)
 }
 
 // appendNumber appends an integer as an integer and anything else as a float.
 func appendNumber(dst []byte, text string) ([]byte, error) {
+	if n, ok := shortNatural(text); ok {
+		return wire.AppendUint(dst, n), nil
+	}
 	if strings.ContainsAny(text, ".eE") {
 		f, err := strconv.ParseFloat(text, 64)
 		if err != nil {
@@ -122,41 +162,77 @@ func appendNumber(dst []byte, text string) ([]byte, error) {
 	return wire.AppendUint(dst, n), nil
 }
 
-// elements returns those after an opening bracket, and their number, which msgpack puts in front.
-func (p parser) elements(depth int) (elems []byte, count int, err error) {
-	elems = make([]byte, 0, 64)
+// shortNatural parses a number that has only digits, and too few to overflow. It is several times as fast as strconv.
+func shortNatural(text string) (n uint64, ok bool) {
+	const maxDigits = 19
+	for i := range len(text) {
+		digit := text[i] - '0'
+		if digit > 9 {
+			return 0, false
+		}
+		n = 10*n + uint64(digit)
+	}
+	return n, len(text) <= maxDigits
+}
+
+// elements appends those after an opening bracket, and returns their number.
+func (p parser) elements(dst []byte, depth int) (_ []byte, count int, err error) {
 	for ; p.in.PeekKind() != ']'; count++ {
-		if elems, err = p.value(elems, depth); err != nil {
+		if dst, err = p.value(dst, depth); err != nil {
 			return nil, 0, err
 		}
 	}
 	_, err = p.in.ReadToken() // the closing bracket
-	return elems, count, err
+	return dst, count, err
 }
 
 func (p parser) object(dst []byte, depth int) ([]byte, error) {
-	pairs := make([]byte, 0, 64)
-	seen := make(map[string]struct{})
+	start := len(dst)
+	dst = append(dst, 0)
+	var seen nameSet
 	for p.in.PeekKind() != '}' {
-		token, err := p.in.ReadToken()
+		quoted, err := p.in.ReadValue()
 		if err != nil {
 			return nil, err
 		}
-		name := token.String()
+		name := unquote(quoted)
 		if p.exact && strings.HasPrefix(name, "$") {
-			if len(seen) > 0 {
+			if seen.count > 0 {
 				return nil, errNotAlone(name)
 			}
-			return p.tagged(dst, name, depth)
+			return p.tagged(dst[:start], name, depth)
 		}
-		if _, twice := seen[name]; twice {
+		if !seen.add(name) {
 			return nil, fmt.Errorf("the name %.64q comes twice in one object", name)
 		}
-		seen[name] = struct{}{}
-		if pairs, err = p.value(wire.AppendStr(pairs, name), depth); err != nil {
+		if dst, err = p.value(wire.AppendStr(dst, name), depth); err != nil {
 			return nil, err
 		}
 	}
 	_, err := p.in.ReadToken() // the closing brace
-	return append(wire.AppendMapHeader(dst, len(seen)), pairs...), err
+	return setHeader(dst, start, wire.AppendMapHeader(make([]byte, 0, maxHeader), seen.count)), err
+}
+
+// nameSet holds the names of one object. It allocates nothing for a usual one.
+type nameSet struct {
+	count  int
+	first  [16]string
+	others map[string]bool
+}
+
+// add reports whether name is new.
+func (s *nameSet) add(name string) bool {
+	if slices.Contains(s.first[:min(s.count, len(s.first))], name) || s.others[name] {
+		return false
+	}
+	switch {
+	case s.count < len(s.first):
+		s.first[s.count] = name
+	case s.others == nil:
+		s.others = map[string]bool{name: true}
+	default:
+		s.others[name] = true
+	}
+	s.count++
+	return true
 }

@@ -132,7 +132,7 @@ func (p parser) pairs(depth int) ([]byte, error) {
 		if !p.skip('[') {
 			return nil, errShape
 		}
-		pair, n, err := p.elements(depth)
+		pair, n, err := p.elements(nil, depth)
 		if err != nil || n != 2 {
 			return nil, cmp.Or(err, errShape)
 		}
