@@ -22,6 +22,7 @@ import (
 	"bytes"
 	"fmt"
 	"reflect"
+	"slices"
 	"sync"
 
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
@@ -29,9 +30,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
@@ -41,7 +40,7 @@ import (
 )
 
 //nolint:gochecknoinits // Importing the package is what enables it, as with an SQL driver.
-func init() { protobridge.Linked = adapter{new(sync.Map)} }
+func init() { protobridge.Linked = adapter{new(sync.Map), new(sync.Map)} }
 
 // Status returns the status of gRPC for the error of a call, which may be nil. Return its Err from a gRPC server that is in
 // front of the mesh. [rpc.NotOwner] becomes Unavailable.
@@ -65,9 +64,10 @@ func Status(err error) *status.Status {
 // adapter implements protobridge.Adapter.
 type adapter struct {
 	nestedFields *sync.Map // caches nestedFieldsOf
+	layouts      *sync.Map // caches layoutOf
 }
 
-func (adapter) Append(dst []byte, message any, limit int) ([]byte, error) {
+func (adapter) Append(dst []byte, message any, limit int, isSorted bool) ([]byte, error) {
 	if legacy, ok := message.(protobridge.LegacyMessage); ok {
 		if legacy.XXX_Size() > limit {
 			return dst, wire.ErrTooLarge
@@ -75,24 +75,24 @@ func (adapter) Append(dst []byte, message any, limit int) ([]byte, error) {
 		b, err := marshalLegacy(legacy)
 		return wire.AppendBin(dst, b), err
 	}
-	options := proto.MarshalOptions{Deterministic: true}
-	if options.Size(message.(proto.Message)) > limit {
+	options := proto.MarshalOptions{Deterministic: isSorted}
+	size := options.Size(message.(proto.Message))
+	if size > limit {
 		return dst, wire.ErrTooLarge
 	}
 	options.UseCachedSize = true
-	b, err := options.Marshal(message.(proto.Message))
-	return wire.AppendBin(dst, b), err
+	return options.MarshalAppend(slices.Grow(wire.AppendBinHeader(dst, size), size), message.(proto.Message))
 }
 
 // IsWireFormat has a choice only for the well-known types, some of which protojson reads from a string. Their data must be
 // exactly what Append writes for a valid message, or short words such as "INFO" would pass.
-func (adapter) IsWireFormat(data []byte, message any) bool {
+func (a adapter) IsWireFormat(data []byte, message any) bool {
 	m, ok := message.(proto.Message)
 	if !ok {
 		return true
 	}
 	descriptor := m.ProtoReflect().Descriptor()
-	if descriptor.ParentFile().Package() != "google.protobuf" || estimate(data, descriptor, maxDepth) > maxTrialBytes {
+	if descriptor.ParentFile().Package() != "google.protobuf" || a.layoutOf(descriptor).estimate(data, maxDepth) > maxTrialBytes {
 		return true
 	}
 	if len(data) == 0 {
@@ -136,31 +136,9 @@ func (a adapter) Estimate(b []byte, message any) (int, error) {
 	case isLegacy:
 		return 0, fmt.Errorf("want the bytes of the protobuf message %T", message)
 	case isBinary:
-		return estimate(content, message.(proto.Message).ProtoReflect().Descriptor(), maxDepth), nil
+		return a.layoutOf(message.(proto.Message).ProtoReflect().Descriptor()).estimate(content, maxDepth), nil
 	}
 	return objectExpansion * len(b), nil
-}
-
-// estimate stops at what proto.Unmarshal will reject.
-func estimate(b []byte, message protoreflect.MessageDescriptor, depth int) int {
-	fields := message.Fields()
-	size := messageBytes + fieldBytes*fields.Len()
-	for len(b) > 0 && depth > 0 {
-		number, typ, length := protowire.ConsumeField(b)
-		if length < 0 {
-			break
-		}
-		if field := fields.ByNumber(number); field != nil && field.Message() != nil {
-			_, _, tagLength := protowire.ConsumeTag(b)
-			nested := b[tagLength:length]
-			if typ == protowire.BytesType {
-				nested, _ = protowire.ConsumeBytes(nested)
-			}
-			size += estimate(nested, field.Message(), depth-1)
-		}
-		b = b[length:]
-	}
-	return size
 }
 
 func (adapter) Decode(b []byte, message any) error {

@@ -138,8 +138,11 @@ func AppendBool(dst []byte, b bool) []byte {
 }
 
 // AppendBin appends b as a binary value.
-func AppendBin(dst, b []byte) []byte {
-	switch n := len(b); {
+func AppendBin(dst, b []byte) []byte { return append(AppendBinHeader(dst, len(b)), b...) }
+
+// AppendBinHeader appends what precedes n bytes of binary data.
+func AppendBinHeader(dst []byte, n int) []byte {
+	switch {
 	case n < 1<<8:
 		dst = append(dst, 0xc4, byte(n))
 	case n < 1<<16:
@@ -147,7 +150,7 @@ func AppendBin(dst, b []byte) []byte {
 	default:
 		dst = binary.BigEndian.AppendUint32(append(dst, 0xc6), uint32(n))
 	}
-	return append(dst, b...)
+	return dst
 }
 
 // AppendRPCResponse appends the start of a response, [1,id,error,result]. The caller must append

@@ -201,7 +201,7 @@ func (w *writer) encodeCustom(n *node, p unsafe.Pointer) error {
 		}
 		return err
 	case how == byProtobuf:
-		out, err := protobridge.Linked.Append(w.dst, reflect.NewAt(n.typ, p).Interface(), w.end-len(w.dst))
+		out, err := protobridge.Linked.Append(w.dst, reflect.NewAt(n.typ, p).Interface(), w.end-len(w.dst), w.sorted)
 		if err == nil {
 			w.dst = out
 		}

@@ -9,7 +9,8 @@ import (
 // Adapter is what package rpc/protobuf provides. A message is a pointer to a type that passes IsMessage or IsLegacyMessage.
 type Adapter interface {
 	// Append appends a message as one value of MessagePack. It fails with wire.ErrTooLarge if the message exceeds limit bytes.
-	Append(dst []byte, message any, limit int) ([]byte, error)
+	// isSorted sorts its maps by key.
+	Append(dst []byte, message any, limit int, isSorted bool) ([]byte, error)
 	// IsWireFormat reports whether data, which was a base64 string in JSON, is meant as an encoded message.
 	IsWireFormat(data []byte, message any) bool
 	// Decode reads one well-formed value into a message.
