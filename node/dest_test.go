@@ -158,6 +158,7 @@ func TestAnySkipsUnreachableMembers(t *testing.T) {
 			}
 		}
 		nodes := l.cluster("a", "b", "c")
+		hangUp(nodes...)
 		w.failing(func(string) error { return errors.New("no route") })
 		if got := anyOf(t, nodes[2], work, 9); got["c"] != 9 {
 			t.Errorf("%v", got)

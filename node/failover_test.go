@@ -145,6 +145,7 @@ func TestFailoverToTheCallerIsConfirmed(t *testing.T) {
 		a := nodes["a"]
 		keys := keysOwned(a, 10, "b", "a", "c")
 		nodes["b"].Close()
+		hangUp(a)
 		for _, key := range keys {
 			got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key))
 			if err != nil {
@@ -180,6 +181,7 @@ func TestFailoverSkipsTwoFailedOwners(t *testing.T) {
 		keys := keysOwned(a, 5, "b", "c", "d")
 		nodes["b"].Close()
 		nodes["c"].Close()
+		hangUp(a)
 		for _, key := range keys {
 			got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key))
 			if err != nil {

@@ -201,6 +201,7 @@ func TestDialTimeoutIsNotDeadlineExceeded(t *testing.T) {
 		}
 		a := l.cluster("a", "b")[0]
 		key := keysOf(a, "b", 1)[0]
+		hangUp(l.Nodes()...)
 		w.failing(func(addr string) error {
 			return fmt.Errorf("dial %s: i/o timeout: %w", addr, context.DeadlineExceeded)
 		})
@@ -280,6 +281,7 @@ func TestRetryBackoffGrows(t *testing.T) {
 		l.edit = w.attach
 		a := l.cluster("a", "b")[0]
 		key := keysOf(a, "b", 1)[0]
+		hangUp(l.Nodes()...)
 		w.failing(func(string) error { return errors.New("no route") })
 		_, err := work.Call(t.Context(), a, &job{}, rpc.Key(key), rpc.Timeout(600*time.Millisecond))
 		if e := wantCode(t, err, rpc.DeadlineExceeded); !strings.Contains(e.Message, "no route") {

@@ -223,6 +223,7 @@ func TestCloseFailsWaitingCalls(t *testing.T) {
 		l.edit = w.attach
 		a := l.cluster("a", "b")[0]
 		key := keysOf(a, "b", 1)[0]
+		hangUp(l.Nodes()...)
 		w.failing(func(string) error { return errors.New("no route") })
 		failed := make(chan error, 1)
 		go func() {

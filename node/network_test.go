@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport"
@@ -101,6 +102,18 @@ func (w *faultNetwork) failing(fail func(addr string) error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.fail = fail
+}
+
+// hangUp closes the connections that the nodes have kept since they joined, so that the next call dials.
+func hangUp(nodes ...*Node) {
+	for _, n := range nodes {
+		for _, p := range coreOf(n).router.View().Peers {
+			if conn := p.Current(); conn != nil {
+				conn.Close()
+			}
+		}
+	}
+	synctest.Wait()
 }
 
 // cut closes every connection that was dialed so far.

@@ -79,6 +79,7 @@ func (l *notExecutedHarness) disconnect() {
 		return nil
 	})
 	l.faultNetwork.cut()
+	hangUp(l.b) // or a would call back through that connection
 }
 
 // call makes a call from a.

@@ -69,6 +69,7 @@ func TestAnyWaitsForServers(t *testing.T) {
 				cfg.Observer = true
 				eye := l.launch(cfg)
 				end(t, a)
+				hangUp(eye)
 				answers := make(chan error, 2)
 				for _, m := range []rpc.Method[job, report]{some, work} {
 					go func() {

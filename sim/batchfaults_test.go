@@ -164,6 +164,7 @@ func TestFallbackOwnerTakesOverOnlyTheItemsOfTheOwnerThatIsDown(t *testing.T) {
 	j.test(t, 5, func(t *testing.T, c *sim.Cluster) {
 		deadKey := ownedBy(c, 1, 2)[0]
 		c.Crash(2)
+		time.Sleep(5 * time.Millisecond) // until the others see their connections close
 		byDeadKey := rpc.NewBatchMethod[entry, []byte](appendAll.Name(), func(*entry) string { return deadKey })
 		if first := byDeadKey.Call(t.Context(), c.Node(0), append([]entry{{Key: deadKey}}, entries(200, 200)...))[0]; first.Err != nil {
 			t.Error(first.Err)

@@ -105,6 +105,7 @@ func TestHandlerDeadlineAfterDial(t *testing.T) {
 		})
 	}
 	testsim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 3, Setup: serve}, func(t *testing.T, c *sim.Cluster) {
+		time.Sleep(11 * time.Minute) // The connections of the start close when they are idle.
 		c.Pause(4)
 		time.AfterFunc(200*time.Millisecond, func() { c.Resume(4) })
 		due := time.Now().Add(timeout)

@@ -95,6 +95,7 @@ func TestCallSurvivesRestartGossip(t *testing.T) {
 		}
 		former := boot()
 		c.Crash(1)
+		time.Sleep(5 * time.Millisecond) // until the others see their connections close
 		if err := c.Boot(1); err != nil {
 			t.Fatal(err)
 		}

@@ -65,7 +65,7 @@ func (c *Cluster) sendDamping(name string) {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, c.tune.ContactTimeout)
 	defer cancel()
-	req := member.ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise, Wait: wait}
+	req := member.ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise, Wait: wait, To: name}
 	if _, err := c.cfg.Reach(ctx, m.Addr, req); err != nil {
 		c.log.Debug().Str("member", name).Err(err).Msg("failed to send a hold-down to a flapping member")
 	}

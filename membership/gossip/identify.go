@@ -15,9 +15,9 @@ import (
 // of the transport. Gossip alone cannot tell a silent address from one that rejects this node.
 func IdentifyThrough(ep *mux.Endpoint) func(context.Context, netip.AddrPort) (member.Identity, error) {
 	return func(ctx context.Context, addr netip.AddrPort) (member.Identity, error) {
-		conn, err := Dial(ctx, ep, addr, "")
+		conn, err := ep.Dial(ctx, addr.String(), "")
 		if err != nil {
-			return member.Identity{}, err
+			return member.Identity{}, ExplainDial(err)
 		}
 		defer conn.Close()
 		peer := conn.Peer()
@@ -25,17 +25,15 @@ func IdentifyThrough(ep *mux.Endpoint) func(context.Context, netip.AddrPort) (me
 	}
 }
 
-// Dial is mux.Endpoint.Dial, with a rejection wrapped in the matching error of this package,
-// such as ErrClusterMismatch.
-func Dial(ctx context.Context, ep *mux.Endpoint, addr netip.AddrPort, name string) (*mux.Conn, error) {
-	conn, err := ep.Dial(ctx, addr.String(), name)
+// ExplainDial wraps a peer's rejection of a dial in the matching error of package member, such as ErrClusterMismatch.
+func ExplainDial(err error) error {
 	switch {
 	case errors.Is(err, transport.ErrCluster):
-		return nil, fmt.Errorf("%w: %w", member.ErrClusterMismatch, err)
+		return fmt.Errorf("%w: %w", member.ErrClusterMismatch, err)
 	case errors.Is(err, transport.ErrGossipKey):
-		return nil, fmt.Errorf("%w: %w", member.ErrGossipKeyMismatch, err)
+		return fmt.Errorf("%w: %w", member.ErrGossipKeyMismatch, err)
 	case errors.Is(err, transport.ErrVersion):
-		return nil, fmt.Errorf("%w: %w", member.ErrProtocolMismatch, err)
+		return fmt.Errorf("%w: %w", member.ErrProtocolMismatch, err)
 	}
-	return conn, err
+	return err
 }

@@ -12,7 +12,7 @@ func (c *Cluster) discoveryConfig() discovery.Config {
 	cfg := &c.cfg
 	return discovery.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Advertise: cfg.Advertise, Meta: cfg.Meta, Join: cfg.Join,
-		Network: cfg.Network, Identify: cfg.Identify, Reach: cfg.Reach, Services: cfg.Services,
+		Network: cfg.Network, Identify: cfg.Identify, Contact: cfg.Contact, Reach: cfg.Reach, Services: cfg.Services,
 		Timing: &c.tune, Logger: cfg.Logger, Rand: c.random(forDiscovery),
 		List: c.list, Roster: c.roster, Tombstones: &c.tombstones, Damper: c.damping,
 		Hooks: discovery.Hooks{

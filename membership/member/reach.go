@@ -27,7 +27,7 @@ type ReachRequest struct {
 	// Probe, if set, limits the test to one TCP connection and names its target: the requester
 	// (Name, at Addr) or a live member.
 	Probe string
-	// To, if set, is the name that the receiver must have. It is not sent.
+	// To is the name that the receiver must have. It is not sent.
 	To string
 }
 

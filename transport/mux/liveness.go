@@ -1,6 +1,7 @@
 package mux
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
@@ -43,6 +44,8 @@ const (
 // Invariant: only the reader writes lastRead, which strictly increases. So any frame ends the state unresponsive,
 // without a lock.
 type liveness struct {
+	awaitedPong atomic.Pointer[chan struct{}] // nil unless Conn.Ping has waited since the latest pong
+
 	ep        *Endpoint
 	out       *writer
 	remote    *remote       // set by Endpoint.add
@@ -142,6 +145,9 @@ func (l *liveness) sendTimedPing() {
 // handlePong takes a sample from the answer to a timed ping. It takes at most one per round trip, so that the pings
 // that have queued during one pause count once.
 func (l *liveness) handlePong(n uint64) {
+	if pong := l.awaitedPong.Swap(nil); pong != nil {
+		close(*pong)
+	}
 	timed := n != 0 && n <= uint64(l.timedPingAt.Load())
 	if !timed || time.Duration(n) < l.sampledAt {
 		return
@@ -154,6 +160,34 @@ func (l *liveness) handlePong(n uint64) {
 func (c *Conn) MeasureRoundTrip() {
 	if time.Since(c.ep.start)-time.Duration(c.liveness.timedPingAt.Load()) >= minMeasureGap {
 		c.liveness.sendTimedPing()
+	}
+}
+
+// Ping waits until the peer has answered a ping, unless a frame has only just arrived. It fails if the connection closes,
+// or ctx is done.
+func (c *Conn) Ping(ctx context.Context) error {
+	pong := c.liveness.nextPong()
+	if silence := time.Since(c.ep.start) - time.Duration(c.LastActivity()); silence < minMeasureGap && !c.isClosed() {
+		return nil
+	}
+	c.MeasureRoundTrip()
+	select {
+	case <-pong:
+		return nil
+	case <-c.closed:
+		return ErrClosed
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// nextPong returns a channel that the next pong closes.
+func (l *liveness) nextPong() <-chan struct{} {
+	for {
+		if pong := l.awaitedPong.Load(); pong != nil {
+			return *pong
+		}
+		l.awaitedPong.CompareAndSwap(nil, new(make(chan struct{})))
 	}
 }
 

@@ -43,6 +43,7 @@ type Config struct {
 	Join      member.JoinConfig
 	Network   transport.Network
 	Identify  func(context.Context, netip.AddrPort) (member.Identity, error)
+	Contact   func(context.Context, member.Identity, netip.AddrPort) (member.Identity, error)
 	Reach     func(context.Context, netip.AddrPort, member.ReachRequest) (member.ReachReply, error)
 	Services  func() member.Services
 	Timing    *timing.Config

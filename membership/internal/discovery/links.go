@@ -132,7 +132,7 @@ func (c *Controller) testLink(seed peer, m listedMember, wasCut bool) linkState 
 	case <-time.After(c.tune.ProbeTimeout / 5):
 	}
 	if !wasCut {
-		reply, err := c.cfg.Reach(ctx, seed.addr, member.ReachRequest{Name: req.Name, Boot: req.Boot, Probe: m.name})
+		reply, err := c.cfg.Reach(ctx, seed.addr, member.ReachRequest{Name: req.Name, Boot: req.Boot, Probe: m.name, To: seed.id.Name})
 		if err == nil && reply.Reached == member.ReachNoAnswer {
 			return memberDown
 		}
@@ -142,12 +142,12 @@ func (c *Controller) testLink(seed peer, m listedMember, wasCut bool) linkState 
 }
 
 // probeMember is the seed's side of testLink: it returns ReachTCPOnly if the named member answers,
-// and otherwise ReachNoAnswer. It dials only live members, so it cannot be used to scan hosts.
+// and otherwise ReachNoAnswer. It contacts only live members, so it cannot be used to scan hosts.
 func (c *Controller) probeMember(ctx context.Context, name string) member.Reachability {
 	ctx, cancel := context.WithTimeout(ctx, c.tune.ProbeTimeout)
 	defer cancel()
 	if m, live := c.roster.Get(name); live {
-		if id, err := c.cfg.Identify(ctx, m.Addr); err == nil && id.Name == name {
+		if id, err := c.contact(ctx, member.Identity{Name: name, Boot: m.Boot}, m.Addr); err == nil && id.Name == name {
 			return member.ReachTCPOnly
 		}
 	}

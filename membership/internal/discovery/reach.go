@@ -75,7 +75,7 @@ func (c *Controller) tryReach(ctx context.Context, req member.ReachRequest) (mem
 	defer cancel()
 	dialling, enough := context.WithTimeout(ctx, c.tune.ContactTimeout*2/3)
 	defer enough()
-	id, err := c.cfg.Identify(dialling, req.Addr)
+	id, err := c.contact(dialling, member.Identity{Name: req.Name, Boot: req.Boot}, req.Addr)
 	switch {
 	case err != nil:
 		return reached, err
@@ -88,6 +88,14 @@ func (c *Controller) tryReach(ctx context.Context, req member.ReachRequest) (mem
 		reached = member.ReachOK
 	}
 	return reached, nil
+}
+
+// contact returns who answers at addr; see gossip.Config.Contact.
+func (c *Controller) contact(ctx context.Context, expected member.Identity, addr netip.AddrPort) (member.Identity, error) {
+	if c.cfg.Contact == nil {
+		return c.cfg.Identify(ctx, addr)
+	}
+	return c.cfg.Contact(ctx, expected, addr)
 }
 
 // answersPing reports whether the named process at addr answers one of reachPings UDP pings.
@@ -133,6 +141,7 @@ func (c *Controller) checkReach(ctx context.Context, p peer) error {
 func (c *Controller) requestReach(ctx context.Context, p peer, req member.ReachRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*c.tune.ContactTimeout)
 	defer cancel()
+	req.To = p.id.Name
 	reply, err := c.cfg.Reach(ctx, p.addr, req)
 	switch {
 	case err != nil:

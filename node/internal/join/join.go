@@ -154,9 +154,8 @@ func (j *Joiner) AwaitRouted(ctx context.Context) {
 		all.Go(func() {
 			dialing, stop := context.WithTimeout(ctx, j.routedDialTimeout(m.Name))
 			defer stop()
-			conn, err := j.router.Endpoint.Dial(dialing, m.Addr.String(), m.Name)
+			conn, err := j.router.Links.Contact(dialing, member.Identity{Name: m.Name, Boot: m.Boot}, m.Addr)
 			if err == nil {
-				defer conn.Close()
 				_, err = j.callReach(ctx, conn, &ReachRequest{Node: j.cfg.Name, Boot: j.cfg.Boot, Routed: true})
 			}
 			if err != nil {

@@ -83,6 +83,7 @@ func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	cfg.Meta.Params = member.TableParams{Partitions: j.cfg.Table.Partitions, SlackPermille: uint16(j.cfg.Table.SlackPermille)}
 	cfg.Identify = gossip.IdentifyThrough(j.router.Endpoint)
 	cfg.Reach = j.askReach
+	cfg.Contact = j.contact
 	cfg.Services = func() member.Services { return member.NewServices(j.announcer.Offered()...) }
 	cfg.Events = gossip.Events{OnChange: onChange, OnSuspect: j.onSuspect, OnRejoin: j.rejoin, OnDamped: j.onDamped, OnPaused: j.router.SetPaused}
 	cfg.Events.OnAck = j.router.Endpoint.ObserveRoundTrip

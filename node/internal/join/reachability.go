@@ -2,6 +2,7 @@ package join
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/mux"
 )
 
@@ -87,13 +89,23 @@ func holdDownOf(millis uint64) time.Duration {
 	return time.Duration(min(millis, uint64(24*time.Hour/time.Millisecond))) * time.Millisecond
 }
 
+// contact implements gossip.Config.Contact.
+func (j *Joiner) contact(ctx context.Context, who member.Identity, addr netip.AddrPort) (member.Identity, error) {
+	conn, err := j.router.Links.Contact(ctx, who, addr)
+	if mayBeAnother := errors.Is(err, transport.ErrWrongPeer) || errors.Is(err, transport.ErrCertificate); mayBeAnother {
+		return gossip.IdentifyThrough(j.router.Endpoint)(ctx, addr)
+	} else if err != nil {
+		return member.Identity{}, gossip.ExplainDial(err)
+	}
+	return member.Identity{Name: conn.Peer().Name, Boot: conn.Peer().Boot}, nil
+}
+
 // askReach calls Reach on the node at addr. Membership calls it before joining through that node.
 func (j *Joiner) askReach(ctx context.Context, addr netip.AddrPort, ask member.ReachRequest) (member.ReachReply, error) {
-	conn, err := gossip.Dial(ctx, j.router.Endpoint, addr, ask.To)
+	conn, err := j.router.Links.Contact(ctx, member.Identity{Name: ask.To}, addr)
 	if err != nil {
-		return member.ReachReply{}, err
+		return member.ReachReply{}, gossip.ExplainDial(err)
 	}
-	defer conn.Close()
 	req := ReachRequest{Node: ask.Name, Boot: ask.Boot, WaitMillis: uint64(ask.Wait.Milliseconds()), Probe: ask.Probe}
 	if ask.Addr.IsValid() {
 		req.Addr = ask.Addr.String()

@@ -41,13 +41,15 @@ func (p *Peer) Boot() uint64 { return p.boot }
 // probe in flight.
 type Links struct {
 	part
-	repeats zerolog.Logger // rate-limited
-	probes  *inflight.Counter
-	health  *outlier.Detector
+	repeats  zerolog.Logger // rate-limited
+	probes   *inflight.Counter
+	health   *outlier.Detector
+	contacts contacts
 }
 
 func newLinks(p part) *Links {
 	ls := &Links{part: p, repeats: ratelog.Limit(p.cfg.Log, 100), probes: inflight.New(), health: outlier.New(p.cfg.Outliers)}
+	ls.contacts.handles = map[contactKey]*mux.Peer{}
 	ls.health.OnEject(ls.onEject)
 	return ls
 }
@@ -101,6 +103,8 @@ func (ls *Links) peerOf(m *member.Info, old *Peer) *Peer {
 	for i := range max(ls.cfg.Connections, 1) {
 		if old != nil && old.Addr() == addr && connectedTo(old.link.conns[i], m.Boot) {
 			p.link.conns = append(p.link.conns, old.link.conns[i])
+		} else if i == 0 {
+			p.link.conns = append(p.link.conns, ls.firstHandle(m))
 		} else {
 			p.link.conns = append(p.link.conns, ls.router.Endpoint.Peer(m.Name, addr))
 		}
