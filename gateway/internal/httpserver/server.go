@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	maxHeader   = 80 << 10 // enough for a key and all metadata
-	idleTimeout = 2 * time.Minute
+	maxHeader = 80 << 10 // enough for a key and all metadata
+	// idleTimeout exceeds the 10 minutes for which Google's load balancers reuse a connection. They answer 502 if it closes meanwhile.
+	idleTimeout = 11 * time.Minute
 	// shutdownTimeout is how long in-flight requests may run during shutdown, after the node has stopped.
 	shutdownTimeout = 5 * time.Second
 	// shutdownDelay is how long open connections may start a request after the listener closes.

@@ -20,6 +20,8 @@ import (
 
 const (
 	defaultIdleTimeout = 2 * time.Minute
+	// defaultKeepAlive exceeds the 10 minutes for which Google's load balancers reuse a connection.
+	defaultKeepAlive = 11 * time.Minute
 	// clientTimeout is how long a client may take to send a buffered request.
 	// It also limits the app's silence in a tunnel that the client has half-closed.
 	clientTimeout = 20 * time.Second
@@ -42,10 +44,11 @@ type clientConn struct {
 
 	ctx    context.Context // done when the client has disconnected
 	cancel context.CancelFunc
-	// idleSince is when the connection became idle, in Unix nanoseconds. It is 0 during a request,
-	// and -1 once closeIfIdle has closed the connection.
+	// idleSince is when the connection became idle, in Unix nanoseconds. It is 0 once a request has been read,
+	// and -1 once closeIfIdle has closed the connection. So a request that stalls while it is read can be evicted.
 	idleSince   atomic.Int64
-	written     int64 // bytes of the current response
+	isReading   atomic.Bool // a request has begun to arrive, so a drain waits for it
+	written     int64       // bytes of the current response
 	releaseSlot func()
 	watcher     watcher
 }
@@ -112,6 +115,7 @@ func (c *clientConn) serve() {
 	}()
 	for first := true; action == nextRequest && c.awaitRequest(); first = false {
 		if first && c.isH2() {
+			c.isReading.Store(false)
 			c.p.server.h2In.add(&h2Conn{c})
 			action = handedOff
 		} else {
@@ -129,17 +133,23 @@ func (c *clientConn) serve() {
 func (c *clientConn) awaitRequest() bool {
 	now := time.Now()
 	c.idleSince.Store(now.UnixNano())
-	_ = c.SetReadDeadline(now.Add(c.p.cfg.IdleTimeout))
-	if _, err := c.in.Peek(1); err != nil || c.idleSince.Swap(0) < 0 {
+	_ = c.SetReadDeadline(now.Add(c.p.cfg.keepAlive))
+	if _, err := c.in.Peek(1); err != nil {
 		return false
 	}
-	return c.SetReadDeadline(time.Now().Add(clientTimeout)) == nil
+	now = time.Now()
+	c.isReading.Store(true)
+	return c.idleSince.Swap(now.UnixNano()) >= 0 && c.SetReadDeadline(now.Add(clientTimeout)) == nil
 }
 
 func (c *clientConn) serveRequest() connAction {
 	p, x := c.p, c.p.newExchange()
 	x.client = c.peer
 	body, err := c.readRequest(&x.req)
+	if isEvicted := c.idleSince.Swap(0) < 0; isEvicted {
+		return closeNow
+	}
+	c.isReading.Store(false)
 	// These flags describe the client's connection. Save them before the request is forwarded.
 	closing := x.req.Close || x.req.Upgrade != ""
 	http10 := x.req.HTTP10

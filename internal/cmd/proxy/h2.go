@@ -43,10 +43,10 @@ func (p *Proxy) newH2Server() *http.Server {
 	protocols.SetUnencryptedHTTP2(true)
 	return &http.Server{
 		Handler: http.HandlerFunc(p.serveH2), Protocols: protocols, DisableGeneralOptionsHandler: true,
-		MaxHeaderBytes: http1.MaxRequestHead, ReadHeaderTimeout: clientTimeout, IdleTimeout: p.cfg.IdleTimeout,
+		MaxHeaderBytes: http1.MaxRequestHead, ReadHeaderTimeout: clientTimeout, IdleTimeout: p.cfg.keepAlive,
 		ErrorLog: log.New(debugLog{p.cfg.Logger}, "", 0),
 		ConnState: func(conn net.Conn, state http.ConnState) {
-			if c, ok := conn.(*h2Conn); ok && state == http.StateIdle {
+			if c, ok := conn.(*h2Conn); ok && (state == http.StateNew || state == http.StateIdle) {
 				c.idleSince.Store(time.Now().UnixNano())
 			} else if ok {
 				c.idleSince.Store(0)

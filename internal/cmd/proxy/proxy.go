@@ -51,8 +51,9 @@ type Config struct {
 	Timeout time.Duration
 
 	// IdleTimeout limits how long a client may leave its connection idle, pause a download or stall an
-	// upload. Zero means two minutes.
+	// upload. Zero means two minutes, and 11 between requests.
 	IdleTimeout time.Duration
+	keepAlive   time.Duration // the limit between requests
 
 	// Trace returns a context that joins the trace in a traceparent header, which may be empty. If
 	// Trace is nil, requests are not traced.
@@ -102,6 +103,7 @@ type Proxy struct {
 func New(cfg Config, env Env) *Proxy {
 	cfg.appWait = cmp.Or(cfg.appWait, defaultAppWait)
 	cfg.drainIdle = cmp.Or(cfg.drainIdle, defaultDrainIdle)
+	cfg.keepAlive = cmp.Or(cfg.IdleTimeout, defaultKeepAlive)
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, defaultIdleTimeout)
 	cfg.grpcGrace = cmp.Or(cfg.grpcGrace, defaultGRPCGrace)
 	p := &Proxy{cfg: cfg, env: env, methods: methodsOf(cfg.Service)}

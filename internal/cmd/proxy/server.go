@@ -164,7 +164,9 @@ func (p *Proxy) Drain(ctx context.Context) {
 			return
 		}
 		for _, c := range conns {
-			c.closeIfIdle(p.cfg.drainIdle)
+			if !c.isReading.Load() {
+				c.closeIfIdle(p.cfg.drainIdle)
+			}
 		}
 	}
 	p.cfg.Logger.Warn().Int("connections", len(s.openConns())).Msg("the drain timeout expired: aborting the requests of proxy clients")

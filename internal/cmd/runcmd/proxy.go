@@ -44,7 +44,7 @@ func (f *proxyFlags) add(cmd *cobra.Command) {
 	cli.Flag(cmd, &f.cfg.Retries, "proxy-retries", "", "1", "retry a GET, HEAD, OPTIONS or TRACE request at most `n` times after an app may have executed it", cli.ParseCount(0, 10))
 	flags.BoolVar(&f.cfg.RetryIdempotent, "retry-idempotent", false, "apply --proxy-retries to PUT and DELETE too")
 	cli.Flag(cmd, &f.cfg.Timeout, "proxy-timeout", "", "0s", "respond with 504 if the app has not started its response this `duration` after receiving the whole request; 0 disables the timeout", cli.ParseDuration)
-	cli.Flag(cmd, &f.cfg.IdleTimeout, "proxy-idle-timeout", "", "2m", "disconnect a client that pauses a download or an upload, or sends no request, for this `duration`", cli.ParseTimeout)
+	cli.Flag(cmd, &f.cfg.IdleTimeout, "proxy-idle-timeout", "", "", "disconnect a client that pauses a download or an upload, or sends no request, for this `duration` (default 2m, and 11m between requests)", cli.ParseTimeout)
 }
 
 func (f *proxyFlags) addRoute(cmd *cobra.Command) {
