@@ -148,6 +148,7 @@ const (
 // handlers that were running at its start have returned, which may be later. The error says which
 // state was not handed off.
 func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-chan struct{}, err error) {
+	began := time.Now()
 	n.log.Info().Msg("leaving")
 	if err := cluster.SetState(membership.StateDraining); err != nil {
 		n.log.Warn().Err(err).Msg("failed to announce that this node is draining")
@@ -158,7 +159,7 @@ func (n *core) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	defer cancel()
 	handlers = n.server.DrainHandlers()
 	drained, failed := n.runDrains(ctx)
-	if err = n.handoffs.Drain(ctx); err != nil {
+	if err = n.handoffs.Drain(ctx, began); err != nil {
 		err = fmt.Errorf("%w: %w", ErrStateLeft, err)
 	}
 	deadline.AwaitAll(early, handlers, drained)

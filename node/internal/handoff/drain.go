@@ -20,7 +20,38 @@ const abandonGrace = 500 * time.Millisecond
 // The remaining state is lost. So if there is a State.Interrupt, Drain calls it for in-flight calls
 // after half of the time at the latest, and at the deadline exports their partitions while they
 // still run.
-func (d *Driver) Drain(ctx context.Context) error {
+//
+// stopBegan is when the drain timeout started. After that timeout, the error says which one would have sufficed.
+func (d *Driver) Drain(ctx context.Context, stopBegan time.Time) error {
+	d.mu.Lock()
+	d.drain = drainPace{began: time.Now(), sizes: map[uint32]int{}}
+	d.mu.Unlock()
+	err := d.drainInTime(ctx)
+	if err == nil || ctx.Err() != context.DeadlineExceeded {
+		return err
+	}
+	left := d.heldPartitions()
+	if len(left) == 0 {
+		return err
+	}
+	declared := d.sizes(left)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return fmt.Errorf("%w; %s", err, d.drain.describe(left, declared, stopBegan))
+}
+
+func (d *Driver) heldPartitions() (held []uint32) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for p, s := range d.machine.partitions {
+		if s.phase != absent && s.phase != dropping {
+			held = append(held, uint32(p))
+		}
+	}
+	return held
+}
+
+func (d *Driver) drainInTime(ctx context.Context) error {
 	if due, ok := ctx.Deadline(); ok {
 		defer time.AfterFunc(time.Until(due)/2, d.interruptAll).Stop()
 	}

@@ -1,12 +1,12 @@
 package handoff
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -96,6 +96,7 @@ type Driver struct {
 	arrivals map[transfer]*arrival
 	queries  map[Process]uint64 // the round of the query in flight to each member
 	orphans  orphans
+	drain    drainPace
 	stuck    []Wait           // those that were the same in the last two reports
 	failures map[string]error // latest error by peer name; local imports use this node's name
 	partial  error            // the latest ErrPartialExport since this node left the table
@@ -314,7 +315,7 @@ func (d *Driver) interrupt(p uint32) {
 func (d *Driver) importLocked(a importCopy) {
 	var state io.Reader
 	if arrival := d.arrivals[a.transfer]; arrival != nil {
-		state = bytes.NewReader(arrival.data)
+		state = new(slices.Clone(arrival.pieces)) // Reading consumes the list.
 	}
 	isOrphan := state == nil && d.orphans.lastDeparted != "" // A departure during a slow import does not make it one.
 	d.runLocked("Import", func() error { return d.cfg.State.Import(a.partition, a.peer.Name, state, a.merge) }, func(err error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"time"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -19,7 +20,7 @@ const (
 
 // arrival is a received copy that the machine has not answered yet.
 type arrival struct {
-	data    []byte
+	pieces  net.Buffers
 	results chan<- Result // of the latest batch that carried it; has room for the answer
 }
 
@@ -112,7 +113,8 @@ func (d *Driver) servePush(ctx context.Context, s *rpc.ServerStream[PushRequest,
 // receiveBatch gives the machine the partitions of a stream, and returns how many there were.
 func (d *Driver) receiveBatch(ctx context.Context, s *rpc.ServerStream[PushRequest, PushReply], req *PushRequest, results chan<- Result) (count int, err error) {
 	from := req.Header.From
-	var partial *Chunk // the chunks so far of a partition that has more
+	var partial *Chunk // the latest chunk of a partition that has more
+	var pieces net.Buffers
 	for ; err == nil; req, err = s.Recv() {
 		for _, c := range req.Chunks {
 			if partial != nil && (c.Partition != partial.Partition || c.Transfer != partial.Transfer) || c.Transfer == 0 || count == batchPartitions {
@@ -121,9 +123,10 @@ func (d *Driver) receiveBatch(ctx context.Context, s *rpc.ServerStream[PushReque
 			if err := d.checkRange(c.Partition); err != nil {
 				return 0, err
 			}
-			if partial != nil {
-				c.Data = append(partial.Data, c.Data...)
+			if partial == nil {
+				pieces = nil
 			}
+			pieces = append(pieces, c.Data)
 			if partial = nil; c.More {
 				partial = new(c)
 				continue
@@ -133,7 +136,7 @@ func (d *Driver) receiveBatch(ctx context.Context, s *rpc.ServerStream[PushReque
 			}
 			t := transfer{from, c.Partition, c.Transfer}
 			d.mu.Lock()
-			d.arrivals[t] = &arrival{c.Data, results}
+			d.arrivals[t] = &arrival{pieces, results}
 			d.stepLocked(copyReceived{t})
 			d.mu.Unlock()
 		}

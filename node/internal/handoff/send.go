@@ -1,7 +1,6 @@
 package handoff
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -49,7 +49,7 @@ type sendQueue struct {
 // export is a transfer with its state.
 type export struct {
 	transfer
-	data []byte
+	pieces [][]byte // pooled
 }
 
 func (d *Driver) enqueueLocked(t transfer) {
@@ -190,19 +190,21 @@ func (d *Driver) exportBatch(q *sendQueue) []export {
 			d.tasks.Go(func() { d.sendEarly(q, finished) })
 		}
 	}).Stop()
-	var buf bytes.Buffer
-	began, size := time.Now(), 0
+	began := time.Now()
+	var count, bytes int
 	untilReturn(func() {
-		for buf.Len() < batchBytes && time.Since(began) < batchTime {
-			t, ok := d.dequeue(q, size, buf.Len())
+		for bytes < batchBytes && time.Since(began) < batchTime {
+			t, ok := d.dequeue(q, count, bytes)
 			if !ok {
 				return
 			}
-			size++
-			d.export(t, &buf, func(data []byte) {
+			count++
+			d.export(t, func(pieces [][]byte, size int) {
+				bytes += size
 				d.mu.Lock()
 				defer d.mu.Unlock()
-				batch = append(batch, export{t, data})
+				d.drain.noteExport(t.partition, size)
+				batch = append(batch, export{t, pieces})
 			})
 		}
 	})
@@ -211,22 +213,20 @@ func (d *Driver) exportBatch(q *sendQueue) []export {
 	return takeLocked()
 }
 
-// export appends the state of a partition to buf, and calls done with it if it can be sent.
-func (d *Driver) export(t transfer, buf *bytes.Buffer, done func(data []byte)) {
-	start := buf.Len()
+// export calls done with the state of a partition, if that can be sent.
+func (d *Driver) export(t transfer, done func(pieces [][]byte, size int)) {
+	state := new(stateWriter)
 	partial := false
 	d.cfg.Guard("Export", func() error {
-		err := d.cfg.State.Export(t.partition, buf)
+		err := d.cfg.State.Export(t.partition, state)
 		partial = errors.Is(err, ErrPartialExport)
 		return err
 	}, func(err error) {
 		if err != nil {
 			d.exportFailed(t, err, partial)
 		}
-		if err == nil || partial {
-			done(buf.Bytes()[start:])
-		} else {
-			buf.Truncate(start)
+		if pieces, size := state.close(); err == nil || partial {
+			done(pieces, size)
 		}
 	})
 }
@@ -260,23 +260,7 @@ func (d *Driver) exportFailed(t transfer, err error, partial bool) {
 // exchange sends a batch and waits for the reply, without a timeout. The stream fails when the
 // receiver is declared dead. The reply is empty if there is an error.
 func (d *Driver) exchange(s *rpc.ClientStream[PushRequest, PushReply], to Process, batch []export) (PushReply, error) {
-	req := PushRequest{Header: Header{d.cfg.Service, d.cfg.Self, to}}
-	room := messageBytes
-	var err error
-	for i := 0; i < len(batch) && err == nil; {
-		e := &batch[i]
-		n := min(room, len(e.data))
-		req.Chunks = append(req.Chunks, Chunk{e.partition, e.id, e.data[:n], n < len(e.data)})
-		if e.data, room = e.data[n:], room-n; len(e.data) == 0 {
-			i++
-		}
-		if room == 0 || i == len(batch) {
-			d.pace(messageBytes - room)
-			err = s.Send(&req)
-			req.Chunks = req.Chunks[:0]
-			room = messageBytes
-		}
-	}
+	err := d.sendStates(s, to, batch)
 	if err == nil {
 		err = s.CloseSend()
 	}
@@ -290,12 +274,45 @@ func (d *Driver) exchange(s *rpc.ClientStream[PushRequest, PushReply], to Proces
 	return *reply, nil
 }
 
+// sendStates packs the pieces of a batch into messages, and releases each piece once it is sent.
+func (d *Driver) sendStates(s *rpc.ClientStream[PushRequest, PushReply], to Process, batch []export) error {
+	req := PushRequest{Header: Header{d.cfg.Service, d.cfg.Self, to}}
+	size := 0
+	flush := func() error {
+		d.pace(size)
+		err := s.Send(&req)
+		for _, c := range req.Chunks {
+			bufpool.Put(c.Data)
+		}
+		req.Chunks = req.Chunks[:0]
+		size = 0
+		return err
+	}
+	for _, e := range batch {
+		if len(e.pieces) == 0 {
+			e.pieces = [][]byte{nil}
+		}
+		for i, piece := range e.pieces {
+			if size+len(piece)+chunkOverhead*(len(req.Chunks)+1) > messageBytes {
+				if err := flush(); err != nil {
+					return err
+				}
+			}
+			e.pieces[i] = nil
+			req.Chunks = append(req.Chunks, Chunk{e.partition, e.id, piece, i+1 < len(e.pieces)})
+			size += len(piece)
+		}
+	}
+	return flush()
+}
+
 // pace waits until Config.Rate has covered the bytes sent earlier, and charges n more.
 func (d *Driver) pace(n int) {
-	if d.cfg.Rate == 0 {
+	d.mu.Lock()
+	if d.drain.noteSent(n); d.cfg.Rate == 0 {
+		d.mu.Unlock()
 		return
 	}
-	d.mu.Lock()
 	wait := max(time.Until(d.paced), 0)
 	d.paced = time.Now().Add(wait + time.Duration(n)*time.Second/time.Duration(d.cfg.Rate))
 	d.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -43,8 +44,15 @@ func (s *Set) Of(service uint64) *Driver { return s.all()[service] }
 
 // Sizes returns State.Size of some partitions of a service, as far as it is known.
 func (s *Set) Sizes(service uint64, partitions []uint32) map[uint32]int {
+	if d := s.Of(service); d != nil {
+		return d.sizes(partitions)
+	}
+	return map[uint32]int{}
+}
+
+func (d *Driver) sizes(partitions []uint32) map[uint32]int {
 	sizes := map[uint32]int{}
-	if d := s.Of(service); d != nil && d.cfg.State.Size != nil {
+	if d.cfg.State.Size != nil {
 		d.cfg.Guard("Handoff.Size", func() error {
 			for _, p := range partitions {
 				sizes[p] = d.cfg.State.Size(p)
@@ -62,11 +70,11 @@ func (s *Set) Resumed() {
 }
 
 // Drain runs Driver.Drain of all drivers concurrently, and combines their errors.
-func (s *Set) Drain(ctx context.Context) error {
+func (s *Set) Drain(ctx context.Context, stopBegan time.Time) error {
 	all := s.all()
 	results := make(chan error, len(all))
 	for _, d := range all {
-		go func() { results <- d.Drain(ctx) }()
+		go func() { results <- d.Drain(ctx, stopBegan) }()
 	}
 	var left []string
 	for range all {

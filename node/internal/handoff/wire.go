@@ -14,7 +14,9 @@ var (
 const (
 	batchPartitions = 512
 	batchBytes      = 256 << 10
-	messageBytes    = 32 << 10 // of state
+	pieceBytes      = 56 << 10 // of the state in one Chunk
+	messageBytes    = 62 << 10 // of its chunks, so that a message fits into one frame, and into MinBody
+	chunkOverhead   = 32
 	maxErrorBytes   = 1 << 10
 )
 
