@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/control/extension"
 	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
@@ -152,6 +153,7 @@ func New(cfg Config) (*Node, error) {
 	})
 	n.wireRecords()
 	n.registerProtocols()
+	rpcstate.SetWorkers(n, n.caller.Workers())
 	return &Node{n.extensible, n}, nil
 }
 

@@ -90,6 +90,7 @@ func (s *Spec) gather(ctx context.Context, c Caller, req any, opts []CallOption)
 		results, err = gatherQuorum(ctx, c, call, peers, quorum)
 	} else {
 		answers := scatter(ctx, c, call, peers)
+		results = slices.Grow(results, len(peers))
 		for range peers {
 			results = append(results, <-answers)
 		}
@@ -242,7 +243,11 @@ const (
 // c panics or calls runtime.Goexit.
 func scatter(ctx context.Context, c Caller, call *Call, peers []string) <-chan gathered {
 	results := make(chan gathered, len(peers))
-	slots := make(chan struct{}, len(peers))
+	var slots chan struct{}
+	if len(peers) > scatterBurst {
+		slots = make(chan struct{}, len(peers))
+	}
+	legs := make([]leg, len(peers))
 	for i, peer := range peers {
 		if i >= scatterBurst {
 			select {
@@ -250,26 +255,48 @@ func scatter(ctx context.Context, c Caller, call *Call, peers []string) <-chan g
 			case <-time.After(scatterWait):
 			}
 		}
-		one := &Call{
+		l := &legs[i]
+		*l = leg{ctx: ctx, caller: c, rank: i, peer: peer, results: results, slots: slots}
+		l.call = Call{
 			Spec: call.Spec, Req: call.Req, Timeout: call.Timeout, Metadata: maps.Clone(call.Metadata),
 			Dest:     Dest{Kind: ToPeer, Peer: peer, Key: call.Dest.Key},
 			Priority: call.Priority, HasPriority: call.HasPriority, For: call.For,
 		}
-		rpcstate.OfCall(one).ID = rpcstate.OfCall(call).ID
-		rpcstate.OfCall(one).DetachableBytes = rpcstate.OfCall(call).DetachableBytes
-		invoke := func() (any, error) {
-			if err := c.Invoke(ctx, one); err != nil {
-				return nil, err
-			}
-			return call.Spec.replyOf(one)
-		}
-		go panics.GuardTo(invoke, func(err error) error { return convert(err) }, func(reply any, err error) {
-			if err != nil {
-				err = AsError(err)
-			}
-			slots <- struct{}{}
-			results <- gathered{rank: i, peer: peer, reply: reply, err: err}
-		})
+		rpcstate.OfCall(&l.call).ID = rpcstate.OfCall(call).ID
+		rpcstate.OfCall(&l.call).DetachableBytes = rpcstate.OfCall(call).DetachableBytes
+		rpcstate.Go(c, l)
 	}
 	return results
+}
+
+// leg is the call of a Gather to one peer.
+type leg struct {
+	ctx     context.Context
+	caller  Caller
+	call    Call
+	rank    int
+	peer    string
+	results chan<- gathered
+	slots   chan<- struct{} // nil unless further legs wait for this one
+}
+
+// Run implements workerpool.Task.
+func (l *leg) Run() {
+	spec := l.call.Spec
+	invoke := func() (any, error) {
+		if err := l.caller.Invoke(l.ctx, &l.call); err != nil {
+			return nil, err
+		}
+		return spec.replyOf(&l.call)
+	}
+	panics.GuardTo(invoke, func(err error) error { return convert(err) }, func(reply any, err error) {
+		if err != nil {
+			err = AsError(err)
+		}
+		if l.slots != nil {
+			l.slots <- struct{}{}
+		}
+		l.call = Call{} // A straggler keeps all legs, and must not keep their replies.
+		l.results <- gathered{rank: l.rank, peer: l.peer, reply: reply, err: err}
+	})
 }

@@ -136,6 +136,7 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 		c.Close()
 		return nil, fmt.Errorf("cannot reach a node at %s: %w", addr, rpcwire.Cause(err))
 	}
+	rpcstate.SetWorkers(c, c.caller.Workers())
 	return &Client{c.extensible, c}, nil
 }
 

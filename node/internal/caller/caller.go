@@ -64,7 +64,7 @@ type Caller struct {
 	ids        dedup.Methods
 	failing    failingServices
 	stragglers stragglers
-	workers    workerpool.Pool // for the requests of batches
+	workers    workerpool.Pool // for the requests of batches, and the calls of Gather
 	started    atomic.Bool
 	calls      *inflight.Counter
 	budget     *budget.Budget // limits retries and hedges
@@ -103,6 +103,9 @@ func (c *Caller) Close() <-chan struct{} {
 	c.workers.Close()
 	return c.calls.Close()
 }
+
+// Workers returns the goroutines for concurrent calls.
+func (c *Caller) Workers() *workerpool.Pool { return &c.workers }
 
 // BudgetLeft returns how many retries and hedges the budget allows now.
 func (c *Caller) BudgetLeft() float64 { return c.budget.Left(c.router.Now()) }
