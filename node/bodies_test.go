@@ -41,7 +41,7 @@ func TestDecodedValuesBelongToTheirCall(t *testing.T) {
 		}
 		a := cluster.Start("a")
 		cluster.Agree(a, cluster.Start("b"))
-		for _, size := range []int{100, 40 << 10, 64 << 10, 200 << 10} {
+		for _, size := range []int{100, 40 << 10, 64 << 10, 200 << 10, 1 << 20} {
 			kept = nil
 			for i := range byte(20) {
 				reply, err := echo.Call(t.Context(), a, blobOf(i, size), rpc.Peer([]string{"a", "b"}[i%2]))

@@ -122,9 +122,6 @@ func (rawFormat) decode(b []byte, rules pack.Rules) (any, error) {
 		data := new([]byte)
 		return data, decode(b, data, pack.FromJSON)
 	}
-	if rules&pack.Owned != 0 {
-		return new(b), nil
-	}
 	return copyOf(b), nil
 }
 

@@ -31,8 +31,9 @@ const (
 //		return &Since{ID: last.ID}
 //	}) { ... }
 //
-// The iteration stops when the handler returns nil. Follow reopens the stream after Unavailable and
-// after the stream's own timeout, and first waits at least the error's RetryAfter. It yields a nil
+// The iteration stops when the handler returns nil. Follow reopens the stream after Unavailable, after the stream's own
+// timeout, and after a refusal with ResourceExhausted and a RetryAfter, as for too many open streams.
+// It first waits at least the error's RetryAfter. It yields a nil
 // message and the error, and stops, after any other error, if the handler set NeverRetry, if ctx is
 // done, or if c has stopped. A node's Stop does not wait for it.
 //
@@ -77,7 +78,8 @@ func (s *Spec) follow(ctx context.Context, c Caller, key string, opts []CallOpti
 			return nil
 		}
 		e := AsError(err)
-		retryable := e.Code == Unavailable || e.Code == DeadlineExceeded && (!opened || call.timedOut(time.Since(start)))
+		hadNoRoom := e.Code == ResourceExhausted && e.RetryAfter > 0 && NotExecuted(e)
+		retryable := e.Code == Unavailable || hadNoRoom || e.Code == DeadlineExceeded && (!opened || call.timedOut(time.Since(start)))
 		forbidden := e.RetryAfter < 0 && !rpcstate.OfError(e).Unanswered // resume makes it safe to reopen a broken stream
 		if ctx.Err() != nil || !retryable || forbidden {
 			return err

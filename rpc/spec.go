@@ -155,9 +155,6 @@ func (c *Codec) encode(dst []byte, v any, bounds pack.Bounds) ([]byte, error) {
 // input.
 func (c *Codec) Decode(b []byte) (any, error) { return c.decode(b, c.rules) }
 
-// DecodeOwned is like Decode, but the result may refer to b. The caller must not use or recycle b afterwards.
-func (c *Codec) DecodeOwned(b []byte) (any, error) { return c.decode(b, c.rules|pack.Owned) }
-
 // Strict returns a codec that rejects unknown fields, as with the option Strict.
 func (c *Codec) Strict() *Codec { return c.with(pack.Strict) }
 

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"io"
 	"iter"
+	"slices"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -53,7 +55,7 @@ func (m Stream[In, Out]) Spec() *Spec { return m.spec }
 func (m Stream[In, Out]) Handle(r Registrar, fn func(ctx context.Context, s *ServerStream[In, Out]) error) {
 	m.spec.handle(r, fn == nil, func(ctx context.Context, req any) (any, error) {
 		s := new(ServerStream[In, Out])
-		s.side = streamSide{raw: req.(RawStream), out: &m.spec.reply, in: &m.spec.request, name: m.spec.name}
+		s.side = streamSide{raw: req.(RawStream), out: &m.spec.reply, outSize: &rpcstate.OfSpec(m.spec).ReplySize, in: &m.spec.request, name: m.spec.name}
 		if isFromJSON(ctx) {
 			s.side.fromJSON = m.spec.RequestFrom(true)
 		}
@@ -91,7 +93,7 @@ func (m *streamSide) open(ctx context.Context, c Caller, spec *Spec, opts []Call
 	if err := c.Invoke(ctx, &call); err != nil {
 		return AsError(err)
 	}
-	*m = streamSide{raw: call.Stream, out: &spec.request, in: &spec.reply, name: spec.name}
+	*m = streamSide{raw: call.Stream, out: &spec.request, outSize: &rpcstate.OfSpec(spec).RequestSize, in: &spec.reply, name: spec.name}
 	return nil
 }
 
@@ -104,8 +106,8 @@ type streamSide struct {
 	raw     RawStream
 	out, in *Codec
 	name    string
-	buf     []byte // used by the sending goroutine
-	slab    slab   // used by the receiving goroutine
+	outSize *bufpool.Hint
+	slab    slab // used by the receiving goroutine
 	// fromJSON decodes the messages that have the mark of wire.MarkFromJSON. It is nil if the sender sets no marks.
 	fromJSON *Codec
 }
@@ -119,23 +121,19 @@ func (m *StreamSide[Send, Recv]) Send(msg *Send) error {
 
 func (m *streamSide) send(msg any) error {
 	msg = m.out.orZero(msg)
-	var b []byte
 	if raw, ok := msg.(*[]byte); ok {
-		b = *raw
-	} else {
-		var err error
-		if b, err = m.out.append(m.buf[:0], msg, boundsOf(messageLimit(m.raw))); err != nil {
-			e := AsError(err)
-			if e.Code == ResourceExhausted {
-				return Errorf(e.Code, "a message exceeds the size limit of the sender or the receiver")
-			}
-			return Errorf(e.Code, "message of %s: %s", m.name, e.Message).After(e.RetryAfter)
-		}
-		if m.buf = b; cap(b) > maxReusedBuffer {
-			m.buf = nil
-		}
+		return streamError(m.raw.Send(*raw))
 	}
-	return streamError(m.raw.Send(b))
+	b, err := m.outSize.Fill(func(dst []byte) ([]byte, error) { return m.out.append(dst, msg, boundsOf(messageLimit(m.raw))) })
+	if err != nil {
+		e := AsError(err)
+		if e.Code == ResourceExhausted {
+			return Errorf(e.Code, "a message exceeds the size limit of the sender or the receiver")
+		}
+		return Errorf(e.Code, "message of %s: %s", m.name, e.Message).After(e.RetryAfter)
+	}
+	defer bufpool.Put(b)
+	return streamError(m.raw.Send(slices.Clip(b)))
 }
 
 // messageLimit returns the size in bytes at which encoding a message is aborted, or 0 if raw has no
@@ -147,9 +145,6 @@ func messageLimit(raw RawStream) int {
 	return 0
 }
 
-// maxReusedBuffer is the size in bytes of the largest encoding buffer that a stream keeps.
-const maxReusedBuffer = 64 << 10
-
 // Recv returns the next message, or io.EOF after the last one. For a client, io.EOF also means that the
 // stream has succeeded. Other errors are *Error.
 func (m *StreamSide[Send, Recv]) Recv() (*Recv, error) {
@@ -159,10 +154,22 @@ func (m *StreamSide[Send, Recv]) Recv() (*Recv, error) {
 }
 
 func (m *streamSide) recv() (any, error) {
-	b, err := rpcstate.BorrowMessage(m.raw)
+	if borrower, ok := m.raw.(rpcstate.Borrower); ok {
+		b, err := borrower.RecvBorrowed()
+		if err != nil {
+			return nil, streamError(err)
+		}
+		defer b.Release()
+		return m.decode(b)
+	}
+	b, err := m.raw.Recv()
 	if err != nil {
 		return nil, streamError(err)
 	}
+	return m.decode(b)
+}
+
+func (m *streamSide) decode(b []byte) (any, error) {
 	codec := m.in
 	if m.fromJSON != nil && wire.IsMarkedFromJSON(b) {
 		codec = m.fromJSON

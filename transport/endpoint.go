@@ -35,7 +35,7 @@ type Config struct {
 // https://github.com/meshnode/meshnode/blob/main/docs/reference/protocol.md lists.
 type Limits struct {
 	MaxBody       int // bytes of one request, reply or message; 1 KiB to 1 GiB
-	MaxCalls      int // in-flight calls per connection and direction
+	MaxCalls      int // in-flight calls and streams per connection and direction; a node reserves a sixteenth for calls
 	MaxConns      int // inbound connections; at the limit, a new one evicts another or is rejected
 	MaxServed     int // in-flight inbound calls over all connections, except a node's inline calls
 	MaxIncomplete int // bytes of multi-frame requests being received or served, on all connections

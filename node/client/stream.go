@@ -35,10 +35,13 @@ func (c *core) open(ctx context.Context, call *rpc.Call) error {
 		return err
 	}
 	deadline, _, _ := rpcwire.DeadlineOf(ctx, call, 0, c.router.Started)
-	req := mux.Request{Method: call.Spec.Name(), Deadline: deadline, AcceptTimeout: c.timeout, Meta: meta}
+	req := mux.Request{Method: call.Spec.Name(), Deadline: deadline, AcceptTimeout: c.timeout, Meta: meta, SparesCalls: rpcwire.SparesCalls(call.Spec)}
 	conn, s, refused, err := c.openAtContact(ctx, &req)
 	if c.shouldResend(ctx, conn, err) {
 		conn, s, refused, err = c.openAtContact(ctx, &req)
+	}
+	if noRoom := rpcwire.TooManyStreams(call.Spec, err); noRoom != nil {
+		return noRoom
 	}
 	if err != nil {
 		return transportError(ctx, call, err)

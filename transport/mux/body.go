@@ -1,66 +1,60 @@
 package mux
 
 import (
-	"bytes"
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/transport/wire"
-)
-
-// Segment sizes, in bytes, of a body that arrives in parts: the first one and the largest.
-const (
-	firstSegment = wire.Chunk
-	maxSegment   = 1 << 20
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 )
 
 // bodyAssembler collects a multi-part body. It stores segments, so that the reader never recopies
-// earlier parts while other frames wait. The goroutine that consumes the body joins them.
+// earlier parts while other frames wait. The goroutine that consumes the body joins them. The segments of a body that is
+// never completed are left to the garbage collector, because the reader may still be adding one.
 //
-// Invariant: until join, received is the sum of the segments' lengths, and memory is at most
-// received + maxSegment + firstSegment.
+// Invariant: until appendTo, received is the sum of the segments' lengths, and their memory is at most about twice that.
 type bodyAssembler struct {
 	total    int // declared length; 0: none was declared
 	received int
 	flow     inflow
-	segments [][]byte
+	segments []segment
 	tick     atomic.Int64 // endpoint tick of the last part
 }
 
-// add appends a part. It returns credit for the peer once half a window is consumed, else 0.
-func (b *bodyAssembler) add(part []byte) (grant int64, err error) {
+// segment holds consecutive bytes of a body, or parts of a stream.
+type segment struct {
+	buffer []byte // pooled
+	data   []byte // within buffer
+}
+
+// add appends a part, which is the end of the latest frame of from. It returns credit for the peer once half a window is
+// consumed, else 0.
+func (b *bodyAssembler) add(part []byte, from *frameReader) (grant int64, err error) {
 	if grant, err = b.flow.arrived(int64(len(part) + frameCost)); err != nil {
 		return 0, err
 	}
 	b.received += len(part)
-	for len(part) > 0 {
-		last := len(b.segments) - 1
-		if last < 0 || len(b.segments[last]) == cap(b.segments[last]) {
-			b.segments = append(b.segments, make([]byte, 0, b.segmentSize(len(part))))
-			last++
-		}
-		seg := b.segments[last]
-		n := min(len(part), cap(seg)-len(seg))
-		b.segments[last] = append(seg, part[:n]...)
+	if buffer := from.takeBuffer(part); buffer != nil {
+		b.segments = append(b.segments, segment{buffer, part})
+		return grant, nil
+	}
+	if last := len(b.segments) - 1; last >= 0 {
+		data := b.segments[last].data
+		n := copy(data[len(data):cap(data)], part)
+		b.segments[last].data = data[:len(data)+n]
 		part = part[n:]
+	}
+	if len(part) > 0 {
+		buffer := bufpool.Clone(part)
+		b.segments = append(b.segments, segment{buffer, buffer})
 	}
 	return grant, nil
 }
 
-// segmentSize returns the size of the next segment: the bytes received so far, clamped to
-// [firstSegment, maxSegment] and to the remaining length, but at least part, the bytes to store.
-func (b *bodyAssembler) segmentSize(part int) int {
-	size := min(max(b.received, firstSegment), maxSegment)
-	if b.total > 0 {
-		size = min(size, b.total-b.received+part)
+// appendTo appends the complete body to dst, and releases the segments.
+func (b *bodyAssembler) appendTo(dst []byte) []byte {
+	for _, s := range b.segments {
+		dst = append(dst, s.data...)
+		bufpool.Put(s.buffer)
 	}
-	return max(size, part)
-}
-
-func (b *bodyAssembler) join() []byte {
-	if len(b.segments) == 1 {
-		return b.segments[0]
-	}
-	whole := bytes.Join(b.segments, nil)
 	b.segments = nil
-	return whole
+	return dst
 }

@@ -7,21 +7,22 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/transport/sockets"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// overwriteReleased fills the buffers in an endpoint's pool, which nobody may use any more.
-func overwriteReleased(ep *Endpoint) {
-	for _, size := range bufferSizes[:3] {
+// overwriteReleased fills the buffers in the pool, which nobody may use any more.
+func overwriteReleased() {
+	for size := 256; size <= 512<<10; size *= 2 {
 		var taken [][]byte
 		for range 3 {
-			buf := ep.buffers.get(size)
+			buf := bufpool.Get(size)
 			clear(buf[:cap(buf)])
 			taken = append(taken, buf)
 		}
 		for _, buf := range taken {
-			ep.buffers.put(buf)
+			bufpool.Put(buf)
 		}
 	}
 }
@@ -29,12 +30,12 @@ func overwriteReleased(ep *Endpoint) {
 func TestBodiesOutliveLaterReads(t *testing.T) {
 	l := &harness{t, sockets.System()}
 	c, _ := l.pair(HandlerFunc(func(in *Incoming) {
-		overwriteReleased(in.conn.ep)
+		overwriteReleased()
 		_ = in.Reply(CodeOK, nil, in.Body)
 		clear(in.Body[:cap(in.Body)]) // The frames that came after it must not be there.
 	}))
 	var callers sync.WaitGroup
-	for i, size := range []int{10, maxPooledFrame, minTakenFrame - 100, minTakenFrame, minTakenFrame, wire.MaxInline, wire.MaxInline + 1} {
+	for i, size := range []int{10, maxPooledFrame, minTakenFrame - 100, minTakenFrame, minTakenFrame, wire.MaxInline, wire.MaxInline + 1, 3*wire.Chunk + 10} {
 		callers.Go(func() {
 			want := bytes.Repeat([]byte{byte(i + 1)}, size)
 			var held []*Reply
@@ -45,7 +46,7 @@ func TestBodiesOutliveLaterReads(t *testing.T) {
 					return
 				}
 				held = append(held, r)
-				overwriteReleased(c.ep)
+				overwriteReleased()
 			}
 			for _, r := range held {
 				same(t, "the reply is intact", bytes.Equal(r.Body, want), true)
@@ -64,7 +65,7 @@ func TestOnlyALargeFrameKeepsTheReadBuffer(t *testing.T) {
 		buf, at := wire.Begin(stream)
 		stream = wire.End(append(buf, bytes.Repeat([]byte{byte(i + 1)}, size)...), at)
 	}
-	f := frameReader{r: bytes.NewReader(stream), limit: wire.MaxFrame, pool: new(bufferPool)}
+	f := frameReader{r: bytes.NewReader(stream), limit: wire.MaxFrame}
 	taken := 0
 	for i, size := range sizes {
 		frame, err := f.next()
@@ -90,11 +91,12 @@ func TestClosedConnectionKeepsNoReadBuffer(t *testing.T) {
 	same(t, "bytes of the read buffer", cap(c.reader.frames.buf), 0)
 }
 
-func TestReplyThatAbandonsItsPartsIsNotTaken(t *testing.T) {
+func TestDetachedReplyThatAbandonsItsPartsHasItsOwnBody(t *testing.T) {
 	r := &Reply{frame: append(wire.AppendReply(nil, 1, CodeOK, nil), "body"...), parts: new(bodyAssembler)}
 	if err := r.parse(); err != nil {
 		t.Fatal(err)
 	}
-	_, taken := r.TakeBody()
-	same(t, "a body in the pooled frame is taken", taken, false)
+	detached := r.Detach()
+	clear(r.frame)
+	same(t, "body", string(detached.Body), "body")
 }

@@ -18,7 +18,7 @@ type Request struct {
 	// costs as much as encoding the header.
 	Left time.Duration
 	// Into, if not nil, is the buffer for the reply's body. The slice is overwritten and grown as
-	// needed. Reply.TakeBody returns it too.
+	// needed. It is then also Reply.Body, and stays valid after Release.
 	Into *[]byte
 	// AcceptTimeout limits how long Open waits for the peer to accept the stream. If it is 0, only
 	// the stream's deadline applies.
@@ -27,6 +27,8 @@ type Request struct {
 	Failover FailoverPolicy
 	// Retriable says that the caller may abandon this attempt and send another; see CallError.Abandoned.
 	Retriable bool
+	// SparesCalls makes Open fail with ErrTooManyStreams instead of using the part of MaxCalls that is reserved for calls.
+	SparesCalls bool
 }
 
 // Size limits, in bytes, of the bodies that must fit into a single frame.
@@ -218,6 +220,8 @@ func (c *caller) registerLocked(r *Reply, req *Request, left time.Duration) (wai
 		return 0, ErrClosed
 	case c.state.goaway.Load():
 		return 0, connerr.ErrShutdown
+	case req.SparesCalls && c.calls.streams >= c.limits.maxStreams():
+		return 0, ErrTooManyStreams
 	case c.calls.n >= c.limits.maxCalls:
 		return 0, ErrTooManyCalls
 	}

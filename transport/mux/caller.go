@@ -54,12 +54,12 @@ func (c *caller) handleReply(frame []byte, from *frameReader) (awaited bool, err
 }
 
 // addPart adds a part to the body of a reply, which the reply frame completes. A body that exceeds MaxBody fails its call.
-func (c *caller) addPart(id uint64, b *bodyAssembler, part []byte) error {
+func (c *caller) addPart(id uint64, b *bodyAssembler, part []byte, from *frameReader) error {
 	if b.received+len(part) > c.ep.cfg.MaxBody {
 		c.failOversized(id)
 		return nil
 	}
-	grant, err := b.add(part)
+	grant, err := b.add(part, from)
 	c.out.grant(id, grant, byReader)
 	return err
 }

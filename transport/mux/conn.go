@@ -71,7 +71,7 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 		c.expires = CertificateExpiry(nc)
 	}
 	c.out.init(writerConfig{
-		nc: nc, pool: &ep.buffers, stats: &ep.stats, timeout: cfg.WriteTimeout, limit: cfg.MaxQueued,
+		nc: nc, stats: &ep.stats, timeout: cfg.WriteTimeout, limit: cfg.MaxQueued,
 		reading: &c.reader.hasMoreFrames, closed: c.closed, goroutines: &c.goroutines, onError: c.ioFailed,
 	})
 	c.flow = outflow{out: &c.out, limits: &c.peerLimits, stallTimeout: cfg.StallTimeout, credit: windowSize(h.ConnWindow)}
@@ -79,7 +79,7 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 	c.liveness = liveness{ep: ep, out: &c.out}
 	c.reader = reader{
 		conn:   c,
-		frames: frameReader{r: nc, limit: wire.MaxFrame, pool: &ep.buffers, onPartial: c.liveness.noteProgress},
+		frames: frameReader{r: nc, limit: wire.MaxFrame, onPartial: c.liveness.noteProgress},
 		flow:   inflow{window: int64(cfg.ConnWindow), credit: int64(cfg.ConnWindow)},
 	}
 	c.upkeep = upkeep{conn: c}

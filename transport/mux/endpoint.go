@@ -148,7 +148,6 @@ type load struct {
 type pools struct {
 	replies sync.Pool // of *Reply
 	calls   sync.Pool // of *Incoming
-	buffers bufferPool
 
 	handlerOwnsCalls bool // the handler is an OwningFunc, so calls stays empty
 }

@@ -14,6 +14,7 @@ var (
 	ErrBackoff        = errors.New("transport: waiting before the next dial")
 	ErrWriteQueueFull = errors.New("transport: write queue full")
 	ErrTooManyCalls   = errors.New("transport: too many calls in flight")
+	ErrTooManyStreams = errors.New("transport: too many open streams")
 	ErrTooManyServed  = errors.New("transport: too many calls in flight at the node that was called")
 	ErrTooManyBytes   = errors.New("transport: too many bytes of requests in flight at the node that was called")
 	ErrBodyTooLarge   = errors.New("transport: body too large")

@@ -1,8 +1,9 @@
 package mux
 
 import (
+	"container/heap"
 	"context"
-	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -31,15 +32,19 @@ const (
 
 // sender is the sending half of a stream or of a body in parts.
 //
-// Invariant: the writer's mu guards credit, err and awaitsConnCredit. credit is never negative.
+// Invariant: the writer's mu guards the fields that change. credit is never negative.
 type sender struct {
-	id               uint64
-	minPart          int // size of the smallest part that is worth sending, in bytes
-	credit           int64
-	err              error         // once set, every send fails with it
-	end              *uint64       // receives the end offset of the last part; may be nil
-	awaitsConnCredit bool          // is in outflow.waiting
-	wake             chan struct{} // capacity 1: credit or err has changed
+	id      uint64
+	minPart int // size of the smallest part that is worth sending, in bytes
+	credit  int64
+	err     error         // once set, every send fails with it
+	end     *uint64       // receives the end offset of the last part; may be nil
+	wake    chan struct{} // capacity 1: credit or err has changed
+
+	ticket     uint64       // orders the messages that wait for the connection's credit; 0 if this one has not waited
+	needed     int64        // the credit that it waits for
+	queue      *creditQueue // in which it waits; nil if it does not
+	queueIndex int
 }
 
 // newSender returns the sender of a body in parts. It sends full-size parts only, except for the
@@ -59,73 +64,115 @@ func (f *outflow) newStreamSender(id uint64) *sender {
 // outflow is the send flow control of a connection. It shares the writer's lock, because taking credit and queueing the
 // data frame are one step.
 //
-// Invariant: credit is never negative, and waiting holds exactly the senders whose awaitsConnCredit is set.
+// Invariant: credit is never negative. If it suffices for the first sender of a queue, that sender has been woken. No
+// other is woken, so the cost of a grant does not depend on the number of waiters.
 type outflow struct {
 	out          *writer
 	limits       *peerLimits
 	stallTimeout time.Duration
+	grants       atomic.Uint64 // of the connection's credit, so far
 
 	// Guarded by out.mu.
-	credit  int64
-	waiting []*sender          // senders blocked on connection credit
-	senders map[uint64]*sender // open senders, by call ID
+	credit     int64
+	lastTicket uint64
+	senders    map[uint64]*sender // open senders, by call ID
+	// Messages that fit into one part have their own queue, so that they do not wait for whole bodies.
+	shortQueue, longQueue creditQueue
 }
 
 // sendBody sends a body, or a message of a stream, in as many parts as necessary. On an error, rest
 // is what was not sent.
 func (f *outflow) sendBody(ctx context.Context, s *sender, body []byte) (rest []byte, err error) {
+	queue := &f.longQueue
+	if len(body) <= f.limits.maxPart {
+		queue = &f.shortQueue
+	}
 	for {
-		if body, err = f.sendPart(ctx, s, body); err != nil || len(body) == 0 {
+		f.out.mu.Lock()
+		n, err := f.reserveLocked(ctx, s, queue, len(body))
+		isLast := n == len(body)
+		if err != nil || isLast {
+			s.ticket = 0
+		}
+		if f.dequeueLocked(s); err != nil {
+			f.out.mu.Unlock()
 			return body, err
+		}
+		if f.sendDataLocked(s, body[:n], !isLast) != nil { // A failed write has closed the connection.
+			return body[n:], ErrClosed
+		}
+		if body = body[n:]; isLast {
+			return nil, nil
 		}
 	}
 }
 
-// sendPart sends as much of body as one data frame and the windows allow, and returns the rest. It
-// waits for credit (see awaitCredit), and fails if s is stopped. It also waits for room in the
-// write queue, because the peer's credit does not limit local memory.
-func (f *outflow) sendPart(ctx context.Context, s *sender, body []byte) (rest []byte, err error) {
-	f.out.mu.Lock()
+// reserveLocked takes the credit for one part, and returns its size: as much of length bytes as a data frame and the
+// windows allow. It waits for credit, and fails if s is stopped. It also waits for room in the write queue, because the
+// peer's credit does not limit local memory. It releases the writer's lock while it waits.
+func (f *outflow) reserveLocked(ctx context.Context, s *sender, queue *creditQueue, length int) (int, error) {
+	least := int64(min(length, s.minPart))
 	for {
-		n := min(int64(len(body)), int64(f.limits.maxPart), s.credit-frameCost, f.credit-frameCost)
-		least := int64(min(len(body), s.minPart))
+		n := min(int64(length), int64(f.limits.maxPart), s.credit-frameCost, f.credit-frameCost)
 		switch {
 		case f.out.err != nil:
-			f.out.mu.Unlock()
-			return body, ErrClosed
+			return 0, ErrClosed
 		case s.err != nil:
-			f.out.mu.Unlock()
-			return body, s.err
+			return 0, s.err
 		case len(f.out.buf) >= f.out.limit:
 			if err := f.out.waitRoomLocked(ctx); err != nil && f.out.err == nil {
-				f.out.mu.Unlock()
-				return body, err
+				return 0, err
 			}
 			continue
 		case n >= least:
 			s.credit -= n + frameCost
 			f.credit -= n + frameCost
-			return body[n:], f.sendDataLocked(s, body[:n], n < int64(len(body)))
-		case s.credit-frameCost >= least && !s.awaitsConnCredit:
-			s.awaitsConnCredit = true
-			f.waiting = append(f.waiting, s)
+			return int(n), nil
+		case s.credit-frameCost >= least && s.queue == nil:
+			f.enqueueLocked(s, queue, least+frameCost)
 		}
+		isQueued := s.queue != nil
 		f.out.mu.Unlock()
-		if err := f.awaitCredit(ctx, s); err != nil {
-			return body, err
+		err := f.awaitCredit(ctx, s, isQueued)
+		if f.out.mu.Lock(); err != nil {
+			return 0, err
 		}
-		f.out.mu.Lock()
 	}
 }
 
-// awaitCredit waits until the credit or the state of s changes. It returns ErrStalled if the peer
-// grants nothing for StallTimeout, because the sender could otherwise wait forever.
-func (f *outflow) awaitCredit(ctx context.Context, s *sender) error {
+func (f *outflow) enqueueLocked(s *sender, queue *creditQueue, needed int64) {
+	if s.ticket == 0 {
+		f.lastTicket++
+		s.ticket = f.lastTicket
+	}
+	s.needed = needed
+	heap.Push(queue, s)
+}
+
+// dequeueLocked takes s out of its queue, if it is in one, and passes the remaining credit on.
+func (f *outflow) dequeueLocked(s *sender) {
+	if queue := s.queue; queue != nil {
+		heap.Remove(queue, s.queueIndex)
+		f.wakeFirstLocked(*queue)
+	}
+}
+
+func (f *outflow) wakeFirstLocked(queue creditQueue) {
+	if len(queue) > 0 && queue[0].needed <= f.credit {
+		pause.Wake(queue[0].wake)
+	}
+}
+
+// awaitCredit waits until the credit or the state of s may have changed. It returns ErrStalled if the peer
+// grants nothing for StallTimeout, because the sender could otherwise wait forever. For a queued sender, the grants that
+// went to earlier ones count too.
+func (f *outflow) awaitCredit(ctx context.Context, s *sender, isQueued bool) error {
 	select { // avoid the timer if possible
 	case <-s.wake:
 		return nil
 	default:
 	}
+	grants := f.grants.Load()
 	stalled := time.NewTimer(f.stallTimeout)
 	defer stalled.Stop()
 	select {
@@ -136,9 +183,12 @@ func (f *outflow) awaitCredit(ctx context.Context, s *sender) error {
 	case <-f.out.closed:
 		return ErrClosed
 	case <-stalled.C:
-		f.out.stats.add(streamsStalled, 1)
-		return ErrStalled
 	}
+	if isQueued && f.grants.Load() != grants {
+		return nil
+	}
+	f.out.stats.add(streamsStalled, 1)
+	return ErrStalled
 }
 
 // sendDataLocked queues or writes a data frame and releases the writer's lock.
@@ -187,10 +237,7 @@ func (f *outflow) stopSender(s *sender, why error) {
 		s.err = why
 	}
 	delete(f.senders, s.id)
-	if s.awaitsConnCredit {
-		s.awaitsConnCredit = false
-		f.waiting = slices.DeleteFunc(f.waiting, func(other *sender) bool { return other == s })
-	}
+	f.dequeueLocked(s)
 	pause.Wake(s.wake)
 }
 
@@ -227,11 +274,9 @@ func (f *outflow) addCredit(id, credit uint64) error {
 		pause.Wake(s.wake)
 		return nil
 	}
-	for _, s := range f.waiting {
-		s.awaitsConnCredit = false
-		pause.Wake(s.wake)
-	}
-	f.waiting = f.waiting[:0]
+	f.grants.Add(1)
+	f.wakeFirstLocked(f.longQueue)
+	f.wakeFirstLocked(f.shortQueue)
 	return nil
 }
 

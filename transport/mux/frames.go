@@ -3,6 +3,7 @@ package mux
 import (
 	"io"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -10,7 +11,7 @@ import (
 const (
 	// minReadBuffer is the size of an idle connection's read buffer, in bytes.
 	minReadBuffer = 1 << 10
-	// usualReadBuffer holds a chunk with a usual header, and is a size class of bufferPool.
+	// usualReadBuffer holds a chunk with a usual header, and is a size class of package bufpool.
 	usualReadBuffer = 68 << 10
 	// maxReadBuffer is large enough for the largest frame, in bytes.
 	maxReadBuffer = wire.Prefix + wire.MaxFrame
@@ -20,8 +21,7 @@ const (
 // declaring a large frame costs no memory.
 type frameReader struct {
 	r     io.Reader
-	limit int         // largest frame without its length prefix, in bytes; at most wire.MaxFrame
-	pool  *bufferPool // for takeBuffer
+	limit int // largest frame without its length prefix, in bytes; at most wire.MaxFrame
 	buf   []byte
 	pos   int // start of the unread bytes
 	end   int // end of the unread bytes
@@ -100,16 +100,16 @@ func (f *frameReader) makeRoom(needed int) {
 // minTakenFrame is the smallest frame, in bytes, that may keep the read buffer. Smaller ones would waste most of it.
 const minTakenFrame = 48 << 10
 
-// takeBuffer gives up the buffer that holds frame, the latest result of next, and continues in one from the pool. That spares
-// a large frame its copy. takeBuffer returns nil if the frame is small or fills less than half of the buffer,
+// takeBuffer gives up the buffer that holds frame, the latest result of next or its end, and continues in one from the pool. That spares
+// a large frame its copy. The result ends with frame. takeBuffer returns nil if the frame is small or fills less than half of the buffer,
 // or if many bytes follow it.
 func (f *frameReader) takeBuffer(frame []byte) (buffer []byte) {
 	rest := f.buf[f.pos:f.end]
 	if len(frame) < max(minTakenFrame, cap(f.buf)/2) || len(rest) > len(frame)/2 {
 		return nil
 	}
-	buffer = f.buf
-	f.buf = f.pool.get(wire.Prefix + len(frame)) // The next frame is probably as large.
+	buffer = f.buf[:f.pos]
+	f.buf = bufpool.Get(max(wire.Prefix+len(frame), usualReadBuffer))
 	f.buf = f.buf[:cap(f.buf)]
 	f.pos = 0
 	f.end = copy(f.buf, rest)

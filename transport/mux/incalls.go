@@ -313,17 +313,6 @@ func (s *inCalls) receiver(id uint64) (*Stream, *bodyAssembler, bool) {
 	return in.stream, in.parts, true
 }
 
-func (s *inCalls) streams(to []*Stream) []*Stream {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.eachLocked(func(in *Incoming) {
-		if in.stream != nil {
-			to = append(to, in.stream)
-		}
-	})
-	return to
-}
-
 // closeAll cancels the contexts of all running calls and fails their streams with why. It removes
 // and returns the calls that have not started.
 func (s *inCalls) closeAll(why error) (unstarted []*Incoming) {

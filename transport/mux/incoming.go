@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/transport/callctx"
 	"github.com/meshnode/meshnode/transport/sequencer"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -62,10 +63,11 @@ type Incoming struct {
 	id      uint64
 	startBy int64 // Meta.StartBy, in ns since the endpoint's start
 	callState
-	frame []byte // holds the frame of a call that is not inline
-	parts *bodyAssembler
-	head  wire.Header
-	place *sequencer.Place
+	frame  []byte // holds the frame of a call that is not inline
+	parts  *bodyAssembler
+	joined []byte // pooled; holds a body that came in parts
+	head   wire.Header
+	place  *sequencer.Place
 
 	meta wire.Meta // returned by ReplyMeta
 
@@ -115,9 +117,6 @@ func (in *Incoming) Finish() { in.conn.server.finishCall(in) }
 
 // Inline reports whether the call runs on the connection's reader.
 func (in *Incoming) Inline() bool { return in.inline }
-
-// OwnsBody reports whether Body stays valid after the call, because it has arrived in parts and has a buffer of its own.
-func (in *Incoming) OwnsBody() bool { return in.parts != nil }
 
 func (in *Incoming) OneWay() bool { return in.oneWay }
 
@@ -187,8 +186,12 @@ func (ep *Endpoint) putIncoming(in *Incoming) {
 		return
 	}
 	if cap(in.frame) > maxPooledFrame {
-		ep.buffers.put(in.frame)
+		bufpool.Put(in.frame)
 		in.frame = nil
+	}
+	if in.joined != nil {
+		bufpool.Put(in.joined)
+		in.joined = nil
 	}
 	in.reset()
 	in.conn = nil
@@ -215,12 +218,22 @@ func (in *Incoming) keepFrame(frame []byte, from *frameReader) {
 		if in.frame = from.takeBuffer(frame); in.frame != nil {
 			return
 		}
-		in.frame = ep.buffers.get(len(frame))
+		in.frame = bufpool.Get(len(frame))
 	}
 	in.frame = append(in.frame[:0], frame...)
 	in.Body, _ = wire.Parse(in.frame, &in.head)
 	in.Method = in.head.Method
 	in.Meta = &in.head.Meta
+}
+
+// joinParts sets the body of a call whose parts have all arrived.
+func (in *Incoming) joinParts() {
+	if in.conn.ep.handlerOwnsCalls {
+		in.Body = in.parts.appendTo(make([]byte, 0, in.parts.received))
+		return
+	}
+	in.joined = in.parts.appendTo(bufpool.Get(in.parts.received))
+	in.Body = in.joined
 }
 
 // declared returns the declared length of a body in parts, or 0 for any other body.

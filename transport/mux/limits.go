@@ -123,6 +123,11 @@ func negotiateLimits(h *wire.Hello, cfg *Config) peerLimits {
 	return l
 }
 
+// callReserveShare reserves 1/callReserveShare of maxCalls for calls, because streams may stay open for ever.
+const callReserveShare = 16
+
+func (l *peerLimits) maxStreams() int { return l.maxCalls - l.maxCalls/callReserveShare }
+
 // windowSize converts a window in a hello to bytes. 0 means the protocol's default.
 func windowSize(n uint64) int64 {
 	return int64(min(cmp.Or(n, wire.DefaultWindow), maxCredit))

@@ -145,7 +145,7 @@ func TestCallFailsDuringRequestBody(t *testing.T) {
 				c, r := l.rawPair(Config{Limits: limits})
 				test(l, c, r)
 				c.out.mu.Lock()
-				same(l, "senders and those that wait", len(c.flow.senders)+len(c.flow.waiting), 0)
+				same(l, "senders and those that wait", len(c.flow.senders)+len(c.flow.shortQueue)+len(c.flow.longQueue), 0)
 				c.out.mu.Unlock()
 				same(l, "calls that wait", c.caller.calls.count(), 0)
 			})

@@ -94,9 +94,6 @@ func (u *upkeep) run(now int64) {
 			_ = c.nc.SetReadDeadline(time.Now()) // makes the reader release its buffer
 		}
 	}
-	for _, s := range c.server.calls.streams(c.caller.calls.streams(nil)) {
-		s.in.releaseBuffers()
-	}
 	tick := c.ep.tickLength()
 	for _, id := range c.server.calls.stalled(now - int64((cfg.StallTimeout+tick-1)/tick)) {
 		c.server.dropStalled(id)

@@ -19,6 +19,7 @@ type outCalls struct {
 	mu       sync.Mutex
 	slots    []*Reply
 	n        int
+	streams  int         // among the n calls
 	last     uint64      // latest sequence number
 	odd      uint64      // 1 on the side that dialled, else 0
 	timer    *time.Timer // sweeps calls past their deadline; nil until needed
@@ -48,6 +49,9 @@ func (t *outCalls) addLocked(r *Reply, left time.Duration) {
 	t.last, r.id = n, 2*n-t.odd
 	t.slots[n&mask] = r
 	t.n++
+	if r.stream != nil {
+		t.streams++
+	}
 	if r.deadline != 0 && (t.earliest == 0 || r.deadline < t.earliest) {
 		t.earliest = r.deadline
 	}
@@ -114,9 +118,16 @@ func (t *outCalls) take(id uint64) (r *Reply, known bool) {
 	}
 	r = *slot
 	*slot = nil
-	t.n--
-	t.probe.removeLocked(r.failover)
+	t.uncountLocked(r)
 	return r, true
+}
+
+func (t *outCalls) uncountLocked(r *Reply) {
+	t.n--
+	if r.stream != nil {
+		t.streams--
+	}
+	t.probe.removeLocked(r.failover)
 }
 
 func (t *outCalls) stream(id uint64) (s *Stream, known bool) {
@@ -174,8 +185,7 @@ func (t *outCalls) takeIfLocked(match func(*Reply) bool) (taken []*Reply) {
 	for i, r := range t.slots {
 		if r != nil && match(r) {
 			t.slots[i] = nil
-			t.n--
-			t.probe.removeLocked(r.failover)
+			t.uncountLocked(r)
 			taken = append(taken, r)
 		}
 	}
@@ -248,15 +258,4 @@ func (t *outCalls) receiver(id uint64, window int64) (*Stream, *bodyAssembler, b
 		r.parts = &bodyAssembler{flow: inflow{window: window, credit: window}}
 	}
 	return nil, r.parts, true
-}
-
-func (t *outCalls) streams(to []*Stream) []*Stream {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, r := range t.slots {
-		if r != nil && r.stream != nil {
-			to = append(to, r.stream)
-		}
-	}
-	return to
 }

@@ -41,7 +41,7 @@ func TestProtocolFlowExample(t *testing.T) {
 			same(t, "cost", n, int64(part+frameCost))
 			stream, conn = stream-n, conn-n
 			grantConn, err1 := in.arrived(n)
-			grant, err2 := body.add(bytes.Repeat([]byte("x"), part))
+			grant, err2 := body.add(bytes.Repeat([]byte("x"), part), &frameReader{buf: make([]byte, 1<<20)})
 			if err := errors.Join(err1, err2); err != nil || stream < 0 || conn < 0 {
 				t.Fatal(err, stream, conn)
 			}

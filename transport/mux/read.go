@@ -229,13 +229,13 @@ func (r *reader) handleData(h *wire.Header, part []byte) error {
 	c.out.grant(0, grant, byReader)
 	switch {
 	case stream != nil:
-		return stream.in.put(part, h.More)
+		return stream.in.put(part, h.More, &r.frames)
 	case body == nil:
 		return nil
 	case c.server.calls.owns(h.ID):
-		return c.server.addPart(h.ID, body, part)
+		return c.server.addPart(h.ID, body, part, &r.frames)
 	}
-	return c.caller.addPart(h.ID, body, part)
+	return c.caller.addPart(h.ID, body, part, &r.frames)
 }
 
 // receiver returns the stream or the body that receives the data frames of id. Both are nil if the

@@ -3,16 +3,17 @@ package mux
 import (
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/internal/parts"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// recvQueue is the receiving half of a stream: it buffers messages until Recv returns them. It is
-// double-buffered: the connection's reader fills one buffer while Recv drains the other.
+// recvQueue is the receiving half of a stream: it buffers messages until Recv returns them. The connection's reader adds
+// parts to pooled segments, and Recv drains one segment at a time. A stream whose receiver is blocked holds none.
 //
-// Invariant: window is the sum of credit, consumed and the cost of the parts in both buffers, so it
+// Invariant: window is the sum of credit, consumed and the cost of the buffered parts, so it
 // bounds memory. window is at least the pool's floor; the excess is borrowed from the pool until
 // released is set.
 type recvQueue struct {
@@ -21,22 +22,19 @@ type recvQueue struct {
 	wake chan struct{} // capacity 1; signalled on data, EOF or failure
 
 	mu       sync.Mutex
-	window   int64  // bytes; changed only by the receiving goroutine, which may read it without mu
-	released bool   // the window was returned to the pool; no more credit is granted
-	filling  []byte // received parts, encoded by parts.Append
-	credit   int64  // the peer's remaining credit, in bytes
-	parked   []byte // holds message while the receiver is blocked
-	blocked  bool   // the receiver is blocked on wake
-	used     bool   // data has arrived since the last releaseBuffers
-	eof      bool   // the peer has sent its last message
-	err      error  // once set, next fails with it
+	window   int64     // bytes; changed only by the receiving goroutine, which may read it without mu
+	released bool      // the window was returned to the pool; no more credit is granted
+	unread   []segment // received parts, encoded by parts.Append
+	credit   int64     // the peer's remaining credit, in bytes
+	blocked  bool      // the receiver is blocked on wake
+	eof      bool      // the peer has sent its last message
+	err      error     // once set, next fails with it
 
 	// Used only by the receiving goroutine.
-	draining []byte // the unread part of the buffer that was swapped out
-	spare    []byte // that buffer as a whole
+	draining []byte // the unread parts of the segment that it has taken
+	drained  []byte // that segment's buffer
 	consumed int64  // bytes read but not yet granted back
-	message  []byte // a message assembled from parts
-	partial  bool   // message is incomplete
+	joiner   parts.Joiner
 }
 
 func (q *recvQueue) init(c *Conn, out *sender) {
@@ -80,7 +78,7 @@ func (q *recvQueue) releaseWindowLocked() {
 }
 
 // put adds a received part, or drops it after EOF or a failure. An error is a protocol violation.
-func (q *recvQueue) put(part []byte, more bool) error {
+func (q *recvQueue) put(part []byte, more bool, from *frameReader) error {
 	cost := int64(len(part) + frameCost)
 	q.mu.Lock()
 	if q.eof || q.err != nil {
@@ -91,8 +89,7 @@ func (q *recvQueue) put(part []byte, more bool) error {
 		q.mu.Unlock()
 		return connerr.ErrWindowOverflow
 	}
-	q.used = true
-	q.filling = parts.Append(q.filling, part, more)
+	q.storeLocked(part, more, from)
 	wake := q.blocked
 	q.blocked = false
 	q.mu.Unlock()
@@ -100,6 +97,25 @@ func (q *recvQueue) put(part []byte, more bool) error {
 		pause.Wake(q.wake)
 	}
 	return nil
+}
+
+// storeLocked appends a part, which is the end of the latest frame of from. A large one stays in its read buffer.
+func (q *recvQueue) storeLocked(part []byte, more bool, from *frameReader) {
+	if buffer := from.takeBuffer(part); buffer != nil {
+		q.unread = append(q.unread, segment{buffer, parts.InPlace(buffer, len(part), more)})
+		return
+	}
+	size := parts.Size(part)
+	if count := len(q.unread); count > 0 {
+		last := &q.unread[count-1]
+		if len(last.data)+size <= cap(last.data) {
+			last.data = parts.Append(last.data, part, more)
+			return
+		}
+		size = max(size, min(2*len(last.data), wire.Chunk))
+	}
+	buffer := bufpool.Get(size)
+	q.unread = append(q.unread, segment{buffer, parts.Append(buffer, part, more)})
 }
 
 // setEOF marks the end of the peer's messages. release is true on the caller's side, where this
@@ -114,65 +130,46 @@ func (q *recvQueue) setEOF(release bool) {
 	pause.Wake(q.wake)
 }
 
-// fail drops the parts not yet swapped out. After the others, next returns the first err given.
+// fail drops the segments that the receiver has not taken. After the others, next returns the first err given.
 func (q *recvQueue) fail(err error) {
 	q.mu.Lock()
 	if q.err == nil {
 		q.err = err
 	}
-	q.filling = nil
+	q.unread = nil
 	q.releaseWindowLocked()
 	q.mu.Unlock()
 	pause.Wake(q.wake)
 }
 
-// next returns the next message without blocking. The message is valid until the following call,
-// and only if state is recvReady. limit is the maximum message size, in bytes.
+// next returns the next message without blocking. The message is valid only if state is recvReady, and for as long as
+// parts.Joiner.Add says. limit is the maximum message size, in bytes.
 func (q *recvQueue) next(limit int) (msg []byte, state recvState, err error) {
-	if !q.partial {
-		q.message = q.message[:0]
-	}
 	for {
 		part, more, ok := q.part()
 		if !ok {
-			state, err := q.swap()
+			state, err := q.takeSegment()
 			if state != recvReady {
 				return nil, state, err
 			}
 			continue
 		}
-		if len(q.message)+len(part) > limit {
+		if q.joiner.Len()+len(part) > limit {
 			q.drop()
 			return nil, recvFailed, ErrBodyTooLarge
 		}
-		if !more && !q.partial {
-			return part, recvReady, nil
-		}
-		q.message = append(q.message, part...)
-		q.partial = more
-		if !more {
-			msg = q.message
-			if cap(q.message) > maxMessageBuffer {
-				q.message = nil
-			}
+		if msg, isComplete := q.joiner.Add(part, more); isComplete {
 			return msg, recvReady, nil
 		}
 	}
 }
 
-// drop discards the rest of the buffer that was swapped out.
+// drop discards the rest of the segment that was taken.
 func (q *recvQueue) drop() {
 	for ok := true; ok; {
 		_, _, ok = q.part()
 	}
 }
-
-// Limits of the buffers that a stream retains, in bytes: the reassembly buffer between messages,
-// and any buffer while the stream is idle.
-const (
-	maxMessageBuffer = parts.MaxRetained
-	maxIdleBuffer    = 16 << 10
-)
 
 type recvState uint8
 
@@ -212,69 +209,47 @@ func (q *recvQueue) replenish() {
 	q.conn.out.grant(q.out.id, credit, byFlusher)
 }
 
-// swap swaps the buffers. The receiver calls it after it has drained its own.
-func (q *recvQueue) swap() (recvState, error) {
+// takeSegment releases the segment that the receiver has drained, and takes the next.
+func (q *recvQueue) takeSegment() (recvState, error) {
+	bufpool.Put(q.drained)
+	q.drained = nil
+	q.draining = nil
+	q.joiner.Release()
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case q.err != nil:
-		q.freeLocked()
+		q.joiner.Discard()
 		return recvFailed, q.err
-	case len(q.filling) > 0:
-		q.draining, q.filling, q.spare = q.filling, q.spare[:0], q.filling
-		if q.parked != nil {
-			q.message = q.parked[:0]
-			q.parked = nil
+	case len(q.unread) > 0:
+		q.draining = q.unread[0].data
+		q.drained = q.unread[0].buffer
+		if q.unread[0] = (segment{}); len(q.unread) == 1 {
+			q.unread = q.unread[:0] // keeps the array
+		} else {
+			q.unread = q.unread[1:]
 		}
 		return recvReady, nil
 	case q.eof:
-		q.freeLocked()
+		q.joiner.Discard()
 		return recvEnded, nil
 	}
 	q.blocked = true
-	q.parkLocked()
 	return recvEmpty, nil
 }
 
-// parkLocked hands the receiver's buffers off to mu, so that releaseBuffers can free them.
-func (q *recvQueue) parkLocked() {
-	q.draining = nil
-	if !q.partial {
-		q.parked = q.message
-		q.message = nil
-	}
-}
-
-// releaseBuffers frees the large buffers of a stream that has been idle since the previous call.
-func (q *recvQueue) releaseBuffers() {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if used := q.used || len(q.filling) > 0; used || !q.blocked {
-		q.used = false
-		return
-	}
-	for _, buf := range []*[]byte{&q.filling, &q.spare, &q.parked} {
-		if cap(*buf) > maxIdleBuffer {
-			*buf = nil
-		}
-	}
-}
-
-func (q *recvQueue) freeLocked() {
-	q.filling = nil
-	q.draining = nil
-	q.spare = nil
-	q.message = nil
-	q.parked = nil
-}
-
-// discard drops buffered and future data. It must not run concurrently with next.
+// discard drops buffered and future data. It must not run concurrently with next. It releases no buffer to the pool,
+// because the receiver may still be decoding the latest message.
 func (q *recvQueue) discard() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.err == nil {
 		q.err = ErrStreamEnded
 	}
-	q.freeLocked()
+	q.unread = nil
+	q.draining = nil
+	q.drained = nil
+	q.joiner.Discard()
 	q.releaseWindowLocked()
 }

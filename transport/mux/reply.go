@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"math"
+	"slices"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -22,7 +24,7 @@ type Reply struct {
 	failover FailoverPolicy
 	frame    []byte  // the whole frame, or only its header if body is set
 	buffer   []byte  // a former read buffer of which frame is a part, or nil
-	body     []byte  // a large body, copied to the buffer of Request.Into
+	body     []byte  // a large body outside the frame: in the buffer of Request.Into, or else pooled
 	into     *[]byte // Request.Into
 	parts    *bodyAssembler
 	stream   *Stream // the stream that the call opened, if any
@@ -37,32 +39,26 @@ type Reply struct {
 const notQueued = math.MaxUint64
 
 // maxPooledFrame is the largest frame buffer that a pooled object retains, in bytes. A larger
-// frame uses the endpoint's buffer pool.
+// frame comes from package bufpool.
 const maxPooledFrame = 4 << 10
 
 func (r *Reply) Release() { r.conn.ep.putReply(r) }
 
-// TakeBody returns the body. If taken is true, the caller owns it, and it stays valid after
-// Release.
-func (r *Reply) TakeBody() (body []byte, taken bool) {
-	return r.Body, r.parts != nil || r.into != nil
-}
-
-// Detach returns a reply with the same Code, Meta and Body that uses no pooled memory. It takes the body, as TakeBody
-// does. Do not call Release on the result.
+// Detach returns a reply with the same Code, Meta and Body that uses no pooled memory. Do not call Release on the result.
 func (r *Reply) Detach() *Reply {
 	clone := &Reply{Code: r.Code, Meta: r.Meta}
 	if r.Meta == &r.head.Meta { // otherwise this side has made the error, in new memory
 		clone.Meta = &clone.head.Meta
 	}
 	frame := r.frame
-	body, taken := r.TakeBody()
-	if frameEndsWithBody := r.body == nil && r.parts == nil; taken && frameEndsWithBody {
-		frame = frame[:len(frame)-len(body)]
+	if frameEndsWithBody := r.body == nil; r.into != nil && frameEndsWithBody {
+		frame = frame[:len(frame)-len(r.Body)]
 	}
 	clone.Body, _ = wire.Parse(bytes.Clone(frame), &clone.head)
-	if taken {
-		clone.Body = body
+	if r.into != nil {
+		clone.Body = r.Body
+	} else if r.body != nil {
+		clone.Body = bytes.Clone(r.body)
 	}
 	return clone
 }
@@ -81,8 +77,11 @@ func (ep *Endpoint) putReply(r *Reply) {
 		r.buffer = nil
 	}
 	if cap(r.frame) > maxPooledFrame {
-		ep.buffers.put(r.frame)
+		bufpool.Put(r.frame)
 		r.frame = nil
+	}
+	if r.body != nil && r.into == nil {
+		bufpool.Put(r.body)
 	}
 	r.body, r.into = nil, nil
 	clearHeader(&r.head)
@@ -140,7 +139,7 @@ func (r *Reply) keepFrame(frame []byte, from *frameReader) error {
 		if r.buffer = from.takeBuffer(frame); r.buffer != nil {
 			r.frame = frame
 		} else {
-			r.frame = append(r.conn.ep.buffers.get(len(frame)), frame...)
+			r.frame = bufpool.Clone(frame)
 		}
 	}
 	return nil
@@ -158,22 +157,19 @@ func (r *Reply) parse() error {
 		r.conn.protocolError(err)
 		return &CallError{Err: err}
 	}
-	if !inParts {
-		r.parts = nil // A reply may abandon the parts that it has begun.
-	}
 	switch {
+	case inParts && r.into != nil:
+		r.body = r.parts.appendTo(slices.Grow((*r.into)[:0], r.parts.received))
 	case inParts:
-		body = r.parts.join()
-	case r.body != nil:
+		r.body = r.parts.appendTo(bufpool.Get(r.parts.received))
+	}
+	if r.body != nil {
 		body = r.body
+	} else if r.into != nil {
+		body = append((*r.into)[:0], body...)
 	}
 	if r.into != nil {
-		if r.body == nil {
-			*r.into = append((*r.into)[:0], body...)
-		} else {
-			*r.into = r.body
-		}
-		body = *r.into
+		*r.into = body
 	}
 	r.Code = r.head.Code
 	r.Meta = &r.head.Meta

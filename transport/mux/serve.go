@@ -53,12 +53,12 @@ func (s *server) schedule(in *Incoming) {
 }
 
 // addPart adds a part to the body of a request, and starts the call once the body is complete.
-func (s *server) addPart(id uint64, b *bodyAssembler, part []byte) error {
+func (s *server) addPart(id uint64, b *bodyAssembler, part []byte, from *frameReader) error {
 	if len(part) == 0 || b.received+len(part) > b.total {
 		return errBodyLength
 	}
 	b.tick.Store(s.ep.tick.Load())
-	grant, err := b.add(part)
+	grant, err := b.add(part, from)
 	if err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func (s *server) handleHalfClose(id uint64) error {
 func (s *server) serve(in *Incoming) {
 	defer s.finishCall(in)
 	if in.parts != nil {
-		in.Body = in.parts.join()
+		in.joinParts()
 	}
 	if hasPredecessors := len(in.Meta.Replaces) > 0 || in.place != nil && !in.place.Ready(); hasPredecessors && !s.awaitPredecessors(in) {
 		return

@@ -137,7 +137,7 @@ func TestDeclaredBodyLengthAllocatesNothing(t *testing.T) {
 		}
 		testkit.Eventually(t, waitTimeout, "parts", func() bool { return r.nc.(*memnet.Conn).Unacked() == 0 })
 	})
-	if grown > 2*firstSegment+100<<10 {
+	if grown > 2*wire.Chunk+100<<10 {
 		t.Errorf("a KiB of a declared GiB cost %d bytes", grown)
 	}
 	r.write(partsCall(3, wire.MaxBody+1))
@@ -147,23 +147,22 @@ func TestDeclaredBodyLengthAllocatesNothing(t *testing.T) {
 	testkit.Eventually(t, waitTimeout, "nothing under way", func() bool { return h.incomplete.Load() == 0 && h.served.Load() == 0 })
 }
 
-// TestInboundMemory checks that a partly received body uses no more memory than its bytes and one
-// segment.
+// TestInboundMemory checks that a partly received body uses no more memory than twice its bytes.
 func TestInboundMemory(t *testing.T) {
 	b := &bodyAssembler{flow: inflow{window: 1 << 40, credit: 1 << 40}}
 	for range 5000 {
-		if _, err := b.add(make([]byte, 777)); err != nil {
+		if _, err := b.add(make([]byte, 777), new(frameReader)); err != nil {
 			t.Fatal(err)
 		}
 		total := 0
 		for _, seg := range b.segments {
-			total += cap(seg)
+			total += cap(seg.buffer)
 		}
-		if limit := b.received + maxSegment + firstSegment; total > limit {
+		if limit := 2*b.received + 2000; total > limit {
 			t.Fatalf("%d bytes take %d, more than %d", b.received, total, limit)
 		}
 	}
-	same(t, "length", len(b.join()), 5000*777)
+	same(t, "length", len(b.appendTo(nil)), 5000*777)
 }
 
 // TestStreamCreditOverflow checks that the credit for a stream is bounded too.

@@ -203,7 +203,7 @@ func (s *soak) settle() {
 		for _, c := range ep.openConns() {
 			testkit.Eventually(s, waitTimeout, "no calls in flight", c.isIdle)
 			c.out.mu.Lock()
-			same(s, "senders", len(c.flow.senders)+len(c.flow.waiting), 0)
+			same(s, "senders", len(c.flow.senders)+len(c.flow.shortQueue)+len(c.flow.longQueue), 0)
 			c.out.mu.Unlock()
 			testkit.Eventually(s, waitTimeout, "no window lent", func() bool { return c.pool.lent.Load() == 0 })
 		}

@@ -1,7 +1,6 @@
 package mux
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -9,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -153,10 +153,7 @@ func (s *Stream) Recv() ([]byte, error) { return s.recv(s.conn.ep.cfg.MaxBody) }
 // RecvOwned is Recv for a message that the caller may keep.
 func (s *Stream) RecvOwned() ([]byte, error) {
 	msg, err := s.Recv()
-	if len(msg) > maxMessageBuffer { // the stream has given up the buffer in which it joined the parts
-		return msg, err
-	}
-	return bytes.Clone(msg), err
+	return rpcstate.Borrowed(msg).Keep(), err
 }
 
 // recv is Recv for a message of at most limit bytes.
@@ -177,7 +174,7 @@ func (s *Stream) recv(limit int) ([]byte, error) {
 			return msg, nil
 		case recvEnded:
 			s.recvDone = true
-			if s.in.partial && s.call != nil {
+			if s.in.joiner.IsPartial() && s.call != nil {
 				return nil, io.ErrUnexpectedEOF
 			}
 			return nil, io.EOF

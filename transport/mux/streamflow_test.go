@@ -20,7 +20,11 @@ import (
 func (q *recvQueue) memory() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return cap(q.filling)
+	total := 0
+	for _, s := range q.unread {
+		total += cap(s.buffer)
+	}
+	return total
 }
 
 // sendUntilStuck sends n messages on a new goroutine. That blocks when the window is full, and

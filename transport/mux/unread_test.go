@@ -211,9 +211,9 @@ func TestIdleStreamsKeepNoBuffers(t *testing.T) {
 			if !s.in.blocked {
 				return 1 << 30
 			}
-			return max(cap(s.in.filling), cap(s.in.spare), cap(s.in.parked))
+			return len(s.in.unread) + cap(s.in.drained)
 		}
-		testkit.Eventually(l, waitTimeout, "small buffers", func() bool { return kept() <= maxIdleBuffer })
+		testkit.Eventually(l, waitTimeout, "small buffers", func() bool { return kept() == 0 })
 		s.Close()
 		<-ctx.Done()
 		checkStreamsReleased(l, c, h)

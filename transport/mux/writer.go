@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/internal/rawconn"
 )
@@ -25,7 +26,7 @@ const (
 	readerBatch  = 128 << 10
 	readerFrames = 32
 	// maxRetainedBuffer is the largest write buffer, in bytes, that a busy connection retains.
-	// Larger ones return to the endpoint's pool. An idle connection retains none.
+	// Larger ones return to the pool. An idle connection retains none.
 	maxRetainedBuffer = 128 << 10
 	// A batch is complete when it holds 1/batchesInFlight of the in-flight calls, and at least
 	// minBatch frames. With a single batch in flight, each side would idle while the other works.
@@ -82,7 +83,6 @@ type writer struct {
 // writerConfig holds the immutable fields of a writer.
 type writerConfig struct {
 	nc      net.Conn
-	pool    *bufferPool
 	stats   *stats
 	timeout time.Duration
 	limit   int // the limit of writer.buf, in bytes
@@ -238,10 +238,8 @@ func (w *writer) beginLocked(more int) (out []byte, start uint64) {
 // makeRoomLocked makes sure that n more bytes fit into buf. A large buffer comes from the pool,
 // because growing step by step costs several copies.
 func (w *writer) makeRoomLocked(n int) {
-	if need := len(w.buf) + n; n >= directBody && need > cap(w.buf) {
-		bigger := append(w.pool.get(max(need, 2*cap(w.buf))), w.buf...)
-		w.pool.put(w.buf)
-		w.buf = bigger
+	if n >= directBody {
+		w.buf = bufpool.Grow(w.buf, n)
 	}
 }
 
@@ -249,7 +247,7 @@ func (w *writer) makeRoomLocked(n int) {
 func (w *writer) writtenLocked(out []byte) {
 	switch {
 	case cap(out) > maxRetainedBuffer:
-		w.pool.put(out)
+		bufpool.Put(out)
 	case cap(out) > cap(w.spare):
 		w.spare = out[:0]
 	}

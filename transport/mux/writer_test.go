@@ -27,7 +27,7 @@ func writerPair(buffer, limit int) (w *writer, far *memnet.Conn, stop func() err
 	told := make(chan error, 1)
 	var goroutines sync.WaitGroup
 	w.init(writerConfig{
-		nc: near, pool: new(bufferPool), timeout: time.Hour, limit: limit, reading: new(atomic.Bool), goroutines: &goroutines,
+		nc: near, timeout: time.Hour, limit: limit, reading: new(atomic.Bool), goroutines: &goroutines,
 		onError: func(err error) {
 			select {
 			case told <- err:
@@ -52,7 +52,7 @@ func writerPair(buffer, limit int) (w *writer, far *memnet.Conn, stop func() err
 func loneWriter(nc net.Conn, timeout time.Duration, limit int) *writer {
 	w := new(writer)
 	w.init(writerConfig{
-		nc: nc, pool: new(bufferPool), timeout: timeout, limit: limit, reading: new(atomic.Bool), goroutines: new(sync.WaitGroup),
+		nc: nc, timeout: timeout, limit: limit, reading: new(atomic.Bool), goroutines: new(sync.WaitGroup),
 		onError: func(error) {},
 	})
 	return w

@@ -141,8 +141,7 @@ type pipeHalf struct {
 	// Used only by the receiving goroutine.
 	draining, spare []byte
 	consumed        int64
-	message         []byte
-	partial         bool
+	joiner          parts.Joiner
 }
 
 func (h *pipeHalf) init(l *mux.Limits) {
@@ -230,17 +229,14 @@ func (h *pipeHalf) stopReceiving(why error) {
 	pause.Wake(h.canRecv)
 }
 
-// recv returns the next message. It is valid until the following call.
+// recv returns the next message. It is valid for as long as parts.Joiner.Add says.
 func (h *pipeHalf) recv() ([]byte, error) {
 	if h.closed.Load() {
 		return nil, transport.ErrStreamEnded
 	}
-	if !h.partial {
-		h.message = h.message[:0]
-	}
 	for {
 		if err := h.await(); err != nil {
-			if err == io.EOF && h.partial {
+			if err == io.EOF && h.joiner.IsPartial() {
 				err = io.ErrUnexpectedEOF
 			}
 			return nil, err
@@ -249,15 +245,7 @@ func (h *pipeHalf) recv() ([]byte, error) {
 		var more bool
 		part, more, h.draining = parts.Cut(h.draining)
 		h.consume(int64(len(part) + parts.Cost))
-		if !more && !h.partial {
-			return part, nil
-		}
-		h.message = append(h.message, part...)
-		if h.partial = more; !more {
-			msg := h.message
-			if cap(h.message) > parts.MaxRetained {
-				h.message = nil
-			}
+		if msg, isComplete := h.joiner.Add(part, more); isComplete {
 			return msg, nil
 		}
 	}

@@ -1,8 +1,11 @@
 package rpcstate
 
-import "github.com/meshnode/meshnode/internal/call/batch"
+import (
+	"github.com/meshnode/meshnode/internal/base/bufpool"
+	"github.com/meshnode/meshnode/internal/call/batch"
+)
 
-// SpecState is what a caller knows in advance about the handlers of a method. It is immutable once
+// SpecState is what a caller knows in advance about the handlers of a method. Apart from the hints, it is immutable once
 // the method is declared.
 type SpecState struct {
 	// Deduplicated means that they have a HandlerState.StoreClock, so even a first call needs an id.
@@ -15,4 +18,6 @@ type SpecState struct {
 	TakesEncoded bool
 	// Batch is set for an rpc.BatchMethod, whose Spec has the codecs of a batch.List.
 	Batch *batch.Method
+	// RequestSize and ReplySize predict the lengths of the encoded bodies, or of a stream's messages.
+	RequestSize, ReplySize bufpool.Hint
 }

@@ -5,6 +5,8 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 )
 
 // chunked reports whether m is written with chunked encoding. A response to an HTTP/1.0 client
@@ -129,23 +131,37 @@ func (c *chunkWriter) Write(p []byte) (int, error) {
 // ErrWrite wraps the errors of a writer, to distinguish them from those of the reader.
 var ErrWrite = errors.New("write failed")
 
-// Copy is io.Copy with a buffer that grows from 1 KiB to 32 KiB as needed, because most streams
+// The sizes of Copy's buffer, in bytes. With its framing, a full one fits into one frame of the mesh.
+const (
+	minCopyBuffer = 1 << 10
+	maxCopyBuffer = 63 << 10
+)
+
+// Copy is io.Copy with a buffer that is large only while data arrives fast, because most streams
 // are idle. Errors of w wrap ErrWrite.
 func Copy(w io.Writer, r io.Reader) error {
-	for buf := make([]byte, 1<<10); ; {
+	for buf := bufpool.Get(minCopyBuffer)[:minCopyBuffer]; ; {
 		n, err := r.Read(buf)
 		if n > 0 {
 			if _, err := w.Write(buf[:n]); err != nil {
-				return errors.Join(ErrWrite, err)
+				return errors.Join(ErrWrite, err) // After an error, the HTTP/2 server may still read buf.
 			}
 		}
+		size := len(buf)
 		switch {
 		case err == io.EOF:
+			bufpool.Put(buf)
 			return nil
 		case err != nil:
 			return err
-		case n == len(buf) && n < 32<<10:
-			buf = make([]byte, min(8*n, 32<<10))
+		case n == len(buf):
+			size = min(8*n, maxCopyBuffer)
+		case n < minCopyBuffer:
+			size = minCopyBuffer
+		}
+		if size != len(buf) {
+			bufpool.Put(buf)
+			buf = bufpool.Get(size)[:size]
 		}
 	}
 }

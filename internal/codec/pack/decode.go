@@ -3,7 +3,6 @@ package pack
 import (
 	"fmt"
 	"reflect"
-	"slices"
 	"time"
 	"unsafe"
 
@@ -94,8 +93,6 @@ func (r *reader) bytes(p *[]byte) (err error) {
 		*p = nil
 	case len(b) == 0:
 		*p = []byte{}
-	case r.rules&Owned != 0 && len(b) >= minKept && len(b) > cap(r.buf)-cap(r.buf)/4:
-		*p = slices.Clip(b)
 	default:
 		*p = r.clone(b)
 	}

@@ -28,7 +28,7 @@
 // *PanicError. It allocates at most 64 MiB, or 64 bytes for each byte of input if that is more;
 // strings, byte slices and the allocations of custom decoders are not counted. It rejects
 // everything that wire.Scan rejects, even in unknown fields. The result shares no memory with the
-// input, except under the rule [Owned].
+// input.
 //
 // # Concurrency
 //

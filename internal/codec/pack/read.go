@@ -8,10 +8,9 @@ import (
 )
 
 const (
-	maxSharedString = 256      // the longest string, in bytes, that shares an allocation with others
-	minKept         = 32 << 10 // the shortest []byte, in bytes, that may keep the input
-	minArena        = 64       // bytes of the first shared allocation; each further one is twice as large
-	maxArena        = 4 << 10  // the largest shared allocation; any one of its strings keeps it alive
+	maxSharedString = 256     // the longest string, in bytes, that shares an allocation with others
+	minArena        = 64      // bytes of the first shared allocation; each further one is twice as large
+	maxArena        = 4 << 10 // the largest shared allocation; any one of its strings keeps it alive
 )
 
 // reader holds the state of one Decode.

@@ -192,7 +192,7 @@ const (
 	inlineArenaInput = 128 // the longest input, in bytes, whose value gets that arena
 )
 
-// Decode decodes b, which must consist of one value. The result does not refer to b, except under the rule Owned. It fails on
+// Decode decodes b, which must consist of one value. The result does not refer to b. It fails on
 // malformed input, a type mismatch or the memory limit; errors within a field may be a *PathError.
 func (c *Codec) Decode(b []byte, rules Rules) (any, error) {
 	var r reader // a composite literal would cost a copy

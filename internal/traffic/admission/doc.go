@@ -10,6 +10,7 @@
 //
 //	startWindow   what the node can see: calls that an app's process has not started
 //	fixed         the same for processors (cpu.go), and what the user declares as a number
+//	perProcessor  the calls of plain methods that compute (compute.go)
 //	byCPU         background work in Go: it halves while goroutines wait for a processor
 //	byLatency     what the user declares as "auto"
 //	safetyNet     the default for handlers: no limit until most of them time out

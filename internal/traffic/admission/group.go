@@ -1,7 +1,6 @@
 package admission
 
 import (
-	"maps"
 	"sync"
 	"sync/atomic"
 )
@@ -16,24 +15,20 @@ const maxGroupNames = 64
 type Group[T any] struct {
 	create func(name string) *T
 
-	mu     sync.Mutex                    // serializes writers
-	values atomic.Pointer[map[string]*T] // replaced on each change
+	mu     sync.Mutex // serializes writers
+	values sync.Map   // of *T, by name
+	count  atomic.Int64
 }
 
 // NewGroup returns a group whose values come from create.
-func NewGroup[T any](create func(name string) *T) *Group[T] {
-	g := &Group[T]{create: create}
-	g.values.Store(&map[string]*T{})
-	return g
-}
+func NewGroup[T any](create func(name string) *T) *Group[T] { return &Group[T]{create: create} }
 
 // Of returns the value for a name that may be undeclared.
 func (g *Group[T]) Of(name string) *T {
-	values := g.All()
-	if v := values[name]; v != nil {
-		return v
+	if v, ok := g.values.Load(name); ok {
+		return v.(*T)
 	}
-	if len(values) >= maxGroupNames {
+	if g.Len() >= maxGroupNames {
 		name = ""
 	}
 	return g.Declare(name)
@@ -43,14 +38,19 @@ func (g *Group[T]) Of(name string) *T {
 func (g *Group[T]) Declare(name string) *T {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	values := g.All()
-	if values[name] == nil {
-		values = maps.Clone(values)
-		values[name] = g.create(name)
-		g.values.Store(&values)
+	if v, ok := g.values.Load(name); ok {
+		return v.(*T)
 	}
-	return values[name]
+	v := g.create(name)
+	g.values.Store(name, v)
+	g.count.Add(1)
+	return v
 }
 
-// All returns the values by name. Do not modify the map.
-func (g *Group[T]) All() map[string]*T { return *g.values.Load() }
+// Len returns the number of values.
+func (g *Group[T]) Len() int { return int(g.count.Load()) }
+
+// All yields the values, in no particular order.
+func (g *Group[T]) All(yield func(*T) bool) {
+	g.values.Range(func(_, v any) bool { return yield(v.(*T)) })
+}

@@ -201,8 +201,8 @@ func TestGroupIsBounded(t *testing.T) {
 	for i := range 1000 {
 		g.Of(strings.Repeat("x", i+1))
 	}
-	if len(g.All()) > maxGroupNames+1 || g.Declare("x.Y") == g.Of("y") || g.Of("first") != first || g.Of("y") != g.Of("z") {
-		t.Errorf("%d queues", len(g.All()))
+	if g.Len() > maxGroupNames+1 || g.Declare("x.Y") == g.Of("y") || g.Of("first") != first || g.Of("y") != g.Of("z") {
+		t.Errorf("%d queues", g.Len())
 	}
 }
 

@@ -31,11 +31,14 @@ type Rejection struct {
 // Error implements error.
 func (r *Rejection) Error() string { return r.Reason }
 
-// maxWaitLocked returns the longest time for which work that arrives now may wait. It keeps at least a tenth for running.
+// maxWaitLocked returns the longest time for which work that arrives now may wait. It keeps some of the time for running.
 func (q *Queue) maxWaitLocked(work Work) time.Duration {
 	switch {
 	case work.MaxWait > 0:
 		return work.MaxWait
+	case q.isPatient:
+		left := time.Until(work.Deadline)
+		return left - min(q.pace.hold(q.stats().Limit), left/10)
 	case q.isSafetyNetLocked():
 		return time.Until(work.Deadline) / netWaitDivisor
 	}
@@ -60,7 +63,9 @@ func (q *Queue) reserveLocked(w *Waiter) (displaced []*Waiter, _ error) {
 	stats := q.stats()
 	timeout := q.remainingWaitLocked(w, w.arrived)
 	// A queue that stays full would serve all work at the last moment, and any delay would make it late.
-	if q.overload.sustained(w.arrived) {
+	if isSustained := q.overload.sustained(w.arrived); isSustained && q.isPatient {
+		timeout /= 8 // Its work is short, and the garbage collector scans the stack of each waiter.
+	} else if isSustained {
 		timeout /= 2
 	}
 	if err := q.checkWaitLocked(q.lanes.ahead(w.work), w.arrived, timeout); err != nil {
@@ -95,7 +100,7 @@ func (q *Queue) checkWaitLocked(ahead int, now, timeout time.Duration) error {
 // overloadedLocked reports whether the queue can trust its predictions. After a stall or a cold start, the latencies look
 // like those of an overload, but nothing has to wait for long.
 func (q *Queue) overloadedLocked(now time.Duration) bool {
-	hasLasted := q.overload.recent(now) || q.waiting.Load() > 0 && now-q.busySince >= minBacklog
+	hasLasted := q.overload.recent(now) || !q.isPatient && q.waiting.Load() > 0 && now-q.busySince >= minBacklog
 	return hasLasted && q.pace.samples == paceSamples && q.policy.saturated()
 }
 

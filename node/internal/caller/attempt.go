@@ -69,12 +69,18 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 
 // conclude records and classifies the result of exchange, and releases the reply.
 func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Duration, reply *mux.Reply, err error) (outcome, string, error) {
-	if err == nil && (reply == nil || reply.Meta.StoreTime == 0) || err != nil && ctx.Err() == nil {
+	var noRoom *rpc.Error
+	if err != nil {
+		noRoom = rpcwire.TooManyStreams(cc.call.Spec, err)
+	}
+	if err == nil && (reply == nil || reply.Meta.StoreTime == 0) || err != nil && ctx.Err() == nil && noRoom == nil {
 		cc.recordOutcome(t, start, reply, err)
 	} else if t.counted {
-		t.peer.Load.Done() // a canceled call or a refused id says nothing about the peer's health
+		t.peer.Load.Done() // a canceled call, a refused id or a local limit says nothing about the peer's health
 	}
 	switch {
+	case noRoom != nil:
+		return done, "", noRoom
 	case err != nil:
 		f, owner, failed := cc.handleFailure(ctx, t.name, err)
 		if mayHaveCrashed := f == ambiguous && rpcwire.BrokenByPeer(err); mayHaveCrashed && cc.isResumableStream() {
@@ -356,6 +362,7 @@ func (cc *clientCall) openStream(ctx context.Context, conn *mux.Conn, peer strin
 		req.Left = 0
 	}
 	req.Meta.Resumable = rpcstate.OfCall(cc.call).Resumable
+	req.SparesCalls = rpcwire.SparesCalls(cc.call.Spec)
 	s, refusal, err := conn.Open(ctx, req)
 	if err != nil || refusal != nil {
 		return refusal, err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/internal/call/dedup"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -45,10 +46,10 @@ type clientCall struct {
 }
 
 type request struct {
-	body    []byte
-	encoded bool    // body is set
-	buffer  *[]byte // pooled buffer that holds body; nil if the user owns body
-	limit   int     // longest request that the latest peer accepts, in bytes
+	body     []byte
+	encoded  bool // body is set
+	isPooled bool // body is a slice of package bufpool, and not the user's
+	limit    int  // longest request that the latest peer accepts, in bytes
 }
 
 // lastAttempt is the result of the most recent attempt.
@@ -227,15 +228,14 @@ func (cc *clientCall) encode() error {
 			return nil
 		}
 	}
-	buf := cc.caller.codec.Buffer()
-	b, err := dedup.Encode((*buf)[:0], cc.call, cc.caller.codec.EncodeLimit())
+	b, err := rpcstate.OfSpec(cc.call.Spec).RequestSize.Fill(func(dst []byte) ([]byte, error) {
+		return dedup.Encode(dst, cc.call, cc.caller.codec.EncodeLimit())
+	})
 	if err != nil {
-		cc.caller.codec.Recycle(buf)
 		return err
 	}
-	*buf = b
 	cc.body = b
-	cc.buffer = buf
+	cc.isPooled = true
 	cc.encoded = true
 	return nil
 }
@@ -245,7 +245,7 @@ func (cc *clientCall) release() {
 	if cc.reached {
 		rpcstate.OfCall(cc.call).MarkReached()
 	}
-	if cc.buffer != nil {
-		cc.caller.codec.Recycle(cc.buffer)
+	if cc.isPooled {
+		bufpool.Put(cc.body)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -74,7 +75,7 @@ func (cc *clientCall) localReply(result *server.LocalResult) error {
 	if result.Err != nil {
 		return cc.recordLocalError(result.Err)
 	}
-	reply, err := cc.decodeLocalReply(result.Body)
+	reply, err := cc.decodeLocalReply(result)
 	if err != nil {
 		return rpc.Errorf(rpc.Internal, "reply of %s by %s: %v", cc.call.Spec.Name(), cc.caller.cfg.Name, err)
 	}
@@ -83,21 +84,17 @@ func (cc *clientCall) localReply(result *server.LocalResult) error {
 	return nil
 }
 
-// decodeLocalReply decodes a local handler's reply and takes ownership of body. A raw reply that is
-// too large for the pool is returned without copying.
-func (cc *clientCall) decodeLocalReply(body *[]byte) (any, error) {
-	if cc.call.Spec.Reply().Raw() {
-		if into := cc.call.Into; into != nil {
-			*into = append((*into)[:0], *body...)
-			cc.caller.codec.Recycle(body)
-			return into, nil
-		}
-		if cap(*body) > rpcwire.MaxPooled {
-			return body, nil
-		}
+// decodeLocalReply decodes a local handler's reply, and releases its body.
+func (cc *clientCall) decodeLocalReply(result *server.LocalResult) (any, error) {
+	if result.RawReply != nil {
+		return result.RawReply, nil
 	}
-	defer cc.caller.codec.Recycle(body)
-	return cc.call.Spec.Reply().Decode(*body)
+	defer bufpool.Put(result.Body)
+	if into := cc.call.Into; into != nil && cc.call.Spec.Reply().Raw() {
+		*into = append((*into)[:0], result.Body...)
+		return into, nil
+	}
+	return cc.call.Spec.Reply().Decode(result.Body)
 }
 
 // encodeLocal encodes the request of a local call. It enforces the same size limits as a remote

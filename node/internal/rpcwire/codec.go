@@ -3,35 +3,20 @@
 package rpcwire
 
 import (
-	"sync"
-
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// MaxPooled is the largest encoding buffer kept for reuse, in bytes.
-const MaxPooled = 256 << 10
-
-// Buffer returns a pooled buffer, which may hold old data. Return it with Recycle.
-func (c *Codec) Buffer() *[]byte {
-	if buf, ok := c.buffers.Get().(*[]byte); ok {
-		return buf
-	}
-	return new([]byte)
-}
-
-// Recycle returns a buffer to the pool, unless its capacity exceeds MaxPooled.
-func (c *Codec) Recycle(buf *[]byte) {
-	if cap(*buf) <= MaxPooled {
-		c.buffers.Put(buf)
-	}
-}
-
-// Codec holds the size limit and the encoding buffers of one node or client.
+// Codec holds the size limit of one node or client.
 type Codec struct {
-	Limit   int       // in bytes; set before the first call
-	buffers sync.Pool // of *[]byte
+	Limit int // in bytes; set before the first call
+}
+
+// EncodeReply encodes a handler's reply into a slice of package bufpool.
+func (c *Codec) EncodeReply(spec *rpc.Spec, reply any) ([]byte, error) {
+	return rpcstate.OfSpec(spec).ReplySize.Fill(func(dst []byte) ([]byte, error) { return spec.Reply().Encode(dst, reply, c.EncodeLimit()) })
 }
 
 // EncodeLimit returns the size in bytes at which encoding a value is aborted, since the value may
@@ -39,15 +24,11 @@ type Codec struct {
 // can name both sizes and the peer.
 func (c *Codec) EncodeLimit() int { return min(2*c.Limit, wire.MaxBody) }
 
-// DecodeReply decodes a reply into the method's reply type. The result may keep a body that
-// came in parts. A raw reply is not copied again if it was read into call.Into.
+// DecodeReply decodes a reply into the method's reply type. A raw reply is not copied again if it was read into call.Into.
 func DecodeReply(call *rpc.Call, reply *mux.Reply) (any, error) {
 	spec := call.Spec
 	if call.Into != nil && spec.Reply().Raw() {
 		return call.Into, nil
-	}
-	if body, taken := reply.TakeBody(); taken && call.Into == nil {
-		return spec.Reply().DecodeOwned(body)
 	}
 	return spec.Reply().Decode(reply.Body)
 }

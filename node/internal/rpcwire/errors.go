@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/failure"
@@ -56,6 +57,21 @@ func RequestTooLong(spec *rpc.Spec, length, limit int, peer string) *rpc.Error {
 	return rpc.Errorf(rpc.ResourceExhausted, "the request of %s (%d bytes) exceeds the limit of %d bytes for calls to %s",
 		spec.Name(), length, limit, peer).After(rpc.NeverRetry)
 }
+
+// streamRetryAfter is the wait after too many streams. It makes Follow try again.
+const streamRetryAfter = 100 * time.Millisecond
+
+// TooManyStreams returns the error for a stream that its connection had no room for, or nil if err has another cause.
+func TooManyStreams(spec *rpc.Spec, err error) *rpc.Error {
+	if !errors.Is(err, mux.ErrTooManyStreams) {
+		return nil
+	}
+	return rpc.Errorf(rpc.ResourceExhausted, "%s was not opened, because too many streams to that node are open; close some, "+
+		"or raise transport.Limits.MaxCalls on both sides", spec.Name()).After(streamRetryAfter)
+}
+
+// SparesCalls returns mux.Request.SparesCalls for a stream. The mesh's own streams may use the reserve.
+func SparesCalls(spec *rpc.Spec) bool { return spec.Service() != "mesh" }
 
 // BrokenByPeer reports whether a call failed because the serving process dropped the connection, as
 // in a crash. It is false for a graceful shutdown, which the peer announces first, and for an

@@ -1,7 +1,6 @@
 package rpcwire
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -48,12 +47,12 @@ func brokenStream(spec *rpc.Spec, err error) error {
 }
 
 func (s *clientStream) Recv() ([]byte, error) {
-	msg, err := s.RecvBorrowed(rpcstate.Borrow{})
-	return bytes.Clone(msg), err
+	msg, err := s.RecvBorrowed()
+	return msg.Keep(), err
 }
 
-// RecvBorrowed serves rpcstate.BorrowMessage.
-func (s *clientStream) RecvBorrowed(rpcstate.Borrow) ([]byte, error) {
+// RecvBorrowed implements rpcstate.Borrower.
+func (s *clientStream) RecvBorrowed() (rpcstate.Borrowed, error) {
 	msg, err := s.rawStream.Recv()
 	if err != io.EOF {
 		return msg, brokenStream(s.spec, RecvError(err))

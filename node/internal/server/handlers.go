@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"unsafe"
 
 	"github.com/meshnode/meshnode/internal/call/batch"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
@@ -21,11 +22,11 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// registry holds the handlers of a node. Its maps are copy-on-write, so lookups take no lock.
+// registry holds the handlers of a node. Lookups take no lock.
 type registry struct {
-	mu       sync.Mutex // serializes writers
-	cached   int        // at least the number of wildcard handlers in all
-	all      atomic.Pointer[map[string]*handler]
+	mu       sync.Mutex                                              // serializes writers
+	cached   int                                                     // at least the number of wildcard handlers in all
+	all      sync.Map                                                // of *handler, by method
 	services atomic.Pointer[map[string]func(method string) *handler] // wildcard handler factories; may be nil
 }
 
@@ -36,6 +37,7 @@ type handler struct {
 	stats    *stats.Method
 	hotKeys  *hotkeys.Sketch
 	limits   *admission.Method // nil unless the node takes a slot for it
+	cpu      *admission.CPUUse // nil if the node never lets its calls wait for a processor
 	load     *serviceLoad
 	epochs   *epoch.Service // nil for the built-in methods
 	batch    *batch.Method  // nil unless it is a batch method
@@ -53,6 +55,9 @@ func (s *Server) newHandler(h *rpc.Handler, counters *stats.Method) *handler {
 	wrapped.load = s.loads.of(h.Spec.Service())
 	if h.Spec.Service() != routing.MeshName {
 		wrapped.epochs = s.cfg.Epochs.Of(h.Spec.ServiceID())
+		if !wrapped.TakesSlots && !h.Spec.Unlimited() && !h.Spec.Inline() {
+			wrapped.cpu = new(admission.CPUUse)
+		}
 	}
 	if concurrency := h.Spec.Concurrency(); concurrency != 0 && !wrapped.TakesSlots {
 		wrapped.limits = wrapped.load.methods.Declare(h.Spec.Name())
@@ -70,37 +75,43 @@ func (s *Server) newHandler(h *rpc.Handler, counters *stats.Method) *handler {
 func (r *registry) add(h *handler) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	next := make(map[string]*handler)
-	if old := r.all.Load(); old != nil {
-		maps.Copy(next, *old)
-	}
 	name := h.Spec.Name()
-	if next[name] != nil && !next[name].wildcard {
+	if old := r.load(name); old != nil && !old.wildcard {
 		return fmt.Errorf("node: method %q has a handler already", name)
 	}
-	next[name] = h
-	r.all.Store(&next)
+	r.all.Store(name, h)
 	return nil
 }
 
+// load returns a registered or cached handler, or nil. It does not retain name.
+func (r *registry) load(name string) *handler {
+	value, _ := r.all.Load(name)
+	h, _ := value.(*handler)
+	return h
+}
+
 func (r *registry) find(name string) *handler {
-	if all := r.all.Load(); all != nil && (*all)[name] != nil {
-		return (*all)[name]
+	if h := r.load(name); h != nil {
+		return h
 	}
 	return r.findWildcard(name)
 }
 
 // findBytes is find without converting name to a string.
 func (r *registry) findBytes(name []byte) *handler {
-	if all := r.all.Load(); all != nil {
-		if h := (*all)[string(name)]; h != nil {
-			return h
-		}
-	}
-	if r.services.Load() == nil {
-		return nil
+	if h := r.load(unsafe.String(unsafe.SliceData(name), len(name))); h != nil || r.services.Load() == nil {
+		return h
 	}
 	return r.findWildcard(string(name))
+}
+
+// dropWildcardsLocked discards the cached handlers of the methods that match.
+func (r *registry) dropWildcardsLocked(match func(method string) bool) {
+	for method, h := range r.all.Range {
+		if h.(*handler).wildcard && match(method.(string)) {
+			r.all.Delete(method)
+		}
+	}
 }
 
 // maxCachedHandlers is the number at which the cached wildcard handlers are dropped. The limit
@@ -124,18 +135,15 @@ func (r *registry) findWildcard(method string) *handler {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := *r.all.Load()
-	if all[method] != nil {
-		return all[method]
+	if known := r.load(method); known != nil {
+		return known
 	}
 	if r.services.Load() == services { // else h may precede a reset
-		next := maps.Clone(all)
 		if r.cached++; r.cached > maxCachedHandlers {
-			maps.DeleteFunc(next, func(_ string, h *handler) bool { return h.wildcard })
+			r.dropWildcardsLocked(func(string) bool { return true })
 			r.cached = 1
 		}
-		next[method] = h
-		r.all.Store(&next)
+		r.all.Store(method, h)
 	}
 	return h
 }
@@ -165,9 +173,9 @@ func (r *registry) names() (names []string) {
 			names = append(names, service+".*")
 		}
 	}
-	for name, h := range *r.all.Load() {
-		if !h.wildcard {
-			names = append(names, name)
+	for name, h := range r.all.Range {
+		if !h.(*handler).wildcard {
+			names = append(names, name.(string))
 		}
 	}
 	slices.Sort(names)
@@ -205,9 +213,7 @@ func (s *Server) ResetService(service string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if services := r.services.Load(); services != nil {
-		all := maps.Clone(*r.all.Load())
-		maps.DeleteFunc(all, func(method string, h *handler) bool { return h.wildcard && wire.ServiceOf(method) == service })
-		r.all.Store(&all)
+		r.dropWildcardsLocked(func(method string) bool { return wire.ServiceOf(method) == service })
 		r.services.Store(new(*services))
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/internal/call/batch"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
@@ -140,10 +141,10 @@ type inboundCall struct {
 	key    Key
 	ctx    *callContext
 
-	decoded bool // the request is decoded, so the handler or an interceptor may have run
-	timer   handlerTimer
-	body    []byte  // the encoded reply
-	buffer  *[]byte // pooled; backs body; may be nil
+	decoded  bool // the request is decoded, so the handler or an interceptor may have run
+	timer    handlerTimer
+	body     []byte // the encoded reply
+	isPooled bool   // body is a slice of package bufpool, and not the handler's
 }
 
 // execute performs every step that may run application code: it decodes the request, runs the
@@ -155,7 +156,8 @@ func (c *inboundCall) execute() (any, error) {
 	}
 	c.decoded = true
 	c.timer.begin(c.server, c.h, &c.ctx.Info, req)
-	reply, err := c.server.handleInSlot(c.ctx, c.in, c.h, req, len(c.in.Body))
+	start := c.h.cpu.StartOf(c.in.Arrived.Sub(c.server.router.Started), c.timer.start)
+	reply, err := c.server.handleInSlot(c.ctx, c.in, c.h, req, len(c.in.Body), start)
 	if err != nil || c.in.OneWay() {
 		return nil, err
 	}
@@ -163,11 +165,10 @@ func (c *inboundCall) execute() (any, error) {
 		c.body = *body
 		return nil, nil
 	}
-	c.buffer = c.server.codec.Buffer()
-	if c.body, err = c.h.Spec.Reply().Encode((*c.buffer)[:0], reply, c.server.codec.EncodeLimit()); err != nil {
+	if c.body, err = c.server.codec.EncodeReply(c.h.Spec, reply); err != nil {
 		return nil, c.server.encodeFailure(c.h, err)
 	}
-	*c.buffer = c.body
+	c.isPooled = true
 	return nil, nil
 }
 
@@ -200,8 +201,8 @@ func (c *inboundCall) finish(_ any, e *rpc.Error) {
 	default:
 		s.replyBody(in, &c.key, c.body, rpcstate.OfInfo(&c.ctx.Info).Consumed)
 	}
-	if c.buffer != nil {
-		s.codec.Recycle(c.buffer)
+	if c.isPooled {
+		bufpool.Put(c.body)
 	}
 }
 

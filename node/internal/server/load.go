@@ -33,6 +33,8 @@ type serviceLoad struct {
 	methods       *admission.Group[admission.Method]
 	capped        *admission.Queue
 	maxBackground atomic.Int64
+	hasComputed   atomic.Bool  // a call has passed the node's queue for processors
+	forProcessor  atomic.Int64 // calls that wait in that queue
 	calls         classStats
 	background    classStats
 }
@@ -85,7 +87,8 @@ func (l *serviceLoad) stats() (handlers, background admission.Stats) {
 	if l.capped.Used() {
 		background = l.capped.Stats()
 	}
-	for _, m := range l.methods.All() {
+	handlers.Waiting = int(l.forProcessor.Load())
+	for m := range l.methods.All {
 		handlers.Add(m.Stats())
 		if m.Background.Used() {
 			background.Add(m.Background.Stats())
@@ -122,7 +125,7 @@ func (s *Server) Loads() (all []Load) {
 	for _, service := range slices.Sorted(maps.Keys(s.loads.all)) {
 		l := s.loads.all[service]
 		handlers, background := l.stats()
-		if len(l.methods.All()) > 0 {
+		if l.methods.Len() > 0 || l.hasComputed.Load() {
 			all = append(all, Load{Service: service, Stats: handlers, Shed: l.calls.shed.Load(), Wait: &l.calls.wait})
 		}
 		if background.Limit > 0 {

@@ -27,8 +27,11 @@ type LocalRequest struct {
 }
 
 type LocalResult struct {
-	Outcome  Outcome
-	Body     *[]byte // the encoded reply, in a buffer of the Codec; nil unless Executed without Err
+	Outcome Outcome
+	// If the call was Executed without Err, one of these has its reply.
+	Body     []byte // encoded, in a slice of package bufpool
+	RawReply any    // a *[]byte that the caller owns
+
 	Err      *rpc.Error
 	Consumed bool // see rpcstate.InfoState
 	// Stopping is true if the call is NotStarted or Abandoned because the node is stopping, and
@@ -88,7 +91,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	if !ok {
 		return s.aborted(ctx, NotStarted)
 	}
-	c := &localCall{server: s, h: h, bytes: int32(len(req.Body))}
+	c := &localCall{server: s, h: h, bytes: int32(len(req.Body)), wantsRawReply: call.Spec.Reply().Raw() && call.Into == nil}
 	s.initContext(&c.callContext, req, req.Deadline)
 	if h.Mailbox {
 		trackQueued(&c.callContext, place)
@@ -107,6 +110,7 @@ func (s *Server) runLocal(ctx context.Context, req *LocalRequest, c *localCall) 
 		releasePlace(&c.callContext)
 		return result
 	}
+	c.submitted = req.Deadline.Sub(s.router.Started) - remaining
 	c.permit, req.Key.permit = req.Key.permit, handoff.Permit{}
 	if req.Call.OneWay { // no caller is waiting, so cancel the handler here when the node stops
 		c.stopCancel = context.AfterFunc(s.ctx, func() { c.call.End(context.Canceled) })

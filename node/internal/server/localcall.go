@@ -5,6 +5,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/failure"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -21,15 +22,17 @@ import (
 // Invariant: the handler's request and reply share no memory with the caller, or with buffer.
 type localCall struct {
 	callContext
-	h          *handler
-	req        any
-	buffer     *[]byte // pooled; holds the undecoded request; may be nil
-	bytes      int32   // of the encoded request
-	server     *Server
-	inFlight   *inflight.Counter
-	permit     handoff.Permit // from the partition gate of the call's key
-	waiter     *waiter        // receives the result; nil for a one-way call
-	stopCancel func() bool    // unregisters a one-way call's cancellation on node shutdown
+	h             *handler
+	req           any
+	buffer        []byte        // pooled; holds the undecoded request; may be nil
+	bytes         int32         // of the encoded request
+	wantsRawReply bool          // see LocalResult
+	submitted     time.Duration // to the workers, since the node's start
+	server        *Server
+	inFlight      *inflight.Counter
+	permit        handoff.Permit // from the partition gate of the call's key
+	waiter        *waiter        // receives the result; nil for a one-way call
+	stopCancel    func() bool    // unregisters a one-way call's cancellation on node shutdown
 }
 
 // decode copies or decodes the request into memory that the call owns. It runs on the caller's
@@ -38,8 +41,7 @@ type localCall struct {
 // call's place.
 func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 	if c.h.Spec.Request().Custom() {
-		c.buffer = c.server.codec.Buffer()
-		*c.buffer = append((*c.buffer)[:0], body...)
+		c.buffer = bufpool.Clone(body)
 		return nil
 	}
 	c.server.guard.Protect(&c.Info, func() (any, error) { return c.decodeRequest(body) }, func(req any, e *rpc.Error) {
@@ -64,21 +66,20 @@ func (c *localCall) Run() {
 	decoded := c.req != nil
 	var timer handlerTimer
 	timer.begin(s, c.h, &c.Info, c.req)
-	var body *[]byte
+	result := LocalResult{Outcome: Executed}
 	s.guard.Protect(&c.Info, func() (_ any, err error) {
 		if !decoded {
-			if c.req, err = c.decodeRequest(*c.buffer); err != nil {
+			if c.req, err = c.decodeRequest(c.buffer); err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 			}
 			decoded = true
 			timer.begin(s, c.h, &c.Info, c.req)
 		}
-		reply, err := s.handleInSlot(&c.callContext, nil, c.h, c.req, int(c.bytes))
+		reply, err := s.handleInSlot(&c.callContext, nil, c.h, c.req, int(c.bytes), c.h.cpu.StartOf(c.submitted, timer.start))
 		if err != nil || c.waiter == nil {
 			return nil, err
 		}
-		body, err = s.encodeLocalReply(c.h, reply)
-		return nil, err
+		return nil, c.storeReply(&result, reply)
 	}, func(_ any, e *rpc.Error) {
 		c.permit.Release()
 		if decoded {
@@ -88,9 +89,7 @@ func (c *localCall) Run() {
 			s.stats.Add(stats.BadBodies)
 		}
 		releasePlace(&c.callContext)
-		if c.buffer != nil {
-			s.codec.Recycle(c.buffer)
-		}
+		bufpool.Put(c.buffer)
 		switch {
 		case c.waiter == nil && e != nil:
 			s.failedOneWay(&c.callContext, decoded, e)
@@ -104,7 +103,8 @@ func (c *localCall) Run() {
 		case e != nil:
 			c.waiter.result <- LocalResult{Outcome: Executed, Err: copyError(e, s.codec.Limit)}
 		default:
-			c.waiter.result <- LocalResult{Outcome: Executed, Body: body, Consumed: rpcstate.OfInfo(&c.Info).Consumed}
+			result.Consumed = rpcstate.OfInfo(&c.Info).Consumed
+			c.waiter.result <- result
 		}
 	})
 }
@@ -117,21 +117,21 @@ func (c *localCall) finish() {
 	c.inFlight.Leave()
 }
 
-// encodeLocalReply encodes a handler's reply into a pooled buffer for a local caller.
-func (s *Server) encodeLocalReply(h *handler, reply any) (*[]byte, error) {
-	buf := s.codec.Buffer()
-	b, err := h.Spec.Reply().Encode((*buf)[:0], reply, s.codec.EncodeLimit())
-	switch {
-	case err != nil:
-		err = s.encodeFailure(h, err)
-	case len(b) > s.codec.Limit:
-		err = replyTooLong(len(b), s.codec.Limit)
-	default:
-		*buf = b
-		return buf, nil
+// storeReply puts a copy of the handler's reply into result.
+func (c *localCall) storeReply(result *LocalResult, reply any) (err error) {
+	codec := c.server.codec
+	raw, isRaw := reply.(*[]byte)
+	if isRaw && raw != nil && c.wantsRawReply && c.h.Spec.Reply().Raw() && len(*raw) <= codec.Limit { // One copy suffices.
+		result.RawReply, err = c.h.Spec.Reply().Decode(*raw)
+		return err
 	}
-	s.codec.Recycle(buf)
-	return nil, err
+	if result.Body, err = codec.EncodeReply(c.h.Spec, reply); err != nil {
+		return c.server.encodeFailure(c.h, err)
+	}
+	if len(result.Body) > codec.Limit {
+		return replyTooLong(len(result.Body), codec.Limit)
+	}
+	return nil
 }
 
 // copyError returns a copy of e with only the fields that a remote caller would receive. If the

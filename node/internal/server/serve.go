@@ -83,13 +83,7 @@ func describeKind(spec *rpc.Spec) string {
 
 // decodeRequest decodes a call's request. The result shares no memory with a buffer that the transport reuses.
 func (s *Server) decodeRequest(spec *rpc.Spec, in *mux.Incoming) (any, error) {
-	var req any
-	var err error
-	if codec := spec.RequestFrom(in.Meta.FromJSON); in.OwnsBody() {
-		req, err = codec.DecodeOwned(in.Body)
-	} else {
-		req, err = codec.Decode(in.Body)
-	}
+	req, err := spec.RequestFrom(in.Meta.FromJSON).Decode(in.Body)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 	}

@@ -69,6 +69,7 @@ type Server struct {
 	running    atomic.Pointer[inflight.Counter] // counts running handlers; replaced by DrainHandlers
 	handlers   registry
 	loads      serviceLoads
+	processors *admission.Queue // for the handlers that compute
 	unserved   unserved
 	followed   followedStreams
 	workers    *workerpool.Pool
@@ -82,6 +83,7 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Server {
 		cfg: cfg, ctx: ctx, router: router, codec: cfg.Codec, guard: cfg.Guard, stats: cfg.Stats, log: cfg.Log,
 		errorLog: ratelog.Limit(cfg.Log, 100), auditLog: ratelog.Limit(cfg.Log, 1000), overloadLog: ratelog.Limit(cfg.Log, 1),
 	}
+	s.processors = admission.NewComputeQueue()
 	s.loads.memory = cfg.Memory
 	s.loads.timeout = cfg.Timeout
 	s.loads.log = ratelog.Limit(cfg.Log, 5)

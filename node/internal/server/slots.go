@@ -20,7 +20,7 @@ import (
 // request. The argument in is nil for a local call.
 //
 // Invariant: the call holds no slot while it waits for its lease, and the lease is valid when the handler starts.
-func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, req any, bytes int) (any, error) {
+func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, req any, bytes int, start admission.Start) (any, error) {
 	state := rpcstate.OfInfo(&ctx.Info)
 	state.HoldsSlot = h.limits != nil || h.TakesSlots || state.Origin != wire.Ordinary
 	if in != nil {
@@ -28,7 +28,7 @@ func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, re
 			return nil, refuseLate(ctx, err)
 		}
 	}
-	if !state.HoldsSlot || h.Spec.Inline() {
+	if !state.HoldsSlot && start == admission.AtOnce || h.Spec.Inline() {
 		return s.handle(ctx, h, req)
 	}
 	defer s.recordWait(h, state)
@@ -37,7 +37,7 @@ func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, re
 		work.Lease = in.Lease()
 	}
 	for ; ; work.Requeued = true {
-		if reply, err := s.tryInSlots(ctx, in, h, req, work); err != errRequeue {
+		if reply, err := s.tryInSlots(ctx, in, h, req, work, start); err != errRequeue {
 			return reply, err
 		}
 		if err := in.AwaitStart(ctx); err != nil {
@@ -55,7 +55,7 @@ func refuseLate(ctx *callContext, cause error) error {
 
 // tryInSlots waits for the concurrency slots that a call needs, and runs its handler. If the caller's lease has lapsed
 // by then, it releases the slots and returns errRequeue instead.
-func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req any, work admission.Work) (_ any, err error) {
+func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req any, work admission.Work, start admission.Start) (_ any, err error) {
 	state := rpcstate.OfInfo(&ctx.Info)
 	var bounded bool
 	if work.Deadline, bounded = ctx.Deadline(); !bounded {
@@ -81,6 +81,16 @@ func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req 
 			return nil, rejected
 		}
 		defer releaseSlot(slot, state, state.Waited, &err)
+		work.Lease = nil
+	}
+	var processor admission.Slot
+	if start == admission.AfterQueue {
+		if processor, err = s.awaitProcessor(ctx, in, h, work); err != nil {
+			return nil, err
+		}
+	}
+	if start != admission.AtOnce {
+		defer h.cpu.Begin(processor).End()
 	}
 	if in != nil && !in.MayStart(ctx) {
 		return nil, errRequeue
@@ -89,6 +99,15 @@ func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req 
 		ctx.call.Shorten(work.Deadline)
 	}
 	return s.handle(ctx, h, req)
+}
+
+// awaitProcessor is awaitSlot for the node's processors. The methods take turns.
+func (s *Server) awaitProcessor(ctx *callContext, in *mux.Incoming, h *handler, work admission.Work) (admission.Slot, error) {
+	h.load.hasComputed.Store(true)
+	h.load.forProcessor.Add(1)
+	defer h.load.forProcessor.Add(-1)
+	work.Flow = h.Spec.Name()
+	return s.awaitSlot(ctx, in, h, s.processors, work)
 }
 
 // releaseSlot frees a slot that the call has got after it had waited for waitedBefore in all.
@@ -145,6 +164,11 @@ func (s *Server) awaitSlot(ctx *callContext, in *mux.Incoming, h *handler, queue
 		defer in.Lease().KeepAlive()()
 	}
 	waiter := queue.Enqueue(work)
+	select { // A rejection must be cheap, and ctx.Done starts a timer.
+	case <-waiter.Ready():
+		return waiter.Result()
+	default:
+	}
 	for {
 		view := s.router.View()
 		if servesAsOwner && !holdsUpMove && !owns(view) {

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"sync/atomic"
@@ -45,12 +44,12 @@ func (s *serverStream) MaxMessage() int { return s.raw.MaxMessage() }
 func (s *serverStream) Send(msg []byte) error { return rpcwire.SendError(s.raw.Send(msg)) }
 
 func (s *serverStream) Recv() ([]byte, error) {
-	msg, err := s.RecvBorrowed(rpcstate.Borrow{})
-	return bytes.Clone(msg), err
+	msg, err := s.RecvBorrowed()
+	return msg.Keep(), err
 }
 
-// RecvBorrowed serves rpcstate.BorrowMessage.
-func (s *serverStream) RecvBorrowed(rpcstate.Borrow) ([]byte, error) {
+// RecvBorrowed implements rpcstate.Borrower.
+func (s *serverStream) RecvBorrowed() (rpcstate.Borrowed, error) {
 	msg, err := s.raw.Recv()
 	return msg, rpcwire.RecvError(err)
 }

@@ -121,7 +121,7 @@ type Stats struct {
 
 func New() *Stats {
 	s := new(Stats)
-	s.Methods.all.Store(&map[string]*Method{otherMethods: newMethod(otherMethods)})
+	s.Methods.all.Store(otherMethods, newMethod(otherMethods))
 	return s
 }
 

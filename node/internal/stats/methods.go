@@ -2,7 +2,6 @@ package stats
 
 import (
 	"encoding/hex"
-	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -73,15 +72,15 @@ func newMethod(name string) *Method {
 	return m
 }
 
-// Methods holds the counters of all methods. Reads are lock-free, because the map is copy-on-write.
+// Methods holds the counters of all methods. Reads are lock-free.
 //
 // Invariant: the map has at most maxMethods entries besides otherMethods and the registered methods.
 type Methods struct {
 	cache [64]atomic.Pointer[cacheEntry] // cache indexed by Spec address; faster than the map
 
 	mu           sync.Mutex
-	unregistered int // entries of all
-	all          atomic.Pointer[map[string]*Method]
+	unregistered int      // entries of all
+	all          sync.Map // of *Method, by name
 }
 
 type cacheEntry struct {
@@ -125,28 +124,36 @@ func (m *Methods) prove(name string, code rpc.Code) *Method {
 
 // add returns the counters of a name. It creates them unless m.unregistered has reached limit.
 func (m *Methods) add(name string, limit int) *Method {
-	if s := (*m.all.Load())[name]; s != nil {
+	if s := m.load(name); s != nil {
 		return s
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	all := *m.all.Load()
-	if s := all[name]; s != nil {
+	if s := m.load(name); s != nil {
 		return s
 	}
 	if m.unregistered >= limit {
-		return all[otherMethods]
+		return m.load(otherMethods)
 	} else if limit <= maxMethods {
 		m.unregistered++
 	}
-	next := maps.Clone(all)
-	next[name] = newMethod(name)
-	m.all.Store(&next)
-	return next[name]
+	s := newMethod(name)
+	m.all.Store(name, s)
+	return s
 }
 
-func (m *Methods) sorted() []*Method {
-	return slices.SortedFunc(maps.Values(*m.all.Load()), func(a, b *Method) int { return strings.Compare(a.name, b.name) })
+func (m *Methods) load(name string) *Method {
+	value, _ := m.all.Load(name)
+	s, _ := value.(*Method)
+	return s
+}
+
+func (m *Methods) sorted() (all []*Method) {
+	for _, s := range m.all.Range {
+		all = append(all, s.(*Method))
+	}
+	slices.SortFunc(all, func(a, b *Method) int { return strings.Compare(a.name, b.name) })
+	return all
 }
 
 // TraceOf returns the trace id from the traceparent entry of m, or "" if the entry is missing,

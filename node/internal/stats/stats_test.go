@@ -43,7 +43,7 @@ func TestMethodsAreBounded(t *testing.T) {
 	for i := range 3 * maxMethods {
 		m.Of(fmt.Sprint("lab.Method", i))
 	}
-	if got := len(*m.all.Load()); got > maxMethods+1 {
+	if got := len(m.sorted()); got > maxMethods+1 {
 		t.Errorf("%d methods have counters of their own", got)
 	}
 	if m.Of("lab.Method0").name != "lab.Method0" || m.Of("lab.Another").name != otherMethods {
@@ -74,7 +74,7 @@ func TestCountersHaveUniqueNames(t *testing.T) {
 
 func TestInventedNamesLeaveRoomForRealMethods(t *testing.T) {
 	var m Methods
-	m.all.Store(&map[string]*Method{otherMethods: newMethod(otherMethods)})
+	m.all.Store(otherMethods, newMethod(otherMethods))
 	end := func(name string, code rpc.Code) string {
 		spec := rpc.NewMethod[int, int](name).Spec()
 		return m.OfEnded(m.OfSpec(spec), spec, code).name

@@ -1349,3 +1349,57 @@
     - file: membership/internal/discovery/errors.go
       old: 'errLoopsBack, errNoSeeds)'
       new: 'errLoopsBack, errNoSeeds) || err != nil && strings.Contains(err.Error(), "not answered yet")'
+
+- name: grant-is-not-passed-on
+  why: A sender that leaves the queue has used no credit, so it seems to owe the next one nothing.
+  package: transport/mux
+  test: TestGrantWakesOnlyTheFirstSender
+  reports: after the first has stopped
+  edits:
+    - file: transport/mux/flow.go
+      old: f.wakeFirstLocked(*queue)
+      new: _ = queue
+
+- name: joined-message-is-released-early
+  why: Once a message is complete, its stream seems to need its buffer no more.
+  package: transport/mux
+  test: TestStreamMessagesOutliveOtherUsesOfThePool
+  runs: 3
+  reports: is damaged
+  edits:
+    - file: transport/internal/parts/joiner.go
+      old: return msg, true
+      new: |-
+        bufpool.Put(msg)
+        j.message = nil
+        return msg, true
+
+- name: streams-take-all-calls
+  why: A stream is a call, so one limit seems to suffice.
+  package: node
+  test: TestOpenStreamsLeaveRoomForCalls
+  reports: one stream too many
+  edits:
+    - file: transport/mux/limits.go
+      old: return l.maxCalls - l.maxCalls/callReserveShare
+      new: return l.maxCalls
+
+- name: member-dials-again
+  why: The test of a link is over when the member appears, so its connection seems useless.
+  package: node
+  test: TestJoinDialsEachMemberOnce
+  reports: dials, want at most
+  edits:
+    - file: node/internal/routing/peers.go
+      old: ls.firstHandle(m))
+      new: ls.router.Endpoint.Peer(m.Name, addr))
+
+- name: compute-queue-predicts-a-burst
+  why: Every other queue keeps a tenth of the timeout for running.
+  package: internal/traffic/admission
+  test: TestComputeQueueServesABurstThatBarelyFits
+  reports: calls were in time
+  edits:
+    - file: internal/traffic/admission/compute.go
+      old: q.isPatient = true
+      new: q.isPatient = false
