@@ -67,7 +67,7 @@ step tutorials          -     yes  packages                             'runs th
 step quickstart         -     yes  'packages python procps'             'from the built packages to a tested service, on the default ports'
 step install            -     yes  ''                                   'go install of both builds, from a module proxy in a directory'
 step deploy             -     yes  'network node kubernetes systemd rpm skopeo jq curl openssl' 'packages, systemd unit, Compose file, Helm chart and image'
-step benchmarks         -     yes  'node python postgres mongodb'       'runs every benchmark once, to see that it works'
+step benchmarks         -     yes  'node python postgres mongodb haproxy' 'runs every benchmark once, to see that it works'
 step mutants            -     yes  'network node python postgres'       'plants a bug against each guarantee; MUTANTS=REGEXP selects some'
 step mutants-invariants -     yes  ''                                   'the same for the invariants of the simulator'
 step mutants-promises   -     yes  ''                                   'the same for plain keyed calls, and their search'
@@ -377,7 +377,7 @@ run_benchmarks() {
   git grep -l '^func Benchmark' -- '*_test.go' ':!bench' ':!entity/bench' | sed -E 's|/[^/]*$||' | sort -u |
     xargs -I FOLDER go -C FOLDER test -run='^$' -bench=. -benchtime=1x
   go -C bench build -o "$work/bench" .
-  for name in calls cluster quorum batch preemption scaling; do "$work/bench" "$name" --quick; done
+  for name in calls costs compute cluster quorum batch preemption scaling; do (cd bench && "$work/bench" "$name" --quick); done
   cd entity/bench || return
   mkdir "$work/python" && ln -s /usr/bin/python3 "$work/python" # Another Python on the PATH may lack aiohttp.
   local PATH=$work/python:$PATH

@@ -104,13 +104,9 @@ func clusterTable(results []clusterResult) *benchkit.RangeTable {
 
 // measure starts a cluster, and fills in the figures of r.
 func (b *clusterBench) measure(ctx context.Context, o benchkit.Options, r *clusterResult) (err error) {
-	names := make([]string, r.Processes)
-	for i := range names {
-		names[i] = fmt.Sprint("n", i)
-	}
 	var with setup
 	if b.tls {
-		err := with.useTLS(names...)
+		err := with.useTLS(memberNames(r.Processes)...)
 		defer os.RemoveAll(with.CertDir)
 		if err != nil {
 			return err
@@ -118,17 +114,7 @@ func (b *clusterBench) measure(ctx context.Context, o benchkit.Options, r *clust
 	}
 	var cluster memberProcesses
 	defer func() { cluster.stop() }()
-	var seeds []string
-	for i, name := range names {
-		addr, err := cluster.add(ctx, memberConfig{Library: r.Peer, Name: name, Seeds: seeds, Size: r.Processes, CertDir: with.CertDir}, o.Profile)
-		if err != nil {
-			return err
-		}
-		if i == 0 {
-			seeds = []string{addr}
-		}
-	}
-	if r.StartCPU, err = cluster.sum(); err != nil {
+	if r.StartCPU, err = cluster.start(ctx, memberConfig{Library: r.Peer, Size: r.Processes, CertDir: with.CertDir}, o.Profile); err != nil {
 		return err
 	}
 	light := memberLoad{Window: 3 * o.Window, Gap: lightLoadGap * time.Duration(r.Processes)}
@@ -162,6 +148,27 @@ type memberProcess struct {
 }
 
 type memberProcesses []memberProcess
+
+func memberNames(count int) (names []string) {
+	for i := range count {
+		names = append(names, fmt.Sprint("n", i))
+	}
+	return names
+}
+
+// start starts cfg.Size processes with the first as their seed. It returns their CPU seconds until each knows all others.
+func (c *memberProcesses) start(ctx context.Context, cfg memberConfig, profileDir string) (float64, error) {
+	for _, cfg.Name = range memberNames(cfg.Size) {
+		addr, err := c.add(ctx, cfg, profileDir)
+		if err != nil {
+			return 0, err
+		}
+		if cfg.Seeds == nil {
+			cfg.Seeds = []string{addr}
+		}
+	}
+	return c.sum()
+}
 
 // add starts a process, and returns its address once it has joined.
 func (c *memberProcesses) add(ctx context.Context, cfg memberConfig, profileDir string) (addr string, _ error) {

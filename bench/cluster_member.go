@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -33,6 +34,7 @@ type memberConfig struct {
 	Seeds         []string
 	Size          int
 	CertDir       string // see setup
+	Secret        string // also the key of a bare memberlist
 }
 
 type memberLoad struct {
@@ -134,7 +136,7 @@ func (l memberLoad) run(ctx context.Context, peer Peer) (callsPerSecond float64,
 func randomKey() string { return strconv.Itoa(benchkit.RandomIndex(clusterKeys)) }
 
 func startWithMesh(ctx context.Context, cfg memberConfig) (*clusterMember, error) {
-	n, err := startNode(ctx, setup{CertDir: cfg.CertDir}, cfg.Name, cfg.Seeds...)
+	n, err := startNode(ctx, setup{CertDir: cfg.CertDir, Secret: cfg.Secret}, cfg.Name, cfg.Seeds...)
 	if err != nil {
 		return nil, err
 	}
@@ -170,6 +172,9 @@ func startWithMemberlist(ctx context.Context, cfg memberConfig) (*clusterMember,
 	config.BindAddr = "127.0.0.1"
 	config.BindPort = 0
 	config.LogOutput = io.Discard
+	if config.SecretKey, err = base64.StdEncoding.DecodeString(cfg.Secret); err != nil {
+		return nil, err
+	}
 	if config.Name, _, err = libraries[0].serve(ctx, with); err != nil {
 		return nil, err
 	}

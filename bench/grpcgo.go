@@ -58,6 +58,7 @@ func serveGRPC(ctx context.Context, with setup) (addr string, stop func(), err e
 	}
 	server := grpc.NewServer(opts...)
 	server.RegisterService(&grpc.ServiceDesc{ServiceName: "bench.Echo", Methods: []grpc.MethodDesc{{MethodName: "Unary", Handler: echo}}}, nil)
+	server.RegisterService(&grpcPages, nil)
 	go func() { _ = server.Serve(ln) }()
 	return ln.Addr().String(), server.Stop, nil
 }

@@ -30,7 +30,7 @@ func serveMesh(ctx context.Context, with setup) (addr string, stop func(), err e
 
 // startNode starts a node with default settings. The client has no handlers, so it owns no key.
 func startNode(ctx context.Context, with setup, name string, seeds ...string) (n *node.Node, err error) {
-	cfg := node.Config{Name: name, Cluster: "bench", Seeds: seeds, Join: node.Join{MinMembers: len(seeds) + 1}}
+	cfg := node.Config{Name: name, Cluster: "bench", Secret: with.Secret, Seeds: seeds, Join: node.Join{MinMembers: len(seeds) + 1}}
 	if with.CertDir != "" {
 		cfg.Gossip.Key = []byte("only on loopback")
 		if cfg.TLS, err = transport.NewTLS(transport.TLSConfig{Load: with.credentials(name)}); err != nil {
@@ -43,6 +43,8 @@ func startNode(ctx context.Context, with setup, name string, seeds ...string) (n
 	}
 	if name != "client" {
 		meshTyped.Handle(n, func(_ context.Context, req *Message) (*Message, error) { return req, nil })
+		servePages(n)
+		serveCompute(n)
 		serveChecks(n)
 		serveWork(n)
 	}
@@ -84,4 +86,26 @@ func serveChecks(r rpc.Registrar) {
 		}
 		return results
 	})
+}
+
+// computeMethods do a fixed amount of work, however often they are preempted.
+var computeMethods = func() (all [10]rpc.Method[int, uint64]) {
+	for i := range all {
+		all[i] = rpc.NewMethod[int, uint64](fmt.Sprint("bench.Compute", i))
+	}
+	return all
+}()
+
+func serveCompute(r rpc.Registrar) {
+	for _, m := range computeMethods {
+		m.Handle(r, func(_ context.Context, rounds *int) (*uint64, error) { return new(churn(*rounds)), nil })
+	}
+}
+
+//go:noinline
+func churn(rounds int) (x uint64) {
+	for range rounds {
+		x = x*6364136223846793005 + 1
+	}
+	return x
 }

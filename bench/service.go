@@ -98,7 +98,7 @@ func (s service) spawn(ctx context.Context, with setup) (*childServer, error) {
 // serveChild runs a service, prints its address, and returns at EOF on stdin. So the child never
 // outlives its parent.
 func serveChild(ctx context.Context, name string, stdin io.Reader, stdout io.Writer) error {
-	picked, err := benchkit.Pick(echoServices(), []string{name}, func(s service) string { return s.name })
+	picked, err := benchkit.Pick(append(echoServices(), httpService, gatewayService), []string{name}, func(s service) string { return s.name })
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 type setup struct {
 	Tuned   bool
 	CertDir string   // has the files for mutual TLS; empty: plaintext
+	Secret  string   // of the mesh; excludes CertDir
 	Name    string   // of the server's node; empty: "server"
 	Seeds   []string // of the server's node
 	OneCore bool     // GOMAXPROCS=1; excludes Tuned
