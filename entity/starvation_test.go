@@ -62,7 +62,7 @@ func TestHandoffWithSmallMessages(t *testing.T) {
 
 func TestHandoffPassesAFullConnection(t *testing.T) {
 	t.Parallel()
-	const limit = 16
+	const limit = 15 // too few for a reserve, so that streams can fill it
 	hold := rpc.NewStream[int, int]("other.Hold")
 	withPair(t, func(h *harness) {
 		h.extra = func(n *node.Node) {
