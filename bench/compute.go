@@ -43,7 +43,7 @@ func computeCommand() *cobra.Command {
 	cmd.Flags().DurationSliceVar(&b.handlers, "handlers", []time.Duration{200 * time.Microsecond, 2 * time.Millisecond, 20 * time.Millisecond}, "the CPU time of a call")
 	benchkit.SetQuickDefault(cmd, "handlers", 2*time.Millisecond)
 	cmd.Flags().IntSliceVar(&b.methods, "methods", []int{1, len(computeMethods)}, "over how many methods the calls are spread")
-	cmd.Flags().DurationVar(&b.timeout, "timeout", time.Second, "of a call")
+	cmd.Flags().DurationVar(&b.timeout, "timeout", time.Second, "the timeout of each call")
 	cmd.Flags().BoolVar(&b.allCores, "all-cores", false, "give the server all processors instead of one")
 	return cmd
 }

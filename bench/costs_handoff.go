@@ -48,7 +48,10 @@ func handoff(ctx context.Context, _ *lab) (float64, error) {
 				return err
 			},
 		})
-		return n, cmp.Or(err, n.Start(ctx))
+		if err != nil {
+			return nil, err
+		}
+		return n, n.Start(ctx)
 	}
 	a, err := start("a")
 	if err != nil {

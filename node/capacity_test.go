@@ -49,14 +49,14 @@ func TestOpenStreamsLeaveRoomForCalls(t *testing.T) {
 			})
 		}
 		cluster.Agree(a, cluster.Start("b"))
-		var first *rpc.ClientStream[int, int]
+		var last *rpc.ClientStream[int, int]
 		for range 30 {
 			s, err := hold.Open(t.Context(), a, rpc.Key("k"))
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer s.Close()
-			first = s
+			last = s
 		}
 		began := time.Now()
 		if _, err := hold.Open(t.Context(), a, rpc.Key("k")); !errors.Is(err, rpc.ResourceExhausted) || !rpc.NotExecuted(err) || time.Since(began) > 0 {
@@ -65,12 +65,13 @@ func TestOpenStreamsLeaveRoomForCalls(t *testing.T) {
 		if _, err := ping.Call(t.Context(), a, new(1), rpc.Key("k")); err != nil {
 			t.Errorf("a call: %v", err)
 		}
-		time.AfterFunc(time.Minute, first.Close)
-		for _, err := range hold.Follow(t.Context(), a, "k", func(*int) *int { return new(0) }) {
-			if err != nil || time.Since(began) < time.Minute {
-				t.Errorf("Follow, after %v: %v", time.Since(began), err)
-			}
+		time.AfterFunc(time.Minute, last.Close)
+		err := errors.New("no message")
+		for _, err = range hold.Follow(t.Context(), a, "k", func(*int) *int { return new(0) }) {
 			break
+		}
+		if err != nil || time.Since(began) < time.Minute {
+			t.Errorf("Follow, after %v: %v", time.Since(began), err)
 		}
 	})
 }
@@ -118,7 +119,7 @@ func TestRegisteringManyMethodsTakesLinearMemory(t *testing.T) {
 	}
 }
 
-// startHolders starts a, which holds state in each of its partitions, and b, which has no keys until a stops.
+// startHolders starts two nodes that share the partitions, and returns the first.
 func startHolders(t *testing.T, partitions uint32, h node.Handoff) (a *node.Node) {
 	touch := rpc.NewMethod[int, int]("state.Touch")
 	cluster := plainCluster(t, func(cfg *node.Config) { cfg.Table.Partitions = partitions })

@@ -40,6 +40,7 @@ var (
 type Handoff struct {
 	// Export writes the state of a partition that another node owns. It must not change the state,
 	// and may run more than once. If it fails, it is retried and the partition's calls wait.
+	// Writes to w fail once Export has returned.
 	Export func(partition uint32, w io.Writer) error
 	// Import installs the state of a partition before this node serves it. If it fails, it must
 	// leave the partition as it was. The sender then keeps the state, and it is retried.
@@ -47,7 +48,7 @@ type Handoff struct {
 	// Drop deletes a partition that another node has imported. May be nil.
 	Drop func(partition uint32)
 	// Size estimates the bytes that Export would write, so that Config.Rebalance can count the cost of a
-	// move. It must be fast, and runs concurrently with calls and the other functions. Nil: moves are free.
+	// move, and an expired drain can say what was left. It must be fast, and runs concurrently with calls and the other functions. Nil: moves are free.
 	// Return 0 only for an empty partition, because "meshnode leave" discards empty partitions without --force.
 	Size func(partition uint32) int
 	// Interrupt runs if calls are still in flight InterruptAfter after their partition was closed.

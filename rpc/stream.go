@@ -133,7 +133,7 @@ func (m *streamSide) send(msg any) error {
 		return Errorf(e.Code, "message of %s: %s", m.name, e.Message).After(e.RetryAfter)
 	}
 	defer bufpool.Put(b)
-	return streamError(m.raw.Send(slices.Clip(b)))
+	return streamError(m.raw.Send(slices.Clip(b))) // An interceptor must not see the pooled capacity.
 }
 
 // messageLimit returns the size in bytes at which encoding a message is aborted, or 0 if raw has no

@@ -43,7 +43,7 @@ type Config struct {
 	// and must return when ctx is done. Required.
 	Identify func(ctx context.Context, addr netip.AddrPort) (member.Identity, error)
 	// Contact is Identify for an address at which a certain process is expected. It may use a connection that it has
-	// dialed before, if the process still answers on that. If it is nil, Identify is used.
+	// dialed before, if that passes a ping. If it is nil, Identify is used.
 	Contact func(ctx context.Context, expected member.Identity, addr netip.AddrPort) (member.Identity, error)
 	// Reach sends req over the mesh protocol to the member at addr, which handles it with
 	// AnswerReach. If the member does not support the request, Reach should report ReachOK. It is

@@ -35,7 +35,7 @@ func (c *core) open(ctx context.Context, call *rpc.Call) error {
 		return err
 	}
 	deadline, _, _ := rpcwire.DeadlineOf(ctx, call, 0, c.router.Started)
-	req := mux.Request{Method: call.Spec.Name(), Deadline: deadline, AcceptTimeout: c.timeout, Meta: meta, SparesCalls: rpcwire.SparesCalls(call.Spec)}
+	req := mux.Request{Method: call.Spec.Name(), Deadline: deadline, AcceptTimeout: c.timeout, Meta: meta, LeavesCallReserve: rpcwire.LeavesCallReserve(call.Spec)}
 	conn, s, refused, err := c.openAtContact(ctx, &req)
 	if c.shouldResend(ctx, conn, err) {
 		conn, s, refused, err = c.openAtContact(ctx, &req)

@@ -27,8 +27,8 @@ type Request struct {
 	Failover FailoverPolicy
 	// Retriable says that the caller may abandon this attempt and send another; see CallError.Abandoned.
 	Retriable bool
-	// SparesCalls makes Open fail with ErrTooManyStreams instead of using the part of MaxCalls that is reserved for calls.
-	SparesCalls bool
+	// LeavesCallReserve makes Open fail with ErrTooManyStreams instead of using the part of MaxCalls that is reserved for calls.
+	LeavesCallReserve bool
 }
 
 // Size limits, in bytes, of the bodies that must fit into a single frame.
@@ -220,7 +220,7 @@ func (c *caller) registerLocked(r *Reply, req *Request, left time.Duration) (wai
 		return 0, ErrClosed
 	case c.state.goaway.Load():
 		return 0, connerr.ErrShutdown
-	case req.SparesCalls && c.calls.streams >= c.limits.maxStreams():
+	case req.LeavesCallReserve && c.calls.streams >= c.limits.maxStreams():
 		return 0, ErrTooManyStreams
 	case c.calls.n >= c.limits.maxCalls:
 		return 0, ErrTooManyCalls

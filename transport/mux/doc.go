@@ -15,7 +15,7 @@
 //	server    admits and serves the peer's calls           serve.go, respond.go, incalls.go
 //	writer    batches frames into writes                   writer.go, control.go, backpressure.go
 //	reader    passes each frame to its part                read.go, frames.go
-//	outflow   sends data frames within the peer's windows  flow.go
+//	outflow   sends data frames within the peer's windows  flow.go, creditqueue.go
 //	Lease     keeps abandoned attempts from starting late  lease.go, renewal.go
 //	liveness  exchanges pings, and records silence         liveness.go
 //	upkeep    closes dead and idle connections             maintain.go

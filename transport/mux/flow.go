@@ -65,7 +65,8 @@ func (f *outflow) newStreamSender(id uint64) *sender {
 // data frame are one step.
 //
 // Invariant: credit is never negative. If it suffices for the first sender of a queue, that sender has been woken. No
-// other is woken, so the cost of a grant does not depend on the number of waiters.
+// other is woken, so the cost of a grant does not depend on the number of waiters. A sender that finds enough
+// credit takes it, even if others wait.
 type outflow struct {
 	out          *writer
 	limits       *peerLimits
@@ -94,7 +95,8 @@ func (f *outflow) sendBody(ctx context.Context, s *sender, body []byte) (rest []
 		if err != nil || isLast {
 			s.ticket = 0
 		}
-		if f.dequeueLocked(s); err != nil {
+		f.dequeueLocked(s)
+		if err != nil {
 			f.out.mu.Unlock()
 			return body, err
 		}
@@ -134,7 +136,8 @@ func (f *outflow) reserveLocked(ctx context.Context, s *sender, queue *creditQue
 		isQueued := s.queue != nil
 		f.out.mu.Unlock()
 		err := f.awaitCredit(ctx, s, isQueued)
-		if f.out.mu.Lock(); err != nil {
+		f.out.mu.Lock()
+		if err != nil {
 			return 0, err
 		}
 	}

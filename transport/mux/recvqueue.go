@@ -225,7 +225,8 @@ func (q *recvQueue) takeSegment() (recvState, error) {
 	case len(q.unread) > 0:
 		q.draining = q.unread[0].data
 		q.drained = q.unread[0].buffer
-		if q.unread[0] = (segment{}); len(q.unread) == 1 {
+		q.unread[0] = segment{}
+		if len(q.unread) == 1 {
 			q.unread = q.unread[:0] // keeps the array
 		} else {
 			q.unread = q.unread[1:]

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -148,12 +148,13 @@ func (s *Stream) CloseSend() error {
 	return nil
 }
 
+// Recv returns the next message, which is valid for as long as bufpool.Loan says.
 func (s *Stream) Recv() ([]byte, error) { return s.recv(s.conn.ep.cfg.MaxBody) }
 
 // RecvOwned is Recv for a message that the caller may keep.
 func (s *Stream) RecvOwned() ([]byte, error) {
 	msg, err := s.Recv()
-	return rpcstate.Borrowed(msg).Keep(), err
+	return bufpool.Loan(msg).Keep(), err
 }
 
 // recv is Recv for a message of at most limit bytes.

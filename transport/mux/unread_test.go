@@ -184,8 +184,7 @@ func TestWindowRegrows(t *testing.T) {
 	})
 }
 
-// TestIdleStreamsKeepNoBuffers checks that an idle stream keeps no large buffers, whatever was in
-// them.
+// TestIdleStreamsKeepNoBuffers checks that a stream whose receiver is blocked holds no segment.
 func TestIdleStreamsKeepNoBuffers(t *testing.T) {
 	overAll(t, func(l *harness) {
 		l.bulk()
@@ -213,7 +212,7 @@ func TestIdleStreamsKeepNoBuffers(t *testing.T) {
 			}
 			return len(s.in.unread) + cap(s.in.drained)
 		}
-		testkit.Eventually(l, waitTimeout, "small buffers", func() bool { return kept() == 0 })
+		testkit.Eventually(l, waitTimeout, "no buffers", func() bool { return kept() == 0 })
 		s.Close()
 		<-ctx.Done()
 		checkStreamsReleased(l, c, h)

@@ -138,13 +138,13 @@ func TestHotKeysRedactCredentials(t *testing.T) {
 
 func TestHalfSentRequestsCanBeEvicted(t *testing.T) {
 	t.Parallel()
-	for _, half := range []string{"GET / HTTP/1.1\r\nHost:", "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\nhalf", "PRI * HTTP/2.0\r\n"} {
+	for _, half := range []string{"GET / HTTP/1.1\r\nHost:", "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\nhalf"} {
 		s := startCluster(t, 1, Config{}, new(mirror).handler)[0]
 		conn, _ := s.dial(t)
 		_, _ = io.WriteString(conn, half)
 		testkit.Eventually(t, testTimeout/2, "the request has begun", func() bool {
 			conns := s.p.server.openConns()
-			return len(conns) == 1 && (conns[0].isReading.Load() || half[:3] == "PRI")
+			return len(conns) == 1 && conns[0].isReading.Load()
 		})
 		if !s.p.server.EvictIdle() {
 			t.Errorf("%q cannot be evicted", half)

@@ -105,7 +105,7 @@ func bigEndian(b []byte) (n uint64) {
 	return n
 }
 
-// asString returns a string that shares the memory of b. Do not retain it.
+// asString returns a string that shares the memory of b, which must not change while the string is in use.
 func asString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
 func (r *reader) array(dst []byte, n int) (_ []byte, err error) {

@@ -131,7 +131,8 @@ func (p parser) scalar(dst []byte) ([]byte, error) {
 	return appendNumber(dst, asString(text))
 }
 
-// unquote returns the content of a well-formed string, which may share its memory.
+// unquote returns the content of a well-formed string, which may share its memory. That stays valid until fromJSON
+// returns, because jsonscan reads the input in place.
 func unquote(quoted []byte) string {
 	if bytes.IndexByte(quoted, '\\') < 0 {
 		return asString(quoted[1 : len(quoted)-1])

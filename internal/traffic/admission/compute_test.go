@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-func TestOnlyAMethodWithRepeatedLongStintsWaitsForAProcessor(t *testing.T) {
+func TestOnlyAMethodWithRepeatedLongTimeSlicesWaitsForAProcessor(t *testing.T) {
 	var use CPUUse
 	now := time.Hour
-	expect := func(when string, delay time.Duration, want Start) {
+	expect := func(when string, delay time.Duration, want StartMode) {
 		t.Helper()
 		if got := use.StartOf(now-delay, now); got != want {
 			t.Errorf("%s: the start is %d, want %d", when, got, want)

@@ -6,7 +6,8 @@
 // # One queue, several policies
 //
 // A Queue hands out slots. Work that finds none waits, by lane and in turns by flow. Once a queue has lasted, it predicts
-// each wait by Little's law, and rejects the work that would be late. A pure policy sets the number of slots:
+// each wait by Little's law, and rejects the work that would be late. The compute queue does so only once a waiter has
+// run out of time. A pure policy sets the number of slots:
 //
 //	startWindow   what the node can see: calls that an app's process has not started
 //	fixed         the same for processors (cpu.go), and what the user declares as a number
@@ -24,5 +25,6 @@
 //  2. A message or a step waits for a background slot (server/slots.go, engine/slots.go). That does not use its timeout.
 //  3. A call to an entity waits in its mailbox.
 //  4. Its handler waits for a slot of its Method, and then for a processor or for the window of its app.
+//     A plain method waits for a processor only if it computes.
 //  5. Its commit waits for its kind's share of the store (storeclient/share.go).
 package admission

@@ -54,8 +54,9 @@ type Queue struct {
 	memory  *Memory // nil: unbounded
 	bytes   int     // of the waiters; memory guards it
 	log     zerolog.Logger
-	// isPatient means that it predicts no wait until a waiter has run out of time, and that work may wait to the last moment.
-	isPatient bool
+	// isForCompute means that work may wait to the last moment, that the queue predicts no wait until a waiter has run out of
+	// time, and that it stays short during a lasting overload.
+	isForCompute bool
 
 	timeout      atomic.Int64 // of its method, or of its longest step so far
 	latestCohort atomic.Pointer[cohort]

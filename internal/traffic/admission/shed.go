@@ -15,6 +15,11 @@ const (
 	// minBacklog is how long work must have been waiting before the queue trusts its prediction.
 	minBacklog = 250 * time.Millisecond
 
+	// The compute queue keeps at most 1/maxRunShare of a call's time for running.
+	maxRunShare = 10
+	// computeWaitDivisor shortens its waits during a lasting overload, because the garbage collector scans the stack of each waiter.
+	computeWaitDivisor = 8
+
 	// The bounds of Rejection.RetryAfter.
 	minRetryAfter = 100 * time.Millisecond
 	maxRetryAfter = 5 * time.Second
@@ -36,9 +41,9 @@ func (q *Queue) maxWaitLocked(work Work) time.Duration {
 	switch {
 	case work.MaxWait > 0:
 		return work.MaxWait
-	case q.isPatient:
+	case q.isForCompute:
 		left := time.Until(work.Deadline)
-		return left - min(q.pace.hold(q.stats().Limit), left/10)
+		return left - min(q.pace.hold(q.stats().Limit), left/maxRunShare)
 	case q.isSafetyNetLocked():
 		return time.Until(work.Deadline) / netWaitDivisor
 	}
@@ -63,8 +68,8 @@ func (q *Queue) reserveLocked(w *Waiter) (displaced []*Waiter, _ error) {
 	stats := q.stats()
 	timeout := q.remainingWaitLocked(w, w.arrived)
 	// A queue that stays full would serve all work at the last moment, and any delay would make it late.
-	if isSustained := q.overload.sustained(w.arrived); isSustained && q.isPatient {
-		timeout /= 8 // Its work is short, and the garbage collector scans the stack of each waiter.
+	if isSustained := q.overload.sustained(w.arrived); isSustained && q.isForCompute {
+		timeout /= computeWaitDivisor
 	} else if isSustained {
 		timeout /= 2
 	}
@@ -100,7 +105,7 @@ func (q *Queue) checkWaitLocked(ahead int, now, timeout time.Duration) error {
 // overloadedLocked reports whether the queue can trust its predictions. After a stall or a cold start, the latencies look
 // like those of an overload, but nothing has to wait for long.
 func (q *Queue) overloadedLocked(now time.Duration) bool {
-	hasLasted := q.overload.recent(now) || !q.isPatient && q.waiting.Load() > 0 && now-q.busySince >= minBacklog
+	hasLasted := q.overload.recent(now) || !q.isForCompute && q.waiting.Load() > 0 && now-q.busySince >= minBacklog
 	return hasLasted && q.pace.samples == paceSamples && q.policy.saturated()
 }
 

@@ -73,7 +73,9 @@ func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Durat
 	if err != nil {
 		noRoom = rpcwire.TooManyStreams(cc.call.Spec, err)
 	}
-	if err == nil && (reply == nil || reply.Meta.StoreTime == 0) || err != nil && ctx.Err() == nil && noRoom == nil {
+	answered := err == nil && (reply == nil || reply.Meta.StoreTime == 0)
+	peerFailed := err != nil && ctx.Err() == nil && noRoom == nil
+	if answered || peerFailed {
 		cc.recordOutcome(t, start, reply, err)
 	} else if t.counted {
 		t.peer.Load.Done() // a canceled call, a refused id or a local limit says nothing about the peer's health
@@ -362,7 +364,7 @@ func (cc *clientCall) openStream(ctx context.Context, conn *mux.Conn, peer strin
 		req.Left = 0
 	}
 	req.Meta.Resumable = rpcstate.OfCall(cc.call).Resumable
-	req.SparesCalls = rpcwire.SparesCalls(cc.call.Spec)
+	req.LeavesCallReserve = rpcwire.LeavesCallReserve(cc.call.Spec)
 	s, refusal, err := conn.Open(ctx, req)
 	if err != nil || refusal != nil {
 		return refusal, err

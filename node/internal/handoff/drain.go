@@ -23,33 +23,46 @@ const abandonGrace = 500 * time.Millisecond
 //
 // stopBegan is when the drain timeout started. After that timeout, the error says which one would have sufficed.
 func (d *Driver) Drain(ctx context.Context, stopBegan time.Time) error {
-	d.mu.Lock()
-	d.drain = drainPace{began: time.Now(), sizes: map[uint32]int{}}
-	d.mu.Unlock()
+	d.beginDrain()
 	err := d.drainInTime(ctx)
 	if err == nil || ctx.Err() != context.DeadlineExceeded {
 		return err
 	}
-	left := d.heldPartitions()
-	if len(left) == 0 {
-		return err
-	}
-	declared := d.sizes(left)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return fmt.Errorf("%w; %s", err, d.drain.describe(left, declared, stopBegan))
+	if left := d.heldLocked(); len(left) > 0 {
+		return fmt.Errorf("%w; %s", err, d.drain.describe(left, stopBegan))
+	}
+	return err
 }
 
-func (d *Driver) heldPartitions() (held []uint32) {
+// beginDrain asks for the sizes in the background. Whatever holds up the drain may block State.Size too.
+func (d *Driver) beginDrain() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.drain = drainProgress{began: time.Now(), exported: map[uint32]int{}}
+	if d.cfg.State.Size == nil || d.ctx.Err() != nil {
+		return
+	}
+	held := d.heldLocked()
+	d.tasks.Go(func() {
+		declared := d.sizes(held)
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.drain.declared = declared
+	})
+}
+
+func (d *Driver) heldLocked() (held []uint32) {
 	for p, s := range d.machine.partitions {
-		if s.phase != absent && s.phase != dropping {
+		if s.isHeld() {
 			held = append(held, uint32(p))
 		}
 	}
 	return held
 }
+
+func (p partition) isHeld() bool { return p.phase != absent && p.phase != dropping }
 
 func (d *Driver) drainInTime(ctx context.Context) error {
 	if due, ok := ctx.Deadline(); ok {
@@ -84,7 +97,7 @@ func (d *Driver) awaitDrained(ctx context.Context) error {
 func (d *Driver) drainResult(late bool) (progress <-chan struct{}, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	holds := slices.ContainsFunc(d.machine.partitions, func(s partition) bool { return s.phase != absent && s.phase != dropping })
+	holds := slices.ContainsFunc(d.machine.partitions, partition.isHeld)
 	busy := holds || slices.ContainsFunc(d.machine.partitions, func(s partition) bool { return s.phase == dropping })
 	switch {
 	case holds && d.table.Len() == 0 && d.deadOwner == "" && !d.cfg.Cluster().Successor:

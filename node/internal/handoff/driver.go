@@ -96,7 +96,7 @@ type Driver struct {
 	arrivals map[transfer]*arrival
 	queries  map[Process]uint64 // the round of the query in flight to each member
 	orphans  orphans
-	drain    drainPace
+	drain    drainProgress
 	stuck    []Wait           // those that were the same in the last two reports
 	failures map[string]error // latest error by peer name; local imports use this node's name
 	partial  error            // the latest ErrPartialExport since this node left the table

@@ -280,13 +280,18 @@ func (d *Driver) sendStates(s *rpc.ClientStream[PushRequest, PushReply], to Proc
 	size := 0
 	flush := func() error {
 		d.pace(size)
-		err := s.Send(&req)
+		if err := s.Send(&req); err != nil {
+			return err
+		}
+		d.mu.Lock()
+		d.drain.noteSent(size)
+		d.mu.Unlock()
 		for _, c := range req.Chunks {
 			bufpool.Put(c.Data)
 		}
 		req.Chunks = req.Chunks[:0]
 		size = 0
-		return err
+		return nil
 	}
 	for _, e := range batch {
 		if len(e.pieces) == 0 {
@@ -308,11 +313,10 @@ func (d *Driver) sendStates(s *rpc.ClientStream[PushRequest, PushReply], to Proc
 
 // pace waits until Config.Rate has covered the bytes sent earlier, and charges n more.
 func (d *Driver) pace(n int) {
-	d.mu.Lock()
-	if d.drain.noteSent(n); d.cfg.Rate == 0 {
-		d.mu.Unlock()
+	if d.cfg.Rate == 0 {
 		return
 	}
+	d.mu.Lock()
 	wait := max(time.Until(d.paced), 0)
 	d.paced = time.Now().Add(wait + time.Duration(n)*time.Second/time.Duration(d.cfg.Rate))
 	d.mu.Unlock()

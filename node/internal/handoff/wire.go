@@ -15,8 +15,8 @@ const (
 	batchPartitions = 512
 	batchBytes      = 256 << 10
 	pieceBytes      = 56 << 10 // of the state in one Chunk
-	messageBytes    = 62 << 10 // of its chunks, so that a message fits into one frame, and into MinBody
-	chunkOverhead   = 32
+	messageBytes    = 62 << 10 // limit of the chunks in one message, so that it fits into one frame and into MinBody
+	chunkOverhead   = 32       // bytes that encode a Chunk, besides its data
 	maxErrorBytes   = 1 << 10
 )
 

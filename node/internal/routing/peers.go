@@ -41,15 +41,15 @@ func (p *Peer) Boot() uint64 { return p.boot }
 // probe in flight.
 type Links struct {
 	part
-	repeats  zerolog.Logger // rate-limited
-	probes   *inflight.Counter
-	health   *outlier.Detector
-	contacts contacts
+	repeats zerolog.Logger // rate-limited
+	probes  *inflight.Counter
+	health  *outlier.Detector
+	pending pendingPeers
 }
 
 func newLinks(p part) *Links {
 	ls := &Links{part: p, repeats: ratelog.Limit(p.cfg.Log, 100), probes: inflight.New(), health: outlier.New(p.cfg.Outliers)}
-	ls.contacts.handles = map[contactKey]*mux.Peer{}
+	ls.pending.handles = map[pendingKey]*mux.Peer{}
 	ls.health.OnEject(ls.onEject)
 	return ls
 }

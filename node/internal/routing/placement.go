@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -64,7 +65,7 @@ func (p *placements) Announced(service uint64) *router.Table {
 func MeshService() uint64 { return wire.ServiceID(MeshName) }
 
 // MeshName is the name of the built-in service that all members serve.
-const MeshName = "mesh"
+const MeshName = rpcwire.MeshService
 
 // Named returns the id and placement of a service given as "cart" or "cart.*". An empty name
 // selects the cluster-wide placement. It fails with NotFound if no member has announced it.

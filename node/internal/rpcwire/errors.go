@@ -70,9 +70,6 @@ func TooManyStreams(spec *rpc.Spec, err error) *rpc.Error {
 		"or raise transport.Limits.MaxCalls on both sides", spec.Name()).After(streamRetryAfter)
 }
 
-// SparesCalls returns mux.Request.SparesCalls for a stream. The mesh's own streams may use the reserve.
-func SparesCalls(spec *rpc.Spec) bool { return spec.Service() != "mesh" }
-
 // BrokenByPeer reports whether a call failed because the serving process dropped the connection, as
 // in a crash. It is false for a graceful shutdown, which the peer announces first, and for an
 // unresponsive or partitioned peer, which does not close the connection.

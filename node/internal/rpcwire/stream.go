@@ -5,17 +5,23 @@ import (
 	"errors"
 	"io"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/mux"
 	"github.com/meshnode/meshnode/transport/pipe"
 )
 
+// LeavesCallReserve returns that field of mux.Request for a stream. The mesh's own streams may use the reserve.
+func LeavesCallReserve(spec *rpc.Spec) bool { return spec.Service() != MeshService }
+
 // LocalStream returns the caller's side of a stream that this node serves.
 func LocalStream(p *pipe.Pipe, spec *rpc.Spec) rpc.RawStream {
 	return &clientStream{spec: spec, rawStream: p.Caller(), status: p.Status}
 }
+
+// MeshService is the service of the built-in methods.
+const MeshService = "mesh"
 
 // clientStream is the caller's side of a local or remote stream.
 type clientStream struct {
@@ -52,7 +58,7 @@ func (s *clientStream) Recv() ([]byte, error) {
 }
 
 // RecvBorrowed implements rpcstate.Borrower.
-func (s *clientStream) RecvBorrowed() (rpcstate.Borrowed, error) {
+func (s *clientStream) RecvBorrowed() (bufpool.Loan, error) {
 	msg, err := s.rawStream.Recv()
 	if err != io.EOF {
 		return msg, brokenStream(s.spec, RecvError(err))

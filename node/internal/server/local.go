@@ -30,7 +30,7 @@ type LocalResult struct {
 	Outcome Outcome
 	// If the call was Executed without Err, one of these has its reply.
 	Body     []byte // encoded, in a slice of package bufpool
-	RawReply any    // a *[]byte that the caller owns
+	RawReply any    // decoded, as Call.Reply is; the caller owns it
 
 	Err      *rpc.Error
 	Consumed bool // see rpcstate.InfoState

@@ -26,7 +26,7 @@ type localCall struct {
 	req           any
 	buffer        []byte        // pooled; holds the undecoded request; may be nil
 	bytes         int32         // of the encoded request
-	wantsRawReply bool          // see LocalResult
+	wantsRawReply bool          // the caller takes a raw reply, and has no Call.Into
 	submitted     time.Duration // to the workers, since the node's start
 	server        *Server
 	inFlight      *inflight.Counter

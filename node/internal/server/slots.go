@@ -20,7 +20,7 @@ import (
 // request. The argument in is nil for a local call.
 //
 // Invariant: the call holds no slot while it waits for its lease, and the lease is valid when the handler starts.
-func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, req any, bytes int, start admission.Start) (any, error) {
+func (s *Server) handleInSlot(ctx *callContext, in *mux.Incoming, h *handler, req any, bytes int, start admission.StartMode) (any, error) {
 	state := rpcstate.OfInfo(&ctx.Info)
 	state.HoldsSlot = h.limits != nil || h.TakesSlots || state.Origin != wire.Ordinary
 	if in != nil {
@@ -55,7 +55,7 @@ func refuseLate(ctx *callContext, cause error) error {
 
 // tryInSlots waits for the concurrency slots that a call needs, and runs its handler. If the caller's lease has lapsed
 // by then, it releases the slots and returns errRequeue instead.
-func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req any, work admission.Work, start admission.Start) (_ any, err error) {
+func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req any, work admission.Work, start admission.StartMode) (_ any, err error) {
 	state := rpcstate.OfInfo(&ctx.Info)
 	var bounded bool
 	if work.Deadline, bounded = ctx.Deadline(); !bounded {
@@ -89,14 +89,17 @@ func (s *Server) tryInSlots(ctx *callContext, in *mux.Incoming, h *handler, req 
 			return nil, err
 		}
 	}
-	if start != admission.AtOnce {
-		defer h.cpu.Begin(processor).End()
-	}
 	if in != nil && !in.MayStart(ctx) {
+		if start == admission.AfterQueue {
+			processor.Abandon()
+		}
 		return nil, errRequeue
 	}
 	if bounded && state.Origin == wire.Background {
 		ctx.call.Shorten(work.Deadline)
+	}
+	if start != admission.AtOnce {
+		defer h.cpu.Begin(processor).End()
 	}
 	return s.handle(ctx, h, req)
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/bufpool"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/handoff"
@@ -49,7 +50,7 @@ func (s *serverStream) Recv() ([]byte, error) {
 }
 
 // RecvBorrowed implements rpcstate.Borrower.
-func (s *serverStream) RecvBorrowed() (rpcstate.Borrowed, error) {
+func (s *serverStream) RecvBorrowed() (bufpool.Loan, error) {
 	msg, err := s.raw.Recv()
 	return msg, rpcwire.RecvError(err)
 }

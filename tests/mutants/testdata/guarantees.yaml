@@ -1401,5 +1401,5 @@
   reports: calls were in time
   edits:
     - file: internal/traffic/admission/compute.go
-      old: q.isPatient = true
-      new: q.isPatient = false
+      old: q.isForCompute = true
+      new: q.isForCompute = false

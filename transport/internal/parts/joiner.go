@@ -1,9 +1,6 @@
 package parts
 
-import (
-	"github.com/meshnode/meshnode/internal/base/bufpool"
-	"github.com/meshnode/meshnode/transport/wire"
-)
+import "github.com/meshnode/meshnode/internal/base/bufpool"
 
 // Joiner joins the parts of a stream's messages. The zero value is ready.
 type Joiner struct {
@@ -23,21 +20,24 @@ func (j *Joiner) Len() int {
 	return len(j.message)
 }
 
-// Add adds a part, and returns the message if that is complete. A message of more than wire.Chunk bytes is a pooled slice
-// that the caller owns. A shorter one is part itself, or is valid until the next call of Add or Release.
-func (j *Joiner) Add(part []byte, more bool) (msg []byte, isComplete bool) {
+// Add adds a part, and returns the message if that is complete. Unless the caller owns it, the message is part itself, or
+// is valid until the next call of Add or Release.
+func (j *Joiner) Add(part []byte, more bool) (msg bufpool.Loan, isComplete bool) {
 	if !j.isPartial {
-		if j.Release(); !more && len(part) <= wire.Chunk {
+		j.Release()
+		if !more && !bufpool.Loan(part).IsOwned() {
 			return part, true
 		}
 		j.message = bufpool.Get(j.lastLength)
 	}
 	j.message = append(bufpool.Grow(j.message, len(part)), part...)
-	if j.isPartial = more; more {
+	j.isPartial = more
+	if more {
 		return nil, false
 	}
 	msg = j.message
-	if j.lastLength = len(msg); len(msg) > wire.Chunk {
+	j.lastLength = len(msg)
+	if msg.IsOwned() {
 		j.message = nil
 	}
 	return msg, true

@@ -6,39 +6,41 @@ import (
 	"time"
 )
 
-// drainPace measures the exports of a drain, so that its error can say how much time was missing. Driver.mu guards it.
-type drainPace struct {
+// drainProgress measures the exports of a drain, so that its error can say how much time was missing. Driver.mu guards it.
+type drainProgress struct {
 	began    time.Time
-	sizes    map[uint32]int // of the latest export of each partition, in bytes; nil before a drain
+	exported map[uint32]int // bytes of the latest export of each partition; nil before a drain
+	declared map[uint32]int // the results of State.Size; may be empty
 	sent     int            // bytes, including those that were sent again
 	lastSent time.Time
 }
 
-func (p *drainPace) noteExport(partition uint32, bytes int) {
-	if p.sizes != nil {
-		p.sizes[partition] = bytes
+func (p *drainProgress) noteExport(partition uint32, bytes int) {
+	if p.exported != nil {
+		p.exported[partition] = bytes
 	}
 }
 
-func (p *drainPace) noteSent(bytes int) {
+func (p *drainProgress) noteSent(bytes int) {
 	p.sent += bytes
 	p.lastSent = time.Now()
 }
 
-// describe estimates the state of the partitions that are left, and the drain timeout that it would have needed. declared
-// has the results of State.Size, if any. stopBegan is when the drain timeout started.
-func (p *drainPace) describe(left []uint32, declared map[uint32]int, stopBegan time.Time) string {
+// describe estimates the state of the partitions that are left, and the drain timeout that it would have needed.
+// stopBegan is when the drain timeout started.
+func (p *drainProgress) describe(left []uint32, stopBegan time.Time) string {
 	exported := 0
-	for _, size := range p.sizes {
+	for _, size := range p.exported {
 		exported += size
 	}
 	leftBytes := 0
 	unexported := 0
 	for _, partition := range left {
-		size, isExported := p.sizes[partition]
+		size, isExported := p.exported[partition]
 		if !isExported {
-			if size = declared[partition]; len(declared) == 0 {
-				size = exported / max(len(p.sizes), 1)
+			size = p.declared[partition]
+			if len(p.declared) == 0 {
+				size = exported / max(len(p.exported), 1)
 			}
 			unexported += size
 		}
@@ -46,7 +48,7 @@ func (p *drainPace) describe(left []uint32, declared map[uint32]int, stopBegan t
 	}
 	text := fmt.Sprintf("%d partitions were left", len(left))
 	if leftBytes > 0 {
-		text = fmt.Sprintf("about %s in %s", megabytes(leftBytes), text)
+		text = fmt.Sprintf("about %s in %s", formatBytes(leftBytes), text)
 	}
 	elapsed := time.Since(p.began)
 	if isStuck := p.sent == 0 || time.Since(p.lastSent) > elapsed/2; isStuck {
@@ -58,7 +60,7 @@ func (p *drainPace) describe(left []uint32, declared map[uint32]int, stopBegan t
 	return fmt.Sprintf("%s; at this pace, a drain timeout of %v would have sufficed", text, time.Duration(math.Ceil(margin*needed))*time.Second)
 }
 
-func megabytes(bytes int) string {
+func formatBytes(bytes int) string {
 	if bytes < 1e6 {
 		return fmt.Sprintf("%d KB", (bytes+999)/1e3)
 	}
