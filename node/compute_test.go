@@ -64,3 +64,41 @@ func TestOnlyHandlersThatComputeAreShed(t *testing.T) {
 		t.Error("no call was rejected, although they needed four times their timeout")
 	}
 }
+
+// If each of these calls took a round of the scheduler, they would need several times their timeout.
+func TestHandlersThatMostlyWaitAreNotShedInABusyProcess(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	n, err := node.New(node.Config{Logger: zerolog.Nop()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	query := rpc.NewMethod[int, int]("busy.Query", rpc.MethodPolicy(rpc.CallPolicy{Retries: rpc.Off, Timeout: 12 * time.Second}))
+	query.Handle(n, func(_ context.Context, req *int) (*int, error) {
+		for began := time.Now(); time.Since(began) < 150*time.Microsecond; {
+		}
+		time.Sleep(5 * time.Millisecond)
+		return req, nil
+	})
+	if err := n.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	var isOver atomic.Bool
+	defer isOver.Store(true)
+	go func() {
+		for !isOver.Load() {
+		}
+	}()
+	var failed atomic.Int64
+	var calls sync.WaitGroup
+	for i := range 4000 {
+		calls.Go(func() {
+			if _, err := query.Call(t.Context(), n, new(i), rpc.Key("k")); err != nil {
+				failed.Add(1)
+			}
+		})
+	}
+	if calls.Wait(); failed.Load() > 0 {
+		t.Errorf("%d calls have failed", failed.Load())
+	}
+}

@@ -32,6 +32,9 @@ func Get(n int) []byte {
 	return make([]byte, 0, smallest<<class)
 }
 
+// GetLikely is Get for a size that is only a prediction. It never exceeds the largest class, because no larger slice is reused.
+func GetLikely(n int) []byte { return Get(min(n, smallest<<(classes-1))) }
+
 // Put releases a slice of any origin, which may be nil. Nothing may use its capacity afterwards.
 func Put(buf []byte) {
 	if class := bits.Len(uint(cap(buf)/smallest)) - 1; class >= 0 && class < classes {

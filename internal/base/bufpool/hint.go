@@ -12,7 +12,7 @@ type Hint struct{ bytes atomic.Int64 }
 // Fill calls encode with an empty slice, to which it must append. The caller should release the result with Put.
 func (h *Hint) Fill(encode func(dst []byte) ([]byte, error)) ([]byte, error) {
 	expected := h.bytes.Load()
-	buf := Get(int(expected))
+	buf := GetLikely(int(expected))
 	out, err := encode(buf)
 	if err != nil {
 		Put(buf)

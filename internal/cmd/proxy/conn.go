@@ -47,6 +47,7 @@ type clientConn struct {
 	// idleSince is when the connection became idle, in Unix nanoseconds. It is 0 once a request has been read,
 	// and -1 once closeIfIdle has closed the connection. So a request that stalls while it is read can be evicted.
 	idleSince   atomic.Int64
+	hasServed   atomic.Bool // a request has been read
 	isReading   atomic.Bool // a request has begun to arrive, so a drain waits for it
 	written     int64       // bytes of the current response
 	releaseSlot func()
@@ -150,6 +151,7 @@ func (c *clientConn) serveRequest() connAction {
 		return closeNow
 	}
 	c.isReading.Store(false)
+	c.hasServed.Store(true)
 	// These flags describe the client's connection. Save them before the request is forwarded.
 	closing := x.req.Close || x.req.Upgrade != ""
 	http10 := x.req.HTTP10

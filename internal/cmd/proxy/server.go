@@ -18,6 +18,8 @@ const (
 	// maxConns limits client connections, excluding upgraded ones. At the limit, a new connection
 	// evicts the longest-idle one, or waits if none is idle.
 	maxConns = 10_000
+	// evictIdleFirst is added to the age of a connection between two requests, whose client loses no request if it closes.
+	evictIdleFirst = time.Second
 	// acceptBackoff is the wait after a failed Accept, and between tries for a connection slot.
 	acceptBackoff = 50 * time.Millisecond
 	// defaultDrainIdle is how long a connection must have been idle for Drain to close it. A client
@@ -116,7 +118,11 @@ func (s *server) EvictIdle() bool {
 	var idlest *clientConn
 	earliest := int64(math.MaxInt64)
 	for _, c := range s.openConns() {
-		if since := c.idleSince.Load(); since > 0 && since < earliest {
+		since := c.idleSince.Load()
+		if isBetweenRequests := since > 0 && c.hasServed.Load() && !c.isReading.Load(); isBetweenRequests {
+			since -= int64(evictIdleFirst)
+		}
+		if since > 0 && since < earliest {
 			idlest, earliest = c, since
 		}
 	}

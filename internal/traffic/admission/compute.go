@@ -25,6 +25,8 @@ const (
 	longSlice       = 100 * time.Microsecond
 	recentSlices    = 16
 	computeEvidence = 3
+	// yieldAfter is less than the 10 ms after which Go preempts a goroutine; see TimeSlice.
+	yieldAfter = 8 * time.Millisecond
 	// slotsPerProcessor gives the handlers a fair share beside other busy goroutines, and keeps the run queue short.
 	slotsPerProcessor = 2
 )
@@ -84,8 +86,9 @@ func (u *CPUUse) observe(length time.Duration) {
 
 // TimeSlice is the time for which a handler keeps its processor after its start.
 //
-// Invariant: it frees its slot when the handler returns, or else one round of the scheduler after the handler has lost its
-// processor. So a handler that blocks holds up nothing, and each slot adds at most one preempted handler per round.
+// Invariant: it frees its slot when the handler returns or loses its processor, so a handler that blocks holds up nothing. But
+// once the handlers have computed for yieldAfter, a slot first waits for one round of the scheduler. Otherwise each
+// preempted handler would start another, and they would all overtake the goroutines that wait for a processor.
 type TimeSlice struct {
 	use        *CPUUse
 	slot       Slot // zero unless the call has waited in the compute queue
@@ -98,10 +101,14 @@ type TimeSlice struct {
 func (u *CPUUse) Begin(slot Slot) *TimeSlice {
 	s := &TimeSlice{use: u, slot: slot, began: time.Now()}
 	go func() {
-		if s.measure() {
-			runtime.Gosched()
-			s.release()
+		if !s.measure() || slot.queue == nil {
+			return
 		}
+		if computed := &slot.queue.computed; time.Duration(computed.Load()) >= yieldAfter {
+			computed.Store(0)
+			runtime.Gosched()
+		}
+		s.release()
 	}()
 	return s
 }
@@ -113,10 +120,15 @@ func (s *TimeSlice) End() {
 }
 
 func (s *TimeSlice) measure() (isFirst bool) {
-	if isFirst = !s.isMeasured.Swap(true); isFirst {
-		s.use.observe(time.Since(s.began))
+	if s.isMeasured.Swap(true) {
+		return false
 	}
-	return isFirst
+	length := time.Since(s.began)
+	s.use.observe(length)
+	if s.slot.queue != nil {
+		s.slot.queue.computed.Add(int64(length))
+	}
+	return true
 }
 
 func (s *TimeSlice) release() {

@@ -57,6 +57,7 @@ type Queue struct {
 	// isForCompute means that work may wait to the last moment, that the queue predicts no wait until a waiter has run out of
 	// time, and that it stays short during a lasting overload.
 	isForCompute bool
+	computed     atomic.Int64 // the sum of the time slices since a slot has last yielded; see TimeSlice
 
 	timeout      atomic.Int64 // of its method, or of its longest step so far
 	latestCohort atomic.Pointer[cohort]

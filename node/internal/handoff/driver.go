@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"time"
 
@@ -315,7 +314,7 @@ func (d *Driver) interrupt(p uint32) {
 func (d *Driver) importLocked(a importCopy) {
 	var state io.Reader
 	if arrival := d.arrivals[a.transfer]; arrival != nil {
-		state = new(slices.Clone(arrival.pieces)) // Reading consumes the list.
+		state = &stateReader{later: arrival.pieces}
 	}
 	isOrphan := state == nil && d.orphans.lastDeparted != "" // A departure during a slow import does not make it one.
 	d.runLocked("Import", func() error { return d.cfg.State.Import(a.partition, a.peer.Name, state, a.merge) }, func(err error) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"time"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -20,7 +19,7 @@ const (
 
 // arrival is a received copy that the machine has not answered yet.
 type arrival struct {
-	pieces  net.Buffers
+	pieces  [][]byte
 	results chan<- Result // of the latest batch that carried it; has room for the answer
 }
 
@@ -114,7 +113,7 @@ func (d *Driver) servePush(ctx context.Context, s *rpc.ServerStream[PushRequest,
 func (d *Driver) receiveBatch(ctx context.Context, s *rpc.ServerStream[PushRequest, PushReply], req *PushRequest, results chan<- Result) (count int, err error) {
 	from := req.Header.From
 	var partial *Chunk // the latest chunk of a partition that has more
-	var pieces net.Buffers
+	var pieces [][]byte
 	for ; err == nil; req, err = s.Recv() {
 		for _, c := range req.Chunks {
 			if partial != nil && (c.Partition != partial.Partition || c.Transfer != partial.Transfer) || c.Transfer == 0 || count == batchPartitions {

@@ -51,3 +51,36 @@ func (w *stateWriter) close() (pieces [][]byte, size int) {
 	pieces, w.pieces = w.pieces, nil
 	return pieces, w.size
 }
+
+// stateReader reads the pieces of a state. Like a bytes.Reader, it fills its argument if it can, and returns io.EOF only
+// without data. Its ReadByte keeps decoders such as gob from reading ahead.
+type stateReader struct {
+	current []byte
+	later   [][]byte
+}
+
+// advance reports whether data is left.
+func (r *stateReader) advance() bool {
+	for len(r.current) == 0 && len(r.later) > 0 {
+		r.current, r.later = r.later[0], r.later[1:]
+	}
+	return len(r.current) > 0
+}
+
+func (r *stateReader) Read(b []byte) (n int, err error) {
+	if !r.advance() {
+		return 0, io.EOF
+	}
+	for n < len(b) && r.advance() {
+		copied := copy(b[n:], r.current)
+		r.current = r.current[copied:]
+		n += copied
+	}
+	return n, nil
+}
+
+func (r *stateReader) ReadByte() (byte, error) {
+	var one [1]byte
+	_, err := r.Read(one[:])
+	return one[0], err
+}

@@ -2,6 +2,9 @@ package handoff
 
 import (
 	"bytes"
+	"encoding/gob"
+	"io"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -20,5 +23,27 @@ func TestStateWriterKeepsTheBytesUntilItIsClosed(t *testing.T) {
 	}
 	if got := bytes.Join(pieces, nil); string(got) != want || size != len(want) {
 		t.Errorf("got %d bytes, and the size %d; want %d", len(got), size, len(want))
+	}
+}
+
+func TestStateReaderLetsDecodersTakeTurns(t *testing.T) {
+	var encoded bytes.Buffer
+	for _, value := range []int{1, 2} {
+		_ = gob.NewEncoder(&encoded).Encode(value)
+	}
+	encoded.WriteString("the rest")
+	r := &stateReader{later: append(slices.Collect(slices.Chunk(encoded.Bytes(), 3)), nil)}
+	for _, want := range []int{1, 2} {
+		var got int
+		if err := gob.NewDecoder(r).Decode(&got); err != nil || got != want {
+			t.Fatalf("got %d, %v; want %d", got, err, want)
+		}
+	}
+	rest := make([]byte, 100)
+	if n, err := r.Read(rest); string(rest[:n]) != "the rest" || err != nil {
+		t.Errorf("got %q, %v", rest[:n], err)
+	}
+	if n, err := r.Read(rest); n != 0 || err != io.EOF {
+		t.Errorf("at the end: %d, %v", n, err)
 	}
 }

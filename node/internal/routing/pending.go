@@ -91,7 +91,11 @@ func (ls *Links) handleFor(key pendingKey, boot uint64) *mux.Peer {
 	lifetime, cancel := context.WithTimeout(ls.ctx, pendingLifetime)
 	context.AfterFunc(lifetime, func() {
 		cancel()
-		ps.close(key, handle)
+		if ps.take(key, handle) != nil { // A test may still be using it.
+			inFlight, cancel := context.WithTimeout(ls.ctx, retireTimeout)
+			defer cancel()
+			handle.Retire(inFlight)
+		}
 	})
 	return handle
 }

@@ -1403,3 +1403,23 @@
     - file: internal/traffic/admission/compute.go
       old: q.isForCompute = true
       new: q.isForCompute = false
+
+- name: every-blocked-handler-yields
+  why: A handler that has lost its processor may have been preempted, so its slot seems to need a round of the scheduler.
+  package: node
+  test: TestHandlersThatMostlyWaitAreNotShedInABusyProcess
+  reports: calls have failed
+  edits:
+    - file: internal/traffic/admission/compute.go
+      old: ">= yieldAfter {"
+      new: ">= 0*yieldAfter {"
+
+- name: plain-handlers-never-wait
+  why: Go's scheduler shares the processors fairly, so plain handlers seem to need no queue.
+  package: node
+  test: TestOnlyHandlersThatComputeAreShed
+  reports: no call was rejected
+  edits:
+    - file: node/internal/server/handlers.go
+      old: wrapped.cpu = new(admission.CPUUse)
+      new: wrapped.cpu = nil

@@ -28,7 +28,7 @@ func (j *Joiner) Add(part []byte, more bool) (msg bufpool.Loan, isComplete bool)
 		if !more && !bufpool.Loan(part).IsOwned() {
 			return part, true
 		}
-		j.message = bufpool.Get(j.lastLength)
+		j.message = bufpool.GetLikely(j.lastLength)
 	}
 	j.message = append(bufpool.Grow(j.message, len(part)), part...)
 	j.isPartial = more
