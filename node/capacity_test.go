@@ -176,6 +176,25 @@ func TestHandoffCopiesItsStateOnceOnEachSide(t *testing.T) {
 	})
 }
 
+func TestExpiredDrainNamesARunningExport(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		a := startHolders(t, 256, node.Handoff{
+			Export: func(_ uint32, w io.Writer) error {
+				_, err := w.Write(make([]byte, 500_000))
+				time.Sleep(time.Minute)
+				return err
+			},
+			Import: func(*node.Arrival) error { return nil },
+		})
+		err := a.Stop(t.Context())
+		want := regexp.MustCompile(`about \d+ [KM]B in \d+ partitions were left; .* Export returns, and one was still running`)
+		if !errors.Is(err, node.ErrStateLeft) || !want.MatchString(err.Error()) {
+			t.Errorf("got %v", err)
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
 func TestExpiredDrainNamesATimeoutThatSuffices(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		a := startHolders(t, 256, node.Handoff{

@@ -40,7 +40,7 @@ func (d *Driver) Drain(ctx context.Context, stopBegan time.Time) error {
 func (d *Driver) beginDrain() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.drain = drainProgress{began: time.Now(), exported: map[uint32]int{}}
+	d.drain = drainProgress{began: time.Now(), exports: map[uint32]*stateWriter{}}
 	if d.cfg.State.Size == nil || d.ctx.Err() != nil {
 		return
 	}

@@ -9,15 +9,15 @@ import (
 // drainProgress measures the exports of a drain, so that its error can say how much time was missing. Driver.mu guards it.
 type drainProgress struct {
 	began    time.Time
-	exported map[uint32]int // bytes of the latest export of each partition; nil before a drain
-	declared map[uint32]int // the results of State.Size; may be empty
-	sent     int            // bytes, including those that were sent again
+	exports  map[uint32]*stateWriter // the latest export of each partition; nil before a drain
+	declared map[uint32]int          // the results of State.Size; may be empty
+	sent     int                     // bytes, including those that were sent again
 	lastSent time.Time
 }
 
-func (p *drainProgress) noteExport(partition uint32, bytes int) {
-	if p.exported != nil {
-		p.exported[partition] = bytes
+func (p *drainProgress) noteExport(partition uint32, state *stateWriter) {
+	if p.exports != nil {
+		p.exports[partition] = state
 	}
 }
 
@@ -26,38 +26,55 @@ func (p *drainProgress) noteSent(bytes int) {
 	p.lastSent = time.Now()
 }
 
-// describe estimates the state of the partitions that are left, and the drain timeout that it would have needed.
-// stopBegan is when the drain timeout started.
-func (p *drainProgress) describe(left []uint32, stopBegan time.Time) string {
+// estimate returns the bytes in the partitions that are left, and the bytes that were still to be sent. running is the
+// number of exports that have not returned.
+func (p *drainProgress) estimate(left []uint32) (leftBytes, unsent, running int) {
 	exported := 0
-	for _, size := range p.exported {
-		exported += size
+	for _, state := range p.exports {
+		size, isDone := state.progress()
+		if isDone {
+			exported += size
+		} else {
+			running++
+		}
 	}
-	leftBytes := 0
-	unexported := 0
+	unsent = max(exported-p.sent, 0)
 	for _, partition := range left {
-		size, isExported := p.exported[partition]
-		if !isExported {
-			size = p.declared[partition]
+		size, isDone := 0, false
+		if state := p.exports[partition]; state != nil {
+			size, isDone = state.progress()
+		}
+		if !isDone {
+			expected := p.declared[partition]
 			if len(p.declared) == 0 {
-				size = exported / max(len(p.exported), 1)
+				expected = exported / max(len(p.exports)-running, 1)
 			}
-			unexported += size
+			size = max(size, expected)
+			unsent += size
 		}
 		leftBytes += size
 	}
+	return leftBytes, unsent, running
+}
+
+// describe says how much state was left, and which drain timeout it would have needed. stopBegan is when the drain
+// timeout started.
+func (p *drainProgress) describe(left []uint32, stopBegan time.Time) string {
+	leftBytes, unsent, running := p.estimate(left)
 	text := fmt.Sprintf("%d partitions were left", len(left))
 	if leftBytes > 0 {
 		text = fmt.Sprintf("about %s in %s", formatBytes(leftBytes), text)
 	}
 	elapsed := time.Since(p.began)
 	if isStuck := p.sent == 0 || time.Since(p.lastSent) > elapsed/2; isStuck {
+		if running > 0 {
+			return text + "; a partition is sent when its Export returns, and one was still running, so the time that it needs is unknown"
+		}
 		return text + ", and the transfer was not progressing"
 	}
-	const margin = 1.25 // for imports, and for a pace that varies
-	unsent := unexported + max(exported-p.sent, 0)
+	const margin = 1.25 // for a pace that varies. One more second is for the last import.
 	needed := time.Since(stopBegan).Seconds() + elapsed.Seconds()*float64(unsent)/float64(p.sent)
-	return fmt.Sprintf("%s; at this pace, a drain timeout of %v would have sufficed", text, time.Duration(math.Ceil(margin*needed))*time.Second)
+	return fmt.Sprintf("%s; at this pace, a drain timeout of %v would have sufficed", text, time.Duration(math.Ceil(margin*needed)+1)*time.Second)
 }
 
 func formatBytes(bytes int) string {

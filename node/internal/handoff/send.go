@@ -203,7 +203,6 @@ func (d *Driver) exportBatch(q *sendQueue) []export {
 				bytes += size
 				d.mu.Lock()
 				defer d.mu.Unlock()
-				d.drain.noteExport(t.partition, size)
 				batch = append(batch, export{t, pieces})
 			})
 		}
@@ -217,6 +216,9 @@ func (d *Driver) exportBatch(q *sendQueue) []export {
 func (d *Driver) export(t transfer, done func(pieces [][]byte, size int)) {
 	state := new(stateWriter)
 	partial := false
+	d.mu.Lock()
+	d.drain.noteExport(t.partition, state)
+	d.mu.Unlock()
 	d.cfg.Guard("Export", func() error {
 		err := d.cfg.State.Export(t.partition, state)
 		partial = errors.Is(err, ErrPartialExport)

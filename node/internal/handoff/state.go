@@ -43,6 +43,13 @@ func write[T string | []byte](w *stateWriter, data T) (int, error) {
 	return len(data), nil
 }
 
+// progress returns the bytes written so far, and whether the export has ended.
+func (w *stateWriter) progress() (size int, isDone bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.size, w.isClosed
+}
+
 // close gives up the pieces, and makes further writes fail.
 func (w *stateWriter) close() (pieces [][]byte, size int) {
 	w.mu.Lock()
