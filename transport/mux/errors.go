@@ -16,7 +16,7 @@ var (
 	ErrTooManyCalls   = errors.New("transport: too many calls in flight")
 	ErrTooManyStreams = errors.New("transport: too many open streams")
 	ErrTooManyServed  = errors.New("transport: too many calls in flight at the node that was called")
-	ErrTooManyBytes   = errors.New("transport: too many bytes of requests in flight at the node that was called")
+	ErrTooManyBytes   = errors.New("transport: too many bytes of requests in flight at the node that was called, whose limit is transport.Limits.MaxIncomplete")
 	ErrBodyTooLarge   = errors.New("transport: body too large")
 	ErrStreamEnded    = errors.New("transport: stream closed")
 	ErrSendClosed     = errors.New("transport: the stream is closed for sending")
