@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -159,6 +160,6 @@ func offer(ctx context.Context, perSecond float64, warm, window time.Duration, o
 func roundsFor(d time.Duration) int {
 	const sample = 20_000_000
 	began := time.Now()
-	churn(sample)
+	runtime.KeepAlive(churn(sample))
 	return int(sample * d.Seconds() / time.Since(began).Seconds())
 }

@@ -60,6 +60,7 @@ const Protocol = 11
 // core implements Node, whose methods have the documentation.
 type core struct {
 	extensible
+	withWorkers
 	cfg  Config
 	log  zerolog.Logger
 	boot uint64 // identifies this run of the process
@@ -93,7 +94,10 @@ type core struct {
 	addr  atomic.Pointer[netip.AddrPort]    // nil before Start
 }
 
-type extensible = extension.Holder
+type (
+	extensible  = extension.Holder
+	withWorkers = rpcstate.WorkersHolder
+)
 
 // New validates cfg and returns a node that accepts handlers but is not started. The error wraps
 // [ErrConfig].

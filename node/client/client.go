@@ -66,6 +66,7 @@ type Config struct {
 // core implements Client, whose methods have the documentation.
 type core struct {
 	extensible
+	withWorkers
 	router *routing.Router
 	caller *caller.Caller // sends calls directly to their destination
 	codec  *rpcwire.Codec
@@ -89,7 +90,10 @@ type core struct {
 	watchRefused context.CancelCauseFunc
 }
 
-type extensible = extension.Holder
+type (
+	extensible  = extension.Holder
+	withWorkers = rpcstate.WorkersHolder
+)
 
 // forwardPeriod is how long calls to any key or peer go through the contact node after a direct
 // call found its destination unreachable. Streams use a relayed connection instead.

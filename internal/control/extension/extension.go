@@ -12,7 +12,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/policy"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
 	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
@@ -28,11 +27,8 @@ import (
 // Holder is embedded, under an unexported name, by node.Node and client.Client. Its constructor makes the first call of
 // Of, before it shares or copies the Holder.
 type Holder struct {
-	workers
 	node any // a *Node, whose generic types the users of a node need not compile
 }
-
-type workers = rpcstate.WorkersHolder
 
 func (h *Holder) extensionPoints() any {
 	if h.node == nil {
