@@ -2,13 +2,6 @@
 import { createServer } from "node:http2";
 import { createEndpointHandler, workflow } from "@restatedev/restate-sdk";
 
-// The SDK uses this function of Node.js 22.
-Promise.withResolvers ??= () => {
-  let resolve, reject;
-  const promise = new Promise((...settle) => ([resolve, reject] = settle));
-  return { promise, resolve, reject };
-};
-
 const order = workflow({
   name: "order",
   handlers: {

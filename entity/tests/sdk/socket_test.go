@@ -12,7 +12,6 @@ import (
 )
 
 func TestSDKSocketBehavesLikeHTTP(t *testing.T) {
-	t.Setenv("NODE_OPTIONS", "--experimental-websocket") // for Node.js 20
 	typescript := entityfixture.SDKs[0]
 	n := startSDKNode(t, "builtin", typescript.Command(t, "conformance/app"))
 	d, client := startDriver(t, typescript), n.client()

@@ -160,11 +160,11 @@ func (p *project) nextCommands(template string) (next []string) {
 		return append(next, "python -m pip install pytest aiohttp", "python -m pytest", "meshnode dev")
 	case template == "react" && slices.Contains(p.Kept, "package.json"):
 		return append(next, `# app.ts needs "type": "module" in package.json`, "npm install ./vendor/meshnode-0.6.0.tgz tsx@4 react@19 react-dom@19",
-			"npm install --save-dev vite@8 @vitejs/plugin-react vitest@4 @types/node@20 @types/react@19 @types/react-dom@19",
+			"npm install --save-dev vite@8 @vitejs/plugin-react vitest@5 @types/node@26 @types/react@19 @types/react-dom@19",
 			"npx vitest run", "npx tsx dev.ts")
 	case slices.Contains(p.Kept, "package.json"): // its scripts are the user's
 		return append(next, `# app.ts needs "type": "module" in package.json`, "npm install ./vendor/meshnode-0.6.0.tgz tsx@4",
-			"npm install --save-dev vitest@4 @types/node@20", "npx vitest run", "npx --no meshnode dev")
+			"npm install --save-dev vitest@5 @types/node@26", "npx vitest run", "npx --no meshnode dev")
 	}
 	return append(next, "npm install", "npm test", "npm run dev")
 }

@@ -40,7 +40,8 @@ test("a reply may contain a binary file", async (t) => {
   const generate = model.doGenerate;
   t.mock.method(model, "doGenerate", async (options: Parameters<typeof generate>[0]) => {
     const reply = await generate(options);
-    reply.content.push({ type: "file", mediaType: "image/png", data: Uint8Array.of(1, 2) });
+    const data = { type: "data" as const, data: Uint8Array.of(1, 2) };
+    reply.content.push({ type: "file", mediaType: "image/png", data });
     return reply;
   });
   const { run } = await start(t, "search tea");

@@ -1,4 +1,4 @@
-import { generateText, stepCountIs, tool, wrapLanguageModel } from "ai";
+import { generateText, isStepCount, tool, wrapLanguageModel } from "ai";
 import { type WorkflowRun, workflow } from "meshnode";
 import { z } from "zod";
 import { model, services } from "./stand-ins.js";
@@ -9,7 +9,7 @@ export const agent = workflow("agent", async (run, prompt: string) => {
     model: durableModel(run),
     tools: tools(run),
     prompt,
-    stopWhen: stepCountIs(10),
+    stopWhen: isStepCount(10),
     maxRetries: 0, // steps have their own retries
   });
   return text;
@@ -21,14 +21,16 @@ function durableModel(run: WorkflowRun) {
   return wrapLanguageModel({
     model,
     middleware: {
-      specificationVersion: "v3",
+      specificationVersion: "v4",
       wrapGenerate: ({ params }) =>
         run.step(
           "model",
           async ({ signal }) => {
             const reply = await model.doGenerate({ ...params, abortSignal: signal });
             const content = reply.content.map((part) =>
-              part.type === "file" ? { ...part, data: toBase64(part.data) } : part,
+              "data" in part && part.data.type === "data"
+                ? { ...part, data: { ...part.data, data: toBase64(part.data.data) } }
+                : part,
             );
             return { ...reply, content, request: undefined, response: undefined }; // omits the HTTP bodies
           },

@@ -1,10 +1,10 @@
 // Local stand-ins for a language model and for the services behind its tools.
-import { MockLanguageModelV3 } from "ai/test";
+import { MockLanguageModelV4 } from "ai/test";
 
-type Reply = Awaited<ReturnType<MockLanguageModelV3["doGenerate"]>>;
+type Reply = Awaited<ReturnType<MockLanguageModelV4["doGenerate"]>>;
 
 /** Calls a tool for each "search WORD" and "email NAME" in the prompt, then lists the results. */
-export const model = new MockLanguageModelV3({
+export const model = new MockLanguageModelV4({
   async doGenerate({ prompt }) {
     const last = prompt.at(-1)!;
     if (last.role === "tool") {

@@ -14,7 +14,7 @@ import (
 // tsconfig is as strict as that of "meshnode init".
 const tsconfig = `{
   "compilerOptions": {
-    "module": "nodenext", "target": "es2022", "jsx": "react-jsx", "strict": true, "skipLibCheck": true,
+    "module": "nodenext", "target": "es2025", "jsx": "react-jsx", "strict": true, "skipLibCheck": true,
     "noEmit": true, "types": ["node"], "typeRoots": ["node_modules/meshnode/node_modules/@types"],
     "paths": {
       "react": ["./node_modules/meshnode/node_modules/@types/react/index.d.ts"],

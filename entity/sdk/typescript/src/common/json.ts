@@ -109,8 +109,8 @@ function resemblesInteger(value: number): boolean {
 }
 
 /**
- * JSON.rawJSON exists only from Node.js 21, so the numbers that JSON.stringify would change pass as
- * marked strings.
+ * Some browsers lack JSON.rawJSON, so the numbers that JSON.stringify would change pass as marked
+ * strings.
  */
 function encodeExactly(value: unknown): string {
   const mark = randomToken();
@@ -142,7 +142,7 @@ const stringOrNumber = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 export function parse(text: string): any {
   const value = JSON.parse(text);
   if (!hasUnsafeNumber(value)) return value;
-  // Revivers see the source text only from Node.js 21, so long integers pass as marked strings.
+  // Some browsers show revivers no source text, so long integers pass as marked strings.
   const mark = randomToken();
   const marked = text.replace(stringOrNumber, (token) => {
     const isLongInteger = /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token));
