@@ -80,7 +80,7 @@ step release            -     no   node                                 'builds 
 
 provide() {
   case $1 in
-    node) has node npm || require_debian nodejs npm ;;
+    node) node -e 'process.exit(+(parseInt(process.versions.node) < 26))' 2>/dev/null || require_conda node nodejs=26 ;;
     chromium) has google-chrome || require_debian chromium ;;
     python) require_debian mypy flit python3-aiohttp python3-pip python3-pytest python3-pytest-xdist ;;
     postgres) require_debian postgresql pgbouncer libfaketime ;;
@@ -350,14 +350,11 @@ run_modules() {
   for module in bench entity/bench tools/release entity/examples/rate-limiter/compare; do (cd "$module" && go_test ./...); done
 }
 
-# fuzz_one FOLDER TARGET: Go before 1.27 sometimes reports the end of the fuzz time as "context deadline exceeded",
-# without a failing input (golang/go issue 75804). A busy machine may not get past the seed corpus, so it tries again.
+# fuzz_one FOLDER TARGET: a busy machine may not get past the seed corpus, so it tries again.
 fuzz_one() {
   local log=$work/fuzz.out
   for _ in 1 2 3; do
-    if ! go -C "$1" test -run='^$' -fuzz="^$2\$" -fuzztime="${FUZZTIME:-5s}" -fuzzminimizetime=10x &>"$log"; then
-      if grep -q 'Failing input written' "$log" || ! grep -q '^ *context deadline exceeded$' "$log"; then break; fi
-    fi
+    go -C "$1" test -run='^$' -fuzz="^$2\$" -fuzztime="${FUZZTIME:-5s}" -fuzzminimizetime=10x &>"$log" || break
     grep -o 'execs: [1-9][0-9]*' "$log" | tail -n 1 && return
   done
   cat "$log"

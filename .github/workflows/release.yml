@@ -23,7 +23,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version: 1.26.x # a later Go needs a later macOS; see platformTags in tools/release
+          go-version: 1.27.x # a later Go needs a later macOS; see platformTags in tools/release
           check-latest: true # for the security fixes
           cache: false
       - run: go -C tools/release run .
@@ -59,7 +59,7 @@ jobs:
           name: packages
       - uses: actions/setup-node@v4
         with:
-          node-version: 24 # trusted publishing needs its npm
+          node-version: 26
       # The binaries go first, because npm silently skips a missing optional dependency.
       - run: for file in ./npm/meshnode-[a-z]*.tgz ./npm/meshnode-[0-9]*.tgz; do npm publish "$file"; done
 

@@ -29,7 +29,7 @@ jobs:
           cache: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - run: sudo apt-get update && sudo apt-get install -y python3-sphinx furo
       - run: SITE_OUTPUT=_site .ci/run site
       - uses: actions/upload-pages-artifact@v3

@@ -37,7 +37,7 @@ jobs:
           fetch-depth: 0 # The long forms of upgrade and operate build earlier commits.
       - uses: actions/setup-go@v5
         with:
-          go-version: 1.26.x # as in release.yml. The step vulnerabilities also scans the standard library.
+          go-version: 1.27.x # as in release.yml. The step vulnerabilities also scans the standard library.
           check-latest: true
           cache: false # It would keep one cache for all jobs, which compile different things.
       - uses: actions/cache@v4
@@ -50,7 +50,7 @@ jobs:
           restore-keys: ${{ matrix.step }}-
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
       # The steps install packages and create network namespaces, so they need root.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run ${{ inputs.suite == 'slow' && 'full' || '' }} ${{ matrix.step }}

@@ -30,7 +30,7 @@ func TestBuildOnce(t *testing.T) {
 		{"a test", "tiny/main_test.go", "package main // changed\n", 0},
 		{"another package", "other/other.go", "package other // changed\n", 0},
 		{"an embedded file", "tiny/text.txt", "two", 1},
-		{"go.mod", "go.mod", "module " + modulePath + "\n\ngo 1.26\n", 1},
+		{"go.mod", "go.mod", "module " + modulePath + "\n\ngo 1.27\n", 1},
 		{"another file of the package", "tiny/more.go", "package main\n", 1},
 		{"the stand-in", "sim/exact/sockaddr/a.go", "package sockaddr\n", 1},
 		{"nothing changed since", "tiny/main_test.go", "package main\n", 0},
@@ -54,7 +54,7 @@ func TestBuildOnce(t *testing.T) {
 func TestBuildErrors(t *testing.T) {
 	ctx, cache := t.Context(), t.TempDir()
 	other := module{t, t.TempDir()}
-	other.write("go.mod", "module example.com/other\n\ngo 1.26.0\n")
+	other.write("go.mod", "module example.com/other\n\ngo 1.27.0\n")
 	broken := newModule(t)
 	broken.write("tiny/main.go", "package main\n\nfunc main() { undefined() }\n")
 	file := filepath.Join(t.TempDir(), "file")
@@ -109,12 +109,12 @@ func TestBuildFindsTheSources(t *testing.T) {
 	if _, err := findRootModule(ctx, ""); !errors.Is(err, ErrNoSource) || !strings.Contains(err.Error(), "checkout") {
 		t.Errorf("outside of modules: %v, want ErrNoSource and what to do", err)
 	}
-	user.write("go.mod", "module example.com/user\n\ngo 1.26.0\n")
+	user.write("go.mod", "module example.com/user\n\ngo 1.27.0\n")
 	if _, err := findRootModule(ctx, ""); !errors.Is(err, ErrNoSource) {
 		t.Errorf("in a module without ours: %v, want ErrNoSource", err)
 	}
 	ours2 := newModule(t)
-	user.write("go.mod", "module example.com/user\n\ngo 1.26.0\n\nrequire "+modulePath+" v0.0.0\n\nreplace "+modulePath+" => "+ours2.dir+"\n")
+	user.write("go.mod", "module example.com/user\n\ngo 1.27.0\n\nrequire "+modulePath+" v0.0.0\n\nreplace "+modulePath+" => "+ours2.dir+"\n")
 	if dir, err := findRootModule(ctx, ""); err != nil || dir != ours2.dir {
 		t.Errorf("in a module that requires ours: %q, %v, want %q", dir, err, ours2.dir)
 	}

@@ -62,7 +62,7 @@ type module struct {
 
 func newModule(t *testing.T) module {
 	m := module{t, t.TempDir()}
-	m.write("go.mod", "module "+modulePath+"\n\ngo 1.26.0\n")
+	m.write("go.mod", "module "+modulePath+"\n\ngo 1.27.0\n")
 	m.write("tiny/main.go", `package main
 
 import _ "embed"

@@ -67,7 +67,7 @@ func TestBuildIsTheSameAnywhere(t *testing.T) {
 	}
 	for _, m := range []module{a, b} {
 		// The program contains the path of a replaced module.
-		m.write("go.mod", "module "+modulePath+"\n\ngo 1.26.0\n\nrequire "+sockaddrModule+" v1.0.7\n")
+		m.write("go.mod", "module "+modulePath+"\n\ngo 1.27.0\n\nrequire "+sockaddrModule+" v1.0.7\n")
 		m.write("go.sum", string(sum))
 		m.write("tiny/use.go", "package main\n\nimport _ \""+sockaddrModule+"\"\n")
 		for _, name := range []string{"doc.go", "sockaddr.go"} {

@@ -15,7 +15,7 @@ const nestedPath = modulePath + "/nested"
 func newCheckout(t *testing.T) module {
 	m := newModule(t)
 	m.write("lib/lib.go", "package lib\n\nconst Text = `outer`\n")
-	m.write("nested/go.mod", "module "+nestedPath+"\n\ngo 1.26.0\n\nrequire "+modulePath+" v0.0.0\n\nreplace "+modulePath+" => ../\n")
+	m.write("nested/go.mod", "module "+nestedPath+"\n\ngo 1.27.0\n\nrequire "+modulePath+" v0.0.0\n\nreplace "+modulePath+" => ../\n")
 	m.write("nested/tiny/main.go", "package main\n\nimport \""+modulePath+"/lib\"\n\nfunc main() { print(lib.Text, text) }\n")
 	m.write("nested/tiny/text.go", "package main\n\nconst text = `inner`\n")
 	return m
@@ -32,7 +32,7 @@ func TestBuildCoversBothModules(t *testing.T) {
 		{"other/other.go", "package other // changed\n", 0, "outerinner"},
 		{"lib/lib.go", "package lib\n\nconst Text = `OUTER`\n", 1, "OUTERinner"},
 		{"nested/tiny/text.go", "package main\n\nconst text = `INNER`\n", 1, "OUTERINNER"},
-		{"go.mod", "module " + modulePath + "\n\ngo 1.26\n", 1, "OUTERINNER"},
+		{"go.mod", "module " + modulePath + "\n\ngo 1.27\n", 1, "OUTERINNER"},
 		{"nested/go.sum", "\n", 1, "OUTERINNER"},
 	} {
 		m.write(step.file, step.text)
@@ -52,7 +52,7 @@ func TestBuildFindsANestedModule(t *testing.T) {
 	nested := filepath.Join(checkout.dir, "nested")
 	userOf := func(dirs map[string]string) string {
 		user := module{t, t.TempDir()}
-		text := "module example.com/user\n\ngo 1.26.0\n"
+		text := "module example.com/user\n\ngo 1.27.0\n"
 		for path, dir := range dirs {
 			text += "require " + path + " v0.0.0\nreplace " + path + " => " + dir + "\n"
 		}

@@ -32,7 +32,7 @@ func (e *ExitError) Error() string {
 type Program struct {
 	Wasm      []byte
 	Hash      string // SHA-256 of Wasm, in hex
-	GoVersion string // version of the compiler, such as "go1.26.0"
+	GoVersion string // version of the compiler, such as "go1.27.0"
 }
 
 // maxWasm limits the size of a module that is read. Go's modules have around 20 MB.

@@ -26,7 +26,7 @@ const (
 )
 
 // sockaddrMod is the go.mod of the replacement.
-const sockaddrMod = "module " + sockaddrModule + "\n\ngo 1.26.0\n"
+const sockaddrMod = "module " + sockaddrModule + "\n\ngo 1.27.0\n"
 
 // withSockaddr returns a go.mod that uses the replacement in a directory of its module.
 func withSockaddr(goMod []byte, dir string) []byte {

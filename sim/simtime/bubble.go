@@ -10,14 +10,12 @@ import (
 	"testing/synctest"
 )
 
-// Test runs a test in virtual time, like synctest.Test. Unlike it, Test is safe with the race
-// detector.
+// Test runs a test in virtual time, like synctest.Test. Unlike it, Test also works under wasip1.
 //
 // Do not run it in parallel with tests that use real sockets. A bubble is never idle, and a process
 // without an idle processor polls its sockets only every 10 ms.
 func Test(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
-	defer oneProcessor()()
 	synctest.Test(t, f)
 }
 

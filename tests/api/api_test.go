@@ -98,7 +98,7 @@ func TestOnlyChangesOfStableNamesCount(t *testing.T) {
 	module := func(source string) string {
 		dir := t.TempDir()
 		fixture.Must(t, os.CopyFS(dir, fstest.MapFS{
-			"go.mod":  {Data: []byte("module github.com/meshnode/meshnode\ngo 1.26")},
+			"go.mod":  {Data: []byte("module github.com/meshnode/meshnode\ngo 1.27")},
 			"api.txt": {Data: []byte("p: type I interface\np: type T struct\np: method (*T) M()\np: func F()\n")},
 			"p/p.go":  {Data: []byte("package p; type T struct{ core }; type core struct{}; " + source)},
 		}))

@@ -81,7 +81,7 @@ func TestToJSON(t *testing.T) {
 		{1e21, `1e+21`},
 		{math.NaN(), `"NaN"`},
 		{math.Inf(-1), `"-Inf"`},
-		{"<é\n\xff>", `"<é\n\ufffd>"`},
+		{"<é\n\xff>", "\"<é\\n\ufffd>\""},
 		{[]byte("hello"), `"aGVsbG8="`},
 		{map[int]string{7: "x"}, `{"7":"x"}`},
 		{map[bool]any{true: []any{}}, `{"true":[]}`},
@@ -97,8 +97,7 @@ func TestToJSON(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := ToJSON(b)
-		// From Go 1.27, encoding/json does not escape the replacement character. Both forms are the same string.
-		if err != nil || strings.ReplaceAll(string(got), "\ufffd", `\ufffd`) != c.want {
+		if err != nil || string(got) != c.want {
 			t.Errorf("ToJSON(%v) = %s, %v; want %s", c.value, got, err, c.want)
 		}
 	}

@@ -1,15 +1,14 @@
-// Package jsonscan reads JSON text from memory without copying it. It uses jsontext, which is part of the
-// standard library from Go 1.27, and several times as fast as encoding/json.
+// Package jsonscan reads JSON text from memory without copying it. It uses jsontext, which is several
+// times as fast as encoding/json.
 package jsonscan
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
 	"sync"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // Decoder reads one text. The values that it returns are parts of that text. It checks only the syntax, not

@@ -1,7 +1,7 @@
 // An application with old versions of common libraries. Do not upgrade them; see run_embedding in .ci/steps.sh.
 module app
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/jackc/pgx/v5 v5.7.5

@@ -4,11 +4,10 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"strconv"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/meshnode/meshnode/entity/internal/kernel/rows"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
