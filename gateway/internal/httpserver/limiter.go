@@ -14,16 +14,15 @@ import (
 // connLimiter limits the open connections of a server. At the limit it evicts the longest-idle
 // connection, or closes the new one if none is idle. Hijacked connections do not count.
 //
-// Invariant: lru holds every connection without a complete request, longest idle first, and idle
-// maps each of them to its element in lru.
+// Invariant: lru holds every open connection without a complete request, longest idle first. An evicted connection no
+// longer counts, although net/http reports its end later. Otherwise a flood would leave only new ones to evict.
 type connLimiter struct {
 	limit     int
 	displaced *metrics.Counter
 
 	mu   sync.Mutex
-	open int
 	lru  list.List
-	idle map[net.Conn]*list.Element
+	open map[net.Conn]*list.Element // nil unless the connection is in lru
 }
 
 // idleDuringUpload counts an HTTP/1 connection as idle until its request's body has arrived. Otherwise
@@ -49,9 +48,8 @@ func KeepEvictable(r *http.Request) (release func()) {
 	}
 	nc := ConnOf(r)
 	c.mu.Lock()
-	c.open++
-	c.idle[nc] = c.lru.PushBack(nc)
-	excess := c.open > c.limit // another connection has taken its place since the hijack
+	c.open[nc] = c.lru.PushBack(nc)
+	excess := len(c.open) > c.limit // another connection has taken its place since the hijack
 	c.mu.Unlock()
 	if excess {
 		c.EvictIdle()
@@ -77,7 +75,7 @@ func (b *uploadBody) Read(p []byte) (int, error) {
 func (c *connLimiter) Len() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.open
+	return len(c.open)
 }
 
 func (c *connLimiter) EvictIdle() bool {
@@ -94,7 +92,7 @@ func (c *connLimiter) takeIdlestLocked() net.Conn {
 		return nil
 	}
 	nc := c.lru.Remove(c.lru.Front()).(net.Conn)
-	delete(c.idle, nc)
+	delete(c.open, nc)
 	return nc
 }
 
@@ -110,23 +108,25 @@ func (c *connLimiter) evict(nc net.Conn) {
 func (c *connLimiter) update(nc net.Conn, state http.ConnState) (displaced net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if at, ok := c.idle[nc]; ok {
+	at, isOpen := c.open[nc]
+	if at != nil {
 		c.lru.Remove(at)
-		delete(c.idle, nc)
 	}
-	switch state {
-	case http.StateNew:
-		c.open++
-		if c.open > c.limit {
+	switch {
+	case state == http.StateNew:
+		if len(c.open) >= c.limit {
 			displaced = cmp.Or(c.takeIdlestLocked(), nc)
 		}
 		if displaced != nc {
-			c.idle[nc] = c.lru.PushBack(nc)
+			c.open[nc] = c.lru.PushBack(nc)
 		}
-	case http.StateIdle:
-		c.idle[nc] = c.lru.PushBack(nc)
-	case http.StateHijacked, http.StateClosed:
-		c.open--
+	case !isOpen:
+	case state == http.StateIdle:
+		c.open[nc] = c.lru.PushBack(nc)
+	case state == http.StateActive:
+		c.open[nc] = nil
+	default:
+		delete(c.open, nc)
 	}
 	return displaced
 }

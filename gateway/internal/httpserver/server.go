@@ -77,7 +77,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, handler http.Handler
 }
 
 func (s *Server) newHTTPServer(handler http.Handler, tlsConfig *tls.Config) *http.Server {
-	conns := &connLimiter{limit: s.MaxConns, displaced: s.Displaced, idle: make(map[net.Conn]*list.Element)}
+	conns := &connLimiter{limit: s.MaxConns, displaced: s.Displaced, open: make(map[net.Conn]*list.Element)}
 	s.Budget.Add(conns)
 	closer := new(connCloser)
 	protocols := new(http.Protocols)
