@@ -66,10 +66,10 @@ type Config struct {
 // core implements Client, whose methods have the documentation.
 type core struct {
 	extensible
-	withWorkers
-	router *routing.Router
-	caller *caller.Caller // sends calls directly to their destination
-	codec  *rpcwire.Codec
+	withWorkers //nolint:unused // Package rpcstate calls its method.
+	router      *routing.Router
+	caller      *caller.Caller // sends calls directly to their destination
+	codec       *rpcwire.Codec
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -92,7 +92,7 @@ type core struct {
 
 type (
 	extensible  = extension.Holder
-	withWorkers = rpcstate.WorkersHolder
+	withWorkers = rpcstate.WorkersHolder //nolint:unused // as above
 )
 
 // forwardPeriod is how long calls to any key or peer go through the contact node after a direct

@@ -153,6 +153,9 @@ func (f *formats) addStored(t types.Type) {
 	}
 }
 
+// stableNames has the types that package types does not call by the name of their alias.
+var stableNames = map[string]string{"interface{}": "any", "encoding/json/jsontext.Value": "RawMessage"}
+
 // describe adds a fact for each value in t. outer has the types that contain it.
 func (f *formats) describe(path string, t types.Type, outer []types.Type) {
 	if _, isUsers := t.(*types.TypeParam); isUsers {
@@ -160,7 +163,7 @@ func (f *formats) describe(path string, t types.Type, outer []types.Type) {
 	}
 	named, _ := types.Unalias(t).(*types.Named)
 	if named != nil && (slices.Contains(outer, t) || !strings.HasPrefix(t.String(), module)) {
-		f.facts[path+" "+named.Obj().Name()] = true
+		f.facts[path+" "+cmp.Or(stableNames[named.String()], named.Obj().Name())] = true
 		return
 	}
 	switch u := t.Underlying().(type) {
@@ -173,7 +176,7 @@ func (f *formats) describe(path string, t types.Type, outer []types.Type) {
 	case *types.Struct:
 		f.describeStruct(path, u, append(outer, t))
 	default:
-		f.facts[path+" "+u.String()] = true
+		f.facts[path+" "+cmp.Or(stableNames[u.String()], u.String())] = true
 		f.addConstants(named, strings.HasPrefix(path, "stored "))
 	}
 }

@@ -70,8 +70,8 @@ func TestSimTestSavesAFailureForGoTest(t *testing.T) {
 	if r.Status != 1 || !strings.Contains(found.Failure.Message, "is scraped by") || found.Failure.Faults > 3 || !strings.Contains(found.NotExact, "wasip1") {
 		t.Fatalf("exit status %d: %+v\n%s", r.Status, found, r.Stderr)
 	}
-	// The planted bug is a race, which about one native run in 30 misses. So make as many runs as a replay does.
-	if r := fixture.Execute(t, "go", "-C", dir, "test", "-run", "TestShard", "-count=20", "-failfast"); !strings.Contains(r.Stdout, "--- FAIL: TestShard/seed-") {
+	// The planted bug is a race, which about one native run in 30 misses. The test's own search fails too, so -failfast would end after one run.
+	if r := fixture.Execute(t, "go", "-C", dir, "test", "-run", "TestShard", "-count=10"); !strings.Contains(r.Stdout, "--- FAIL: TestShard/seed-") {
 		t.Errorf("go test has not failed on the saved schedule:\n%s%s", r.Stdout, r.Stderr)
 	}
 }

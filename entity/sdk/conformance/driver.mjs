@@ -74,7 +74,7 @@ async function run(step, result) {
     if (op === "subscribe") {
       subscriptions.set(step.as, client.subscribe(step.kind, key, { presence: step.presence }));
     }
-    for (result.notices = []; result.notices.length < take; ) {
+    for (result.notices = []; result.notices.length < take;) {
       const { type, seq, data, missed, transient } = (await subscriptions.get(step.as).next())
         .value;
       if (type !== "presence") {

@@ -42,7 +42,7 @@ const ship = workflow("ship", (run) => run.step("save", () => save(`${run.id}/st
 const compute = workflow("compute", (run) =>
   run.step("compute", async ({ signal }) => {
     while (!signal.aborted) {
-      for (const end = performance.now() + 20; performance.now() < end; );
+      for (const end = performance.now() + 20; performance.now() < end;);
       await setImmediate();
     }
   }),

@@ -167,7 +167,7 @@ test("calls spread over the addresses, and leave a silent one", async (t) => {
   const add = async () => assert.equal(await client.call("counter.Add", "k"), ++count);
   while (Math.min(proxy.bytes, other.bytes) < 2000) await add();
   proxy.answers = "drop";
-  for (const before = proxy.bytes; proxy.bytes < before + 100; ) await add();
+  for (const before = proxy.bytes; proxy.bytes < before + 100;) await add();
 });
 
 // ".ci/run full sdk" adds Bun and Deno.

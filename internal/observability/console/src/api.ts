@@ -61,7 +61,7 @@ export async function follow(
     const response = await send(path, { signal: stop.signal });
     opened();
     const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader();
-    for (let text = ""; ; ) {
+    for (let text = ""; ;) {
       const { done, value } = await reader.read();
       if (done) return;
       clearTimeout(timer);

@@ -68,7 +68,7 @@ export const parseStatus = (text: string): Status => parseKeeping("progress", te
 
 // readInbox returns the first page of the inbox that has signals, in the order of their arrival.
 export async function readInbox(read: (after: string) => Promise<string>): Promise<KeptSignal[]> {
-  for (let after = ""; ; ) {
+  for (let after = ""; ;) {
     const page = await read(after);
     const signals = elements(member(page, "signals")).map((s) => parseKeeping("value", s));
     after = JSON.parse(page).next;
@@ -84,7 +84,7 @@ export async function readJournal(
   read: (from: number) => Promise<string>,
 ): Promise<Entry[]> {
   const all = known.slice(0, -1);
-  for (let more = true; more && all.length < length; ) {
+  for (let more = true; more && all.length < length;) {
     const page = elements(await read(all.length));
     all.push(...page.map(parseEntry));
     more = page.length > 0;

@@ -87,7 +87,7 @@ export const retry = () => wake();
 export async function start(drawAll: () => void) {
   draw = drawAll;
   draw();
-  for (let failures = 0; ; ) {
+  for (let failures = 0; ;) {
     try {
       await follow("v1/mesh/events", told, () => {
         failures = 0;

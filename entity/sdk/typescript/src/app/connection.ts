@@ -98,7 +98,7 @@ export class Connection implements Output {
   }
 
   #read(data: Buffer) {
-    for (let start = 0; start < data.length && !this.#closure; ) {
+    for (let start = 0; start < data.length && !this.#closure;) {
       const found = data.indexOf(newline, start);
       const end = found < 0 ? data.length : found;
       if (found >= 0 && this.#partialBytes === 0 && end - start <= largeLine) {

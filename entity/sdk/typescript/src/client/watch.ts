@@ -138,7 +138,7 @@ export class Watcher {
     const { nodes } = this;
     const { signal } = this.#stop;
     let reusedCaller: Caller | undefined;
-    for (let failures = 0; !nodes.closed; ) {
+    for (let failures = 0; !nodes.closed;) {
       const index = nodes.current;
       const watchdog = new Watchdog(signal, Infinity, nodes.watchdogs);
       const before = this.latest;
@@ -279,7 +279,7 @@ async function* updatesOf(
   let previous: string | undefined;
   let epoch: string | undefined;
   try {
-    for (let calls = nodes.completedCalls; ; ) {
+    for (let calls = nodes.completedCalls; ;) {
       if (watcher.latest === seen && !signal?.aborted && !returned.aborted) {
         await new Promise<void>((resolve) => {
           wake = resolve;
