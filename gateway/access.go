@@ -36,8 +36,8 @@ type Access struct {
 	// JWT also accepts the tokens of end users. Unless it has Dev, every client then needs a credential, or a user could
 	// become an admin by omitting the token.
 	JWT JWT
-	// MoreIssuers are further identity providers. Each needs a Prefix. The access policy trusts the claims of all issuers
-	// alike, unless a rule requires the claim iss.
+	// MoreIssuers are further identity providers. Each needs a Prefix. Their claims, except sub, count only in the
+	// rules of the access policy that require the claim iss.
 	MoreIssuers []JWT
 	// TrustedProxies are the networks of your CDN, ingress and rendering servers. They tell anonymous visitors apart, each of
 	// whom has the limits of one user. If the peer is listed or on a private network, the visitor's address is the last one

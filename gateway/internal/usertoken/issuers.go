@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -49,6 +50,9 @@ func (all Issuers) Verify(ctx context.Context, token string) (User, error) {
 		var claims map[string]json.RawMessage
 		_ = json.Unmarshal([]byte(user.Claims), &claims)
 		claims["sub"], _ = json.Marshal(user.Subject)
+		if issuer != all[0] {
+			claims[policy.FurtherIssuerClaim] = json.RawMessage("true")
+		}
 		text, _ := json.Marshal(claims)
 		user.Claims = string(text)
 	}

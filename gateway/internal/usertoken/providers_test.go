@@ -93,6 +93,25 @@ func TestIssuersCannotNameEachOthersUsers(t *testing.T) {
 	}
 }
 
+func TestFurtherIssuerCannotNameTheOrganizationsOfTheFirst(t *testing.T) {
+	issuers := Issuers{issuerWith(t, "first", "app", ""), issuerWith(t, "second", "app", "p:")}
+	rules := policy.Policy{Rules: []policy.Rule{
+		{Users: true, Methods: []string{"*"}, Keys: []string{"{org}/*", "{sub}"}},
+		{Users: true, Methods: []string{"*"}, Keys: []string{"*"}, Claims: map[string]string{"role": "staff"}},
+		{Users: true, Methods: []string{"*"}, Keys: []string{"partner/{org}/*"}, Claims: map[string]string{"iss": "second"}},
+	}}
+	for _, c := range []struct {
+		signer, issuer, key string
+		rule                int
+	}{{"", "first", "acme/1", 0}, {"", "first", "x", 1}, {"p:", "second", "acme/1", -1}, {"p:", "second", "p:ann", 0}, {"p:", "second", "partner/acme/1", 2}} {
+		user, err := issuers.Verify(t.Context(), tokenOf(c.signer, c.issuer, `"aud":"app","sub":"ann","org":"acme","role":"staff","mesh_further_issuer":false`))
+		caller := rpc.Identity{Name: user.Subject, Role: rpc.RoleUser, Claims: user.Claims}
+		if got := rules.Match(caller, policy.Use{Method: "doc.Get", Key: c.key}); err != nil || got != c.rule {
+			t.Errorf("%+v: got the rule %d, %v", c, got, err)
+		}
+	}
+}
+
 func TestKeysFromURLMustBeForVerifying(t *testing.T) {
 	for operations, usable := range map[string]bool{`["verify"]`: true, `["encrypt"]`: false, `["sign, verify"]`: false, `[]`: false} {
 		set := strings.Replace(string(jwks(key("").Public())), `"kty"`, `"key_ops":`+operations+`,"kty"`, 1)

@@ -98,6 +98,7 @@ func (p *Policy) Match(caller rpc.Identity, use Use) int {
 	claims := claims{sub: caller.Name, text: caller.Claims}
 	for i := range p.Rules {
 		r := &p.Rules[i]
+		_, claims.checksIssuer = r.Claims["iss"]
 		if r.appliesTo(caller) && matches(r.Methods, use.Method) && r.allows(&claims, &use) && claims.satisfy(r.Claims) {
 			return i
 		}

@@ -38,10 +38,16 @@ func (r *Rule) validateForUsers() error {
 	return nil
 }
 
+// FurtherIssuerClaim is true for the users of any issuer but the first. Their claims, except sub, count only in a rule that
+// requires the claim iss. Otherwise that issuer could name the organizations and roles of the first.
+const FurtherIssuerClaim = "mesh_further_issuer"
+
 // claims are those of one caller. decoded is nil until a rule needs more than sub.
 type claims struct {
 	sub, text string
 	decoded   map[string]any
+	// checksIssuer means that the current rule requires the claim iss.
+	checksIssuer bool
 }
 
 // values returns the elements of a claim that is an array, or else the claim, which is nil if it is missing. A scope
@@ -53,6 +59,9 @@ func (c *claims) values(name string) []any {
 		in.UseNumber()          // a float64 would confuse large ids
 		_ = in.Decode(&decoded) // malformed claims match nothing
 		c.decoded = decoded
+	}
+	if c.decoded[FurtherIssuerClaim] == true && !c.checksIssuer {
+		return nil
 	}
 	value := lookUp(c.decoded, name)
 	if array, ok := value.([]any); ok {
