@@ -87,9 +87,10 @@ check_packages() (
 
 # check_compose: the file demands its credentials, and with them, its variables are a valid configuration.
 check_compose() {
-  local variables compose=(docker-compose -f deploy/docker/compose.yaml config --format json)
+  local variables compose=(docker-compose -f deploy/docker/compose.yaml --profile init config --format json)
   { "${compose[@]}" 2>&1 || true; } | grep 'meshnode keygen'
   MESHNODE_SECRET=$("$artifact" keygen) MESHNODE_HTTP_TOKEN=$("$artifact" keygen) "${compose[@]}" >"$dir/compose.json"
+  jq -e '.services.init.profiles == ["init"]' "$dir/compose.json" >/dev/null
   jq -e '.services.init.environment.MESHNODE_SECRET == .services.a.environment.MESHNODE_SECRET' "$dir/compose.json" >/dev/null
   mapfile -t variables < <(jq -r '.services.a.environment | to_entries[] | "\(.key)=\(.value)"' "$dir/compose.json")
   env "${variables[@]}" "$artifact" config check

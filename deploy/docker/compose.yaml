@@ -1,5 +1,6 @@
 # Three nodes with the counter example and the built-in store. Create their credentials first:
 #   printf 'MESHNODE_SECRET=%s\nMESHNODE_HTTP_TOKEN=%s\n' "$(meshnode keygen)" "$(meshnode keygen)" >deploy/docker/.env
+# Start them with "--profile init" the first time, which creates the store.
 # The HTTP port has no TLS, so it is published only on loopback.
 name: meshnode
 
@@ -42,7 +43,8 @@ services:
     <<: *node
     hostname: c
     volumes: ["c:/var/lib/meshnode"]
-  init:
+  init: # Only the first start may create a store, or lost volumes would go unnoticed.
+    profiles: [init]
     image: localhost/meshnode:local
     command: [store, init, "--addr=a:7101", --nodes=3]
     environment:

@@ -1,13 +1,12 @@
 {{- if ne (toString .Values.store.init) "false" }}
-# The nodes become ready without a store, so "helm --wait" reaches this hook. For the built-in store,
-# it also runs after an upgrade, which completes an interrupted installation. For a database, that
-# would turn a mistyped URL or schema into an empty store.
+# The nodes become ready without a store, so "helm --wait" reaches this hook. It does not run after
+# an upgrade, which would turn lost volumes or a mistyped URL into an empty store.
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ .Release.Name }}-init
   annotations:
-    helm.sh/hook: post-install{{ if eq .Values.store.type "builtin" }},post-upgrade{{ end }}
+    helm.sh/hook: post-install
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 20 # it fails until the first node listens
