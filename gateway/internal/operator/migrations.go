@@ -31,7 +31,8 @@ func (a *api) migrationRoutes() []route.Route {
 			ID:      "startMigration",
 			Path:    "/v1/migrations/{kind}/start",
 			Methods: []string{http.MethodPost},
-			Summary: "Start to apply a kind's schema and expire to all its entities, unless a migration is running.",
+			Summary: "Start to apply a kind's schema and expire to all its entities, unless a migration is running. Deleting entities at once needs force.",
+			Query:   []string{"force"},
 			Reply:   route.Ref("Migration"),
 			Serve:   a.migrate(entityrpc.MigrateStart),
 		},
@@ -51,6 +52,11 @@ func (a *api) migrate(action entityrpc.MigrateAction) route.Handler {
 		kind, err := a.kindOf(r)
 		if err != nil {
 			return err
+		}
+		if action == entityrpc.MigrateStart && r.Query.Get("force") != "true" {
+			if err := entityrpc.CheckDeletions(r.Context(), a.callerFor(r), kind, "add ?force=true"); err != nil {
+				return err
+			}
 		}
 		job, err := entityrpc.Migrate(kind).Call(r.Context(), a.callerFor(r), &entityrpc.MigrateRequest{Action: action}, rpc.Key(""))
 		return writeResult(w, job, err)

@@ -115,6 +115,9 @@ func migrate(ctx context.Context, jobs migration.Client, target entityrpc.Target
 	case counts.Outstanding == entityrpc.Outstanding{}:
 		return &entityrpc.Migration{Status: entityrpc.NoJob}, nil
 	}
+	if err := jobs.CheckDeletions(ctx); err != nil {
+		return nil, err
+	}
 	job, err := jobs.Start(ctx, target)
 	if err != nil {
 		return nil, err

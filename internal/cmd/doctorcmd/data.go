@@ -173,6 +173,8 @@ func (f *facts) checkMigrations(c *check) {
 			c.add(warning, "the migration of "+k.Name+" is "+migration.Describe(k.Migration), "keep the old conversions until "+details+" shows its end")
 		case outstanding != "" && k.Migration != nil && k.Migration.Failed > 0:
 			c.add(warning, k.Name+" still has "+outstanding, "correct the failures that "+details+" lists, and "+migrate)
+		case k.Outstanding.Expire > 0:
+			c.add(warning, k.Name+" has "+outstanding, "check the expire with '"+migration.Command(k.Name)+" --dry-run', and then "+migrate)
 		case outstanding != "":
 			c.add(warning, k.Name+" has "+outstanding, migrate)
 		}

@@ -91,6 +91,14 @@ func (c Client) replace(ctx context.Context, lost entityrpc.Migration) (*entityr
 	return c.Start(ctx, lost.Target)
 }
 
+// CheckDeletions is entityrpc.CheckDeletions.
+func (c Client) CheckDeletions(ctx context.Context) error {
+	_, err := retry(ctx, func() (*struct{}, error) {
+		return nil, entityrpc.CheckDeletions(ctx, c.Caller, c.Kind, "run '"+Command(c.Kind)+" --force'")
+	})
+	return err
+}
+
 // Start starts a migration unless one is running. It fails if the kind no longer declares the target.
 func (c Client) Start(ctx context.Context, target entityrpc.Target) (*entityrpc.Migration, error) {
 	req := &entityrpc.MigrateRequest{Action: entityrpc.MigrateStart, Target: &target, Rate: c.Rate}

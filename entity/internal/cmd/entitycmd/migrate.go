@@ -16,7 +16,8 @@ import (
 
 const migrateLong = `Converts all states of a kind to its current schema, and applies an expire that you have
 added or shortened. That expire counts from each entity's last change, so entities that have
-been idle for longer are deleted at once. Neither can be undone: use --dry-run first.
+been idle for longer are deleted at once, which needs --force. Neither can be undone: use
+--dry-run first.
 
 The nodes do the work in the background, while calls go on. The command starts a migration,
 or joins the one that is running, and waits for its end. Ctrl-C does not stop it; --cancel does.
@@ -48,7 +49,7 @@ type outcome struct {
 }
 
 func newMigrate(a *cli.App) *cobra.Command {
-	var dryRun, cancel bool
+	var dryRun, cancel, force bool
 	var rate int
 	cmd := &cobra.Command{
 		Use:     "migrate KIND",
@@ -71,12 +72,18 @@ func newMigrate(a *cli.App) *cobra.Command {
 			return t.preview(ctx, jobs)
 		case cancel:
 			return t.cancel(ctx, jobs)
+		case !force:
+			if err := jobs.CheckDeletions(ctx); err != nil {
+				return err
+			}
 		}
 		return t.migrate(ctx, jobs)
 	})
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would change or fail, and write nothing")
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "stop the running migration; what it has changed stays changed")
+	cmd.Flags().BoolVar(&force, "force", false, "migrate even if the expire deletes entities at once")
 	rateFlag(cmd, &rate)
+	cli.IgnoreEnv(cmd, "force")
 	cli.IgnoreEnv(cmd, "cancel")
 	return cmd
 }

@@ -82,7 +82,9 @@ func TestDryRunCountsWhatANewExpireDeletes(t *testing.T) {
 		return strings.Contains(f.expect("entity migrate tally --dry-run", 0, ""), "would delete 3 of them at once")
 	})
 	f.expect("entity status", 0, "3 entities without the current expire")
-	f.expect("entity migrate tally", 0, "3 deleted at once")
+	f.expect("entity migrate tally", 1, "nothing has changed")
+	f.expect("entity status", 0, "3 entities without the current expire")
+	f.expect("entity migrate tally --force", 0, "3 deleted at once")
 }
 
 func TestMigrationOutlivesItsCommandUntilItIsCanceled(t *testing.T) {
