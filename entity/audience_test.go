@@ -49,8 +49,8 @@ func TestEventsReachOnlyTheirAudience(t *testing.T) {
 		namesake.expect("open:0 1=x 3=x")
 		stolen := first.last.ID
 		r.mustDo(r.a, r.key, "address")
-		r.subscribe(asUser(r.c, "eve", ""), r.key, stolen).expect("open:5 6=x 8=x")
-		r.subscribe(asUser(r.c, "eve", ""), r.key, "0-0").expect("open:0 1=x 3=x 6=x 8=x")
+		r.subscribe(asUser(r.c, "bob", ""), r.key, stolen).expect("open:5 6=x 8=x")
+		r.subscribe(asUser(r.c, "bob", ""), r.key, "0-0").expect("open:0 1=x 3=x 6=x 8=x")
 		if err := r.Stop("b"); err != nil {
 			t.Fatal(err)
 		}

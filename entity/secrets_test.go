@@ -155,16 +155,19 @@ func (b *blog) readPages(got *received) {
 	})
 }
 
-// readEvents subscribes to posts that close for good. A user who is admitted again may replay the buffered events.
+// readEvents subscribes to posts that close for good.
 func (b *blog) readEvents(got *received) {
 	b.repeat(time.Second, func() {
 		key := fmt.Sprint("news-", b.upTo(time.Hour))
+		b.set(b.setPost, key, post{Title: "secret"})
 		b.set(b.setPost, key, post{Title: "public", Open: true})
 		b.loops.Go(func() {
 			for notice, err := range b.news.Subscribe(b.ctx, b.user(), key, "0-0") {
 				got.add("a subscription", notice, err)
 			}
 		})
+		pause.Sleep(b.ctx, 100*time.Millisecond)
+		b.set(b.setPost, key, post{Title: "public", Open: true})
 		pause.Sleep(b.ctx, b.upTo(200*time.Millisecond))
 		b.set(b.setPost, key, post{Title: "secret"})
 	})

@@ -8,7 +8,8 @@
 // # The path of an event
 //
 // After its commit, an event enters the kernel's feed. Each subscription reads that at its own pace (subscription.go). It
-// checks the audience, and that its user has a verdict of Authorize that is newer than the commit.
+// checks the audience, and that its user has a verdict of Authorize that is newer than the commit. A user
+// replays no event from before their admission (admissions.go).
 //
 // # The path of a watch
 //
@@ -90,6 +91,7 @@ type Kind struct {
 	lineages        atomic.Uint64 // the last one that was made up; see unknownRun
 
 	rosters     presence.Rosters
+	admissions  admissions
 	hints       live.Publisher
 	evaluations sync.Map // token → *evaluation
 

@@ -50,6 +50,9 @@ type subscription struct {
 	events           *feed.Subscriber
 	cursor           entityrpc.Cursor // after the latest event
 	rewinds          uint64           // see withRewinds
+	partition        uint32
+	admission        *admission // nil unless Authorize has admitted the subscriber
+	wasRefused       bool       // Authorize has denied the subscriber, or has failed
 
 	// These are nil without presence.
 	presence    *presence.Member
@@ -72,12 +75,10 @@ func (rt *Kind) subscribe(ctx context.Context, stream *rpc.ServerStream[entityrp
 			return err
 		}
 	}
-	s := &subscription{realtime: rt, call: c, stream: stream, subscriber: c.Info.Caller, open: req.After != nil}
+	s := &subscription{realtime: rt, call: c, stream: stream, subscriber: c.Info.Caller, open: req.After != nil, partition: c.Info.Partition}
 	s.events = rt.kind.Feeds().Subscribe(c.Key)
-	defer s.events.Close()
-	if s.ticket = rt.guard.Subscribe(c); s.ticket != nil {
-		defer s.ticket.Leave()
-	}
+	s.ticket = rt.guard.Subscribe(c)
+	defer s.close()
 	s.noteChanges()
 	if err := s.authorize(verdicts.MaxAge); err != nil {
 		return err
@@ -96,6 +97,7 @@ func (rt *Kind) subscribe(ctx context.Context, stream *rpc.ServerStream[entityrp
 		}
 	}
 	open := s.events.Start(req.After) // before it joins, so that it gets what PresenceChanged publishes
+	s.limitReplay(req, &open)
 	s.deletionsAtStart = s.events.Deletions()
 	if req.Presence != "" {
 		return s.serveWithPresence(req, &open)
@@ -303,6 +305,7 @@ func (s *subscription) authorize(maxAge time.Duration) error {
 	}
 	verdict, err := s.ticket.Check(s.call, s.changes, maxAge)
 	refusal := verdict.Err(s.call.Info.Method, s.call.Key)
+	s.wasRefused = refusal != nil && s.call.Err() == nil
 	switch {
 	case verdict == entityrpc.Denied:
 		s.realtime.guard.CountDeniedSubscription()

@@ -22,8 +22,8 @@ const (
 	// subscribed entity. Entities without subscribers may use half of it.
 	maxHubSize = 64 << 20
 	overhead   = 128 // added to the size of each event
-	// retention is how long an event is kept for subscribers that reconnect.
-	retention = time.Minute
+	// Retention is how long an event is kept for subscribers that reconnect.
+	Retention = time.Minute
 )
 
 // Hub holds the feeds of one kind. It is safe for concurrent use.
@@ -39,6 +39,7 @@ type Hub struct {
 	// count is len(feeds). It lets Advance skip the lock.
 	count       atomic.Int64
 	subscribers atomic.Int64
+	lingering   atomic.Int64 // those of subscribers
 	gaps        atomic.Uint64
 
 	// mu also guards all feeds and subscribers.
@@ -211,11 +212,11 @@ func (h *Hub) Advance(key string, to entityrpc.Position) {
 	}
 }
 
-// Expire drops the events that are older than retention.
+// Expire drops the events that are older than Retention.
 func (h *Hub) Expire() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	oldest := time.Now().Add(-retention)
+	oldest := time.Now().Add(-Retention)
 	for key, f := range h.feeds {
 		h.trimTransientLocked(&f.transient, func() bool { return f.transient.entries[0].added.Before(oldest) })
 		h.trimLocked(key, f, func() bool { return f.entries[0].added.Before(oldest) })
@@ -223,7 +224,9 @@ func (h *Hub) Expire() {
 }
 
 // Stats returns the number of subscribers, and of the gaps that they were sent.
-func (h *Hub) Stats() (subscribers int64, gaps uint64) { return h.subscribers.Load(), h.gaps.Load() }
+func (h *Hub) Stats() (subscribers int64, gaps uint64) {
+	return h.subscribers.Load() - h.lingering.Load(), h.gaps.Load()
+}
 
 // feedLocked returns an entity's feed, and creates it if necessary.
 func (h *Hub) feedLocked(key string) *feed {

@@ -148,9 +148,9 @@ func TestMemoryIsBounded(t *testing.T) {
 			t.Errorf("other entities displaced a subscriber's events: %q", got)
 		}
 		s.Close()
-		time.Sleep(retention + time.Second)
+		time.Sleep(Retention + time.Second)
 		if h.Expire(); h.size != 0 || len(h.feeds) != 0 || h.count.Load() != 0 {
-			t.Errorf("%d bytes in %d feeds after the retention", h.size, len(h.feeds))
+			t.Errorf("%d bytes in %d feeds after the Retention", h.size, len(h.feeds))
 		}
 	})
 }
@@ -169,7 +169,7 @@ func TestEmittedEventsDoNotDisplacePublishedOnes(t *testing.T) {
 			t.Errorf("%q, want %q", got, want)
 		}
 		s.Close()
-		time.Sleep(2 * retention)
+		time.Sleep(2 * Retention)
 		if h.Expire(); len(h.feeds) != 0 || h.transientSize != 0 {
 			t.Errorf("%d feeds with %d bytes are left", len(h.feeds), h.transientSize)
 		}

@@ -22,6 +22,7 @@ type Subscriber struct {
 	// deletions and emittedStart are feed.deletions and transient.start, as Start has found them.
 	deletions    uint64
 	emittedStart entityrpc.Position
+	isLingering  bool
 }
 
 // Subscribe returns a subscriber to an entity. Report the entity's position with Advance, then call
@@ -89,6 +90,36 @@ func (s *Subscriber) Start(from *entityrpc.Cursor) entityrpc.Event {
 		s.cursor.Emitted = cmp.Or(from.Emitted, s.emittedStart)
 	}
 	return entityrpc.Event{Type: entityrpc.TypeOpen, Cursor: s.cursor}
+}
+
+// End returns the cursor after the latest event.
+func (s *Subscriber) End() entityrpc.Cursor {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	return entityrpc.Cursor{Position: s.feed.resumeAt(len(s.feed.entries)), Emitted: s.feed.transient.last}
+}
+
+// SkipTo makes Next report the events up to a cursor as a gap. Call it after Start.
+func (s *Subscriber) SkipTo(c entityrpc.Cursor) {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	f := s.feed
+	for i, e := range f.entries {
+		isEarlier := cmp.Or(cmp.Compare(e.Position.Epoch, c.Position.Epoch), cmp.Compare(e.Position.Seq, c.Position.Seq)) <= 0
+		if isEarlier && e.Data != nil {
+			s.next = max(s.next, f.first+uint64(i)+1)
+		}
+	}
+	isLater := c.Emitted.Epoch != s.emittedStart.Epoch || c.Emitted.Seq > s.emittedStart.Seq
+	if c.Emitted.Epoch == f.transient.last.Epoch && isLater {
+		s.emittedStart = c.Emitted
+	}
+}
+
+// Linger omits a subscriber from Stats, because it only follows Changes from now on.
+func (s *Subscriber) Linger() {
+	s.isLingering = true
+	s.hub.lingering.Add(1)
 }
 
 // rewind moves a subscriber from the end of the feed back to the entries that are known to follow the position after.
@@ -174,5 +205,8 @@ func (s *Subscriber) Close() {
 	defer s.hub.mu.Unlock()
 	s.feed.subscribers--
 	s.hub.subscribers.Add(-1)
+	if s.isLingering {
+		s.hub.lingering.Add(-1)
+	}
 	s.hub.trimLocked(s.key, s.feed, never)
 }
