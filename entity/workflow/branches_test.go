@@ -36,7 +36,7 @@ func TestCancellationStopsWorkersThatIgnoreIt(t *testing.T) {
 		h.store.Set(faultstore.Faults{Latency: time.Millisecond})
 		h.deploy(func(run *workflow.Run, _ int) (string, error) {
 			_, err := workflow.All(run, make([]int, 600), workers, func(run *workflow.Run, _ int) (int, error) {
-				_, _ = workflow.Call(run, "pay", h.add, "paid", new(1))
+				_, _ = workflow.Call(run, "pay", h.add, "paid", new(1), repeated)
 				return 0, nil
 			})
 			return "done", err
@@ -95,7 +95,7 @@ func TestFailedChildEndsItsSiblingBeforeTheCompensation(t *testing.T) {
 				return h.step(run, "release", 3*time.Second, nil, workflow.Shield())
 			}
 			_, err := workflow.All(run, []int{1, 2}, 0, func(run *workflow.Run, role int) (string, error) {
-				return h.job.Call(run, "book", "", role)
+				return h.job.Call(run, "book", "", role, repeated)
 			})
 			_, _ = h.step(run, "refund", time.Minute, nil)
 			return "", err
@@ -156,7 +156,7 @@ func TestLeaseIsRenewedWhileItsKeyMoves(t *testing.T) {
 						now := time.Now().UnixNano()
 						longestGap.Store(max(longestGap.Load(), now-renewed.Swap(now)))
 						return 0, nil
-					})
+					}, repeated)
 				}
 				return 0, err
 			})

@@ -89,9 +89,9 @@ func TestLongJournalsWakeUp(t *testing.T) {
 		h.deploy(func(run *workflow.Run, _ int) (string, error) {
 			for i := range 500 {
 				<-time.After(25 * time.Millisecond) // It stands for computing.
-				_, _ = workflow.Step(run, "s", func(*workflow.Attempt) (int, error) { return 0, nil })
+				_, _ = workflow.Step(run, "s", func(*workflow.Attempt) (int, error) { return 0, nil }, repeated)
 				if i < 200 {
-					_, _ = workflow.Call(run, "large", h.move, "k", &transfer{strings.Repeat("x", 100_000)})
+					_, _ = workflow.Call(run, "large", h.move, "k", &transfer{strings.Repeat("x", 100_000)}, repeated)
 				}
 			}
 			return "awake", run.Sleep("nap", time.Minute)
@@ -162,7 +162,7 @@ func TestRetryResumesTheChildrenThatTheFailureHasEnded(t *testing.T) {
 					return h.step(run, "hotel", 0, nil)
 				}
 				booked, err := workflow.All(run, []int{1, 2}, 0, func(run *workflow.Run, role int) (string, error) {
-					return h.job.Call(run, "book", "", role)
+					return h.job.Call(run, "book", "", role, repeated)
 				})
 				return strings.Join(booked, " "), err
 			}

@@ -108,8 +108,8 @@ func TestUnknownCommitsRepeatNothing(t *testing.T) {
 		h.deploy(func(run *workflow.Run, _ int) (_ string, err error) {
 			count := 0
 			for range 20 {
-				_, _ = h.step(run, "s", 100*time.Millisecond, nil)
-				count, err = workflow.Call(run, "add", h.add, "k", new(1))
+				_, _ = h.step(run, "s", 100*time.Millisecond, nil, repeated)
+				count, err = workflow.Call(run, "add", h.add, "k", new(1), repeated)
 			}
 			_, _, _ = workflow.Signal[bool](run, "end")
 			return fmt.Sprint(count), err

@@ -27,6 +27,9 @@ func TestMain(m *testing.M) { os.Exit(testkit.RunSimulations(m, 5*time.Second)) 
 
 type function = func(run *workflow.Run, input int) (string, error)
 
+// repeated lets an operation repeat whose occurrences are all alike.
+var repeated = workflow.Key("k")
+
 type transfer struct{ To string }
 
 // harness runs the workflow "job" and the kind "counter" in virtual time.

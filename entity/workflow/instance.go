@@ -41,6 +41,7 @@ type instance struct {
 
 	seed       string
 	caller     *wf.Caller
+	needsKeys  bool
 	patches    map[string]bool
 	counts     map[string]int           // occurrences, by type and name
 	results    map[wf.Op]*machine.Event // nil while the operation is pending
@@ -88,6 +89,7 @@ func (in *instance) Advance(ctx context.Context, turn *engine.Turn) (*engine.Tur
 	if turn.Seed != "" {
 		in.seed = turn.Seed
 		in.caller = turn.Events[0].Caller
+		in.needsKeys = turn.Events[0].NeedsKeys
 		in.start(&turn.Events[0])
 	}
 	result := new(engine.TurnResult)
@@ -333,6 +335,10 @@ func (in *instance) await(c *coroutine, ready func() bool) {
 	in.awaitTurn(c)
 }
 
+const missingKey = "the %s %q repeats without a key, so a replay in another order would get the results of other items; " +
+	`pass workflow.Key with the item's id or the loop's counter, and while older runs are open, only if run.Patched("keys"); ` +
+	"docs/how-to/change-workflows.md says how to resume this run"
+
 // perform begins an operation in the current branch, and waits for its end.
 func (in *instance) perform(kind, name string, o options, step func(*Attempt) (any, error)) *machine.Event {
 	c := in.enter()
@@ -346,6 +352,9 @@ func (in *instance) perform(kind, name string, o options, step func(*Attempt) (a
 	cmd.Op = op
 	cmd.Branch = b.path
 	cmd.Shield = o.Shield || b.isShielded()
+	if isRepeated := in.counts[prefix] > 1 && o.key == ""; isRepeated && in.needsKeys && (kind == wf.OpStep || kind == wf.OpCall) {
+		cmd.Invalid = fmt.Sprintf(missingKey, kind, name)
+	}
 	switch {
 	case o.Shield:
 	case b.isCanceled():

@@ -22,7 +22,7 @@ func TestStepCostsOneCommitAtAnyPosition(t *testing.T) {
 				_, _ = workflow.Step(run, "s", func(*workflow.Attempt) (int, error) {
 					costs[i] = [4]int64{l.commits.Swap(0), l.rows.Swap(0), l.reads.Swap(0), l.bytes.Swap(0)}
 					return 0, nil
-				})
+				}, repeated)
 			}
 			if costs[5000][3] > costs[10][3]+16 { // counters have more digits
 				return "", fmt.Errorf("%d bytes have become %d", costs[10][3], costs[5000][3])
@@ -72,7 +72,7 @@ func TestLongQueueWaitsInTheStore(t *testing.T) {
 					<-time.After(time.Second)
 					running.Add(-1)
 					return 1, nil
-				}, workflow.Timeout(2*time.Second), workflow.Retries(1, 0)) // the time in the queue does not count
+				}, workflow.Timeout(2*time.Second), workflow.Retries(1, 0), repeated) // the time in the queue does not count
 			})
 		}, "x", "y", "z")
 		if <-time.After(500 * time.Millisecond); running.Load() != 200 {
@@ -89,7 +89,7 @@ func TestLongQueueWaitsInTheStore(t *testing.T) {
 func TestThousandParallelCalls(t *testing.T) {
 	runHarness(t, func(h *harness) {
 		h.deploy(func(run *workflow.Run, _ int) (string, error) {
-			sum, err := fanOut(run, func() (int, error) { return workflow.Call(run, "add", h.add, "k", new(1)) })
+			sum, err := fanOut(run, func() (int, error) { return workflow.Call(run, "add", h.add, "k", new(1), repeated) })
 			_ = run.Sleep("replay", time.Minute)
 			return sum, err
 		}, "x")
@@ -106,7 +106,7 @@ func TestSmallMaxBody(t *testing.T) {
 				return strings.Repeat("x", input), nil
 			}
 			for i := range 8 {
-				_, _ = h.job.Call(run, "small", fmt.Sprint(i), 4000)
+				_, _ = h.job.Call(run, "small", fmt.Sprint(i), 4000, repeated)
 			}
 			return h.job.Call(run, "large", "child", 20_000)
 		}, "x")

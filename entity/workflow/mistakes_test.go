@@ -73,7 +73,7 @@ func TestFunctionThatCatchesEverything(t *testing.T) {
 		h.deploy(func(run *workflow.Run, _ int) (string, error) {
 			for {
 				func() {
-					defer func() { _ = recover(); _, _ = h.step(run, "caught", 0, nil) }()
+					defer func() { _ = recover(); _, _ = h.step(run, "caught", 0, nil, repeated) }()
 					_ = run.Sleep("nap", time.Hour)
 				}()
 			}

@@ -34,7 +34,7 @@ func TestStepsDoNotOverloadTheirDependency(t *testing.T) {
 					case <-attempt.Done():
 						return 0, attempt.Err()
 					}
-				}, workflow.Timeout(3*time.Second))
+				}, workflow.Timeout(3*time.Second), repeated)
 			})
 		}, "x")
 		began := time.Now()

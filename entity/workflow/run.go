@@ -126,8 +126,8 @@ func optionsOf(opts []OpOption) (o options) {
 	return o
 }
 
-// Key tells apart the operations of a loop, such as by the id of their item, in up to 512 bytes. Without it they are
-// matched by their position, so a loop in another order would get the results of other items.
+// Key tells apart the operations of a loop, such as by the id of their item, in up to 512 bytes. A step or call that repeats
+// without a key pauses its run, because a loop in another order would get the results of other items. Sleeps and signals need none.
 func Key(key string) OpOption { return func(o *options) { o.key = key } }
 
 // WithCaller makes Signal store who has sent the signal in *caller, or the zero value if none has arrived.

@@ -29,7 +29,7 @@ func TestFloodOfSignalsBlocksNoOutcome(t *testing.T) {
 		h.deploy(func(run *workflow.Run, _ int) (_ string, err error) {
 			for count := 0; count < 1100 && err == nil; {
 				_, _ = workflow.Race(run, workflow.Branches[string]{"message": receiver, "idle": sleeper(24 * time.Hour)})
-				count, err = workflow.Call(run, "add", h.add, "k", new(1))
+				count, err = workflow.Call(run, "add", h.add, "k", new(1), repeated)
 			}
 			return "done", err
 		}, "x")

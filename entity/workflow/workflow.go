@@ -123,6 +123,7 @@ func serve(h *entity.Host, name string, cfg engine.Config, types *rpc.Spec, opts
 }
 
 // Start starts a run, unless there is one with this id, which has 1 to 1,024 bytes. It returns once that is stored.
+// If the existing run has begun with another input, the error is AlreadyExists.
 func (w Workflow[In, Out]) Start(ctx context.Context, c rpc.Caller, id string, input In) error {
 	return w.runs.start(ctx, c, id, &input)
 }

@@ -18,8 +18,8 @@ func TestOperationsRunOnce(t *testing.T) {
 				return h.step(run, "inner", 0, nil)
 			}
 			began, id := run.Now(), run.UUID()
-			count, _ := workflow.Call(run, "add", h.add, "k", new(2))
-			_, refused := workflow.Call(run, "add", h.add, "k", new(-3))
+			count, _ := workflow.Call(run, "add", h.add, "k", new(2), repeated)
+			_, refused := workflow.Call(run, "add", h.add, "k", new(-3), repeated)
 			first, _ := workflow.Step(run, "id", func(*workflow.Attempt) (string, error) { return id, nil })
 			_, failed := h.step(run, "flaky", 0, errors.New("down"), workflow.Retries(3, time.Second))
 			child, _ := h.job.Call(run, "child", "child", 1)
@@ -38,8 +38,8 @@ func TestRaceReplaysWithItsWinner(t *testing.T) {
 	withAndWithoutReplay(t, func(h *harness) {
 		h.deploy(func(run *workflow.Run, _ int) (string, error) {
 			first, _ := workflow.Race(run, workflow.Branches[string]{
-				"0": func(run *workflow.Run) (string, error) { return h.step(run, "s", 2*time.Second, nil) },
-				"1": func(run *workflow.Run) (string, error) { return h.step(run, "s", time.Second, nil) },
+				"0": func(run *workflow.Run) (string, error) { return h.step(run, "s", 2*time.Second, nil, repeated) },
+				"1": func(run *workflow.Run) (string, error) { return h.step(run, "s", time.Second, nil, repeated) },
 			})
 			return first.Name, run.Sleep("nap", time.Minute)
 		}, "x")
@@ -192,10 +192,10 @@ func TestCallToATransactionThatStartsARun(t *testing.T) {
 			if input > 0 {
 				return h.step(run, run.ID(), 0, nil)
 			}
-			_, refused := workflow.Call(run, "move", h.move, "from", &transfer{"never"})
-			_, _ = workflow.Call(run, "add", h.add, "from", new(5))
-			moved, _ := workflow.Call(run, "move", h.move, "from", &transfer{"to"})
-			left, err := workflow.Call(run, "add", h.add, "from", nil)
+			_, refused := workflow.Call(run, "move", h.move, "from", &transfer{"never"}, repeated)
+			_, _ = workflow.Call(run, "add", h.add, "from", new(5), repeated)
+			moved, _ := workflow.Call(run, "move", h.move, "from", &transfer{"to"}, repeated)
+			left, err := workflow.Call(run, "add", h.add, "from", nil, repeated)
 			return fmt.Sprint(rpc.CodeOf(refused), moved, left), err
 		}, "x")
 		h.wantResult("x", "InvalidArgument 1 4")

@@ -223,7 +223,7 @@ func (p *workflowProcess) order(run *workflow.Run, child bool) (string, error) {
 	run.CloseInbox()
 	_ = run.Sleep("nap", 2*time.Second)
 	ship, _ := orderFlow.Call(run, "child", run.ID()+"-child", true)
-	second, err := workflow.Call(run, "count", tally, run.ID(), new(1))
+	second, err := workflow.Call(run, "count again", tally, run.ID(), new(1))
 	return fmt.Sprintf("%d %s %s %s %s %s %d", first, charge, pack, label, approval.Value, ship, second), err
 }
 

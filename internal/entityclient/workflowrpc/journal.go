@@ -64,7 +64,8 @@ const (
 	// EntrySeen has what a replay must find unchanged: the number of Draws of random values and of ClockReads after an event, and as
 	// Value what the function's types have made of the event's value, if that differs.
 	EntrySeen = "seen"
-	// EntryEnd says that the function has returned Value, or has failed with Error.
+	// EntryEnd says that the function has returned Value, or has failed with Error. Ops are refused operations
+	// that may have been compensations.
 	EntryEnd = "end"
 	// EntryRetry says that the run was resumed after its end, from Op if that is set.
 	EntryRetry = "retry"
@@ -109,6 +110,10 @@ type Entry struct {
 	Deferred bool `json:"deferred,omitempty"`
 	// Verified means that the SDK has restored an equal value from an EntrySeen's Value, although a serializer wrote that.
 	Verified bool `json:"verified,omitempty"`
+	// Digest identifies the run's first input, and NeedsKeys means that a repeated step or call in Go must have a key. Each
+	// EntryStart inherits both. A run that release 0.6 has started or continued has neither.
+	Digest    string `json:"digest,omitempty"`
+	NeedsKeys bool   `json:"needs_keys,omitempty"`
 }
 
 // Target is the entity's method, or the child workflow, of a call.

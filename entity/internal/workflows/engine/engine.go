@@ -271,6 +271,9 @@ func (w *Workflow) announce(t *txn) {
 		return
 	}
 	w.reached[status].Add(1)
+	if status == wf.Canceled && t.Detail != "" {
+		w.log.Warn().Str("workflow", w.name).Str("run", key[:min(len(key), 128)]).Str("error", t.Detail).Msg("a canceled run may have missed a compensation; see 'meshnode workflow show'")
+	}
 	if status == wf.Paused || status == wf.Failed {
 		w.log.Error().Str("workflow", w.name).Str("run", key[:min(len(key), 128)]).Str("status", status).Str("error", t.Detail).Msg("a run has failed or paused; see 'meshnode workflow show'")
 	}

@@ -71,7 +71,7 @@ func (w *Workflow) register() error {
 		return nil, w.kind.Emit(info.Key(), slices.Clone(*event))
 	})
 	return errors.Join(
-		handle(w, public.Start, func(t *txn, input *[]byte) (*wf.Status, error) { return &t.Status, t.start(*input) }),
+		handle(w, public.Start, func(t *txn, input *[]byte) (*wf.Status, error) { return &t.Status, t.startOnce(*input) }),
 		handle(w, public.Signal, (*txn).signal),
 		handle(w, public.Cancel, existing((*txn).cancel)),
 		handle(w, public.Retry, (*txn).retry),
@@ -160,6 +160,24 @@ func existing[Req any](fn func(*txn, *Req) error) func(*txn, *Req) (*wf.Status, 
 	}
 }
 
+// startOnce is start, but fails if the run has begun with another input. A start without any only asks for the run.
+func (t *txn) startOnce(input wf.Value) error {
+	existed := t.exists()
+	if err := t.start(input); err != nil || !existed || len(input) == 0 {
+		return err
+	}
+	first, _ := t.page(journalList, "", 1, machine.MaxValue)
+	var entry wf.Entry
+	if len(first) > 0 {
+		t.check(rpc.Decode(first[0].Value, &entry))
+	}
+	if entry.Digest != "" && entry.Digest != machine.Digest(input) {
+		return rpc.Errorf(rpc.AlreadyExists, "%s %.128q exists already, with another input; give the new run an id of its own", t.w.name, t.run.Key())
+	}
+	return nil
+}
+
+// start begins the run, unless it exists.
 func (t *txn) start(input wf.Value) error {
 	key := t.run.Key()
 	switch err := machine.CheckValue(input); {
@@ -175,6 +193,8 @@ func (t *txn) start(input wf.Value) error {
 		seed = rand.Text()
 	}
 	first := wf.Entry{Type: wf.EntryStart, Time: t.w.now().Wall, ID: seed, Value: slices.Clone(input), Source: t.source(), Format: wf.Format}
+	first.Digest = machine.Digest(input)
+	first.NeedsKeys = !t.w.cfg.Load().App
 	caller := &t.run.Info().Caller
 	first.Caller = wf.CallerOf(caller)
 	if caller.Role == rpc.RoleUser {

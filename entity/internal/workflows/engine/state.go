@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 
@@ -240,6 +241,8 @@ func (t *txn) end(e *wf.Entry) {
 	switch {
 	case e.Error == nil:
 		t.release(wf.Completed, "")
+	case e.Error.Canceled && len(e.Ops) > 0:
+		t.release(wf.Canceled, fmt.Sprintf("the cancellation has refused %v after an error; if that is a compensation, it lacks a shield, and its work is still to do", e.Ops))
 	case e.Error.Canceled:
 		t.release(wf.Canceled, "")
 	default:

@@ -27,9 +27,20 @@ type cancellation struct {
 	// deliveredOnce means that version 0.2 has delivered the cancellation, once. What follows is a compensation that has needed
 	// no shield, and must not be refused now.
 	deliveredOnce bool
+	// missed has the first operations that the cancellation has refused directly after an error, as it would a compensation.
+	missed []wf.Op
+	// afterError means that the latest result is an error.
+	afterError bool
 }
 
 func (c *cancellation) observe(e *wf.Entry) {
+	const maxMissed = 3
+	if e.Type == wf.EntryResult {
+		if e.Refused && c.requested && c.afterError && len(c.missed) < maxMissed {
+			c.missed = append(c.missed, e.Op)
+		}
+		c.afterError = e.Error != nil
+	}
 	switch {
 	case e.Type == wf.EntryCancel:
 		c.requested = true

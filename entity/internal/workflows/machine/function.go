@@ -14,6 +14,8 @@ type Event struct {
 	Error  *wf.Failure `json:"error,omitempty"`
 	Time   int64       `json:"time"`
 	Caller *wf.Caller  `json:"caller,omitempty"` // of the start, or of a signal
+	// NeedsKeys is that of the start.
+	NeedsKeys bool `json:"-"`
 	// Replay means that earlier code has already reacted to this event.
 	Replay bool `json:"replay,omitempty"`
 	// Patches are those that became true in that reaction.

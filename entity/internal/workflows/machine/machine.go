@@ -58,8 +58,8 @@ type Machine struct {
 	inbox Inbox
 	// taken has each signal that an operation has got.
 	taken map[wf.Op]takenSignal
-	// startedBy stays the caller when the run continues as new.
-	startedBy *wf.Caller
+	// inherited has the fields of the first entry that stay when the run continues as new.
+	inherited wf.Entry
 	// closed means that the inbox gets no further signals.
 	closed bool
 
@@ -192,7 +192,8 @@ func (m *Machine) observe(e *wf.Entry) {
 	}
 	event := Event{Op: e.Op, Value: e.Value, Source: e.Source, Bytes: wire.IsBin(e.Value), Time: e.Time, Caller: e.Caller}
 	if e.Type == wf.EntryStart {
-		m.startedBy = e.Caller
+		m.inherited = wf.Entry{Caller: e.Caller, Digest: e.Digest, NeedsKeys: e.NeedsKeys}
+		event.NeedsKeys = e.NeedsKeys
 	}
 	if e.Error != nil {
 		event.Error = new(*e.Error)

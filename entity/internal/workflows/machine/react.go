@@ -184,7 +184,14 @@ func (m *Machine) end(now Instant, out *Outcome) error {
 	case out.Continue && m.latest == startCause:
 		return errors.New("the function continues as new before it has awaited any operation, so it would spin")
 	case out.Continue:
-		e = wf.Entry{Type: wf.EntryStart, Value: out.Value, ID: callid.Digest(m.ids.seed, "", ""), Format: wf.Format, Caller: m.startedBy}
+		e = m.inherited
+		e.Type = wf.EntryStart
+		e.Value = out.Value
+		e.ID = callid.Digest(m.ids.seed, "", "")
+		e.Format = wf.Format
+	}
+	if e.Error != nil && e.Error.Canceled {
+		e.Ops = m.cancellation.missed
 	}
 
 	for _, u := range out.Unread {

@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"math/big"
 	"slices"
 
+	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	wf "github.com/meshnode/meshnode/internal/entityclient/workflowrpc"
 )
@@ -66,6 +68,34 @@ func compare(old, next any) (path string, changed bool) {
 		return "", false
 	}
 	return "", old != next
+}
+
+// Digest identifies a value, whatever the order of its members and the form of its numbers. Its results are stored.
+func Digest(v wf.Value) string {
+	if _, err := jsonpack.ToJSON(v); err != nil && len(v) > 0 {
+		return callid.Digest("raw", string(v), "")
+	}
+	text, _ := json.Marshal(withPlainNumbers(decode(v))) // It sorts the members.
+	return callid.Digest("json", string(text), "")
+}
+
+// withPlainNumbers rewrites the numbers in a result of decode, so that 1.0, 1e0 and 1 are the same.
+func withPlainNumbers(value any) any {
+	switch v := value.(type) {
+	case map[string]any:
+		for name, member := range v {
+			v[name] = withPlainNumbers(member)
+		}
+	case []any:
+		for i, element := range v {
+			v[i] = withPlainNumbers(element)
+		}
+	case json.Number:
+		if exact, ok := new(big.Rat).SetString(v.String()); ok && exact.IsInt() {
+			return json.Number(exact.RatString())
+		}
+	}
+	return value
 }
 
 // Canonical returns a text that is the same for all encodings of a value.

@@ -43,7 +43,7 @@ class AsyncWorkflowHandle(Generic[T]):
         return cast(dict[str, Any], status)
 
     async def start(self, input: Any = ABSENT) -> dict[str, Any]:
-        """Start the run, unless it exists."""
+        """Start the run, unless it exists. If that has another input, raise CallError."""
         text = encode_request(self._declared, input)
         return await self._call("Start", loads(text) if text else ABSENT)
 

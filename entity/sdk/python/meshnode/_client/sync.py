@@ -54,7 +54,7 @@ class WorkflowHandle(Generic[T]):
         self._handle = handle
 
     def start(self, input: Any = ABSENT) -> dict[str, Any]:
-        """Start the run, unless it exists."""
+        """Start the run, unless it exists. If that has another input, raise CallError."""
         return _wait(self._handle.start(input))
 
     def run(self, input: Any = ABSENT, *, timeout: float = math.inf) -> T:
