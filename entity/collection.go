@@ -57,9 +57,12 @@ func (c collection[K, V]) read(ctx *Context, op func(*rows.Txn) ([]rows.Row, err
 		case *int64:
 			*key = row.Index
 		}
-		value, invalid := c.codec.DecodeValue(row.Value)
+		value, hasUnknown, invalid := c.codec.DecodeRow(row.Value)
 		if invalid != nil {
 			return nil, ctx.run.RowError(c.name, typed[i].Key, invalid)
+		}
+		if inMap := row.Key != ""; inMap && hasUnknown {
+			ctx.run.RememberRow(c.name, row)
 		}
 		typed[i].Value = *value.(*V)
 	}
@@ -94,9 +97,13 @@ func (m Map[V]) Get(ctx *Context, key string) (value V, ok bool, err error) {
 	return only(m.c.read(ctx, func(t *rows.Txn) ([]rows.Row, error) { return t.Get(m.c.name, key) }))
 }
 
-// Set adds or replaces a row.
+// Set adds or replaces a row. If the handler has read the row, it keeps the fields that V lacks, which newer code may have
+// written. To drop those, Delete the row first.
 func (m Map[V]) Set(ctx *Context, key string, value V) error {
 	encoded, invalid := m.c.codec.EncodeValue(&value)
+	if stored := ctx.run.RememberedRow(m.c.name, key); stored != nil && invalid == nil {
+		encoded.Data, invalid = m.c.codec.KeepUnknown(stored, encoded.Data)
+	}
 	if invalid != nil {
 		return ctx.run.RowError(m.c.name, key, invalid)
 	}
@@ -105,11 +112,13 @@ func (m Map[V]) Set(ctx *Context, key string, value V) error {
 
 // Delete removes a row, if there is one.
 func (m Map[V]) Delete(ctx *Context, key string) error {
+	ctx.run.RememberRow(m.c.name, rows.Row{Key: key})
 	return m.c.write(ctx, func(t *rows.Txn) error { return t.Set(m.c.name, key, nil) })
 }
 
 // Clear removes all rows, at the same cost for any number.
 func (m Map[V]) Clear(ctx *Context) error {
+	ctx.run.ForgetRows(m.c.name)
 	return m.c.write(ctx, func(t *rows.Txn) error { return t.Clear(m.c.name, false) })
 }
 

@@ -26,7 +26,7 @@ func (c *Context) AfterFunc(f func()) (stop func() bool) { return c.run.AfterFun
 // Key returns the key of the entity.
 func (c *Context) Key() string { return c.run.Key() }
 
-// Now returns the time of the clock by which timers fire. Use it instead of time.Now to compute the time for At.
+// Now returns the time on the clocks of most members, by which timers fire. Use it instead of time.Now to compute the time for At.
 func (c *Context) Now() time.Time { return c.run.Now() }
 
 // Caller returns the original caller, or the sender of the message, with a user's claims. rpc.InfoFrom has more details.

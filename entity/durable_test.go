@@ -2,7 +2,6 @@ package entity_test
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -22,9 +21,7 @@ import (
 func runDurable(t *testing.T, test func(t *testing.T, h *harness), opts ...entity.Option) {
 	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
-		h := newDurableHarness(t, opts...)
-		h.actions["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }
-		test(t, h)
+		test(t, newDurableHarness(t, opts...))
 	})
 }
 

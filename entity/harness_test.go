@@ -81,6 +81,7 @@ func harnessWith(t testing.TB, opts []entity.Option) *harness {
 	h.say = entity.NewStreamingMethod[struct{}, string, string](h.kind, "Say")
 	h.balance = entity.NewQuery[struct{}, int](h.kind, "Balance")
 	h.events = entity.NewEvents[any](h.kind)
+	h.actions["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }
 	return h
 }
 

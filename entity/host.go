@@ -64,7 +64,7 @@ const UnlimitedDowntime time.Duration = math.MaxInt64
 
 // MaxDowntime limits how much of a stop of all nodes, or of the age of a restored backup, counts toward delays and
 // expiry. Only wall clocks can measure those, so wrong ones end a delay early by at most d. If they move ahead by
-// more than d, At and Cron follow them only after the database's clock or admin.StoreConfirmTime has confirmed them.
+// more than d, the earlier timers with At and Cron follow them only after the database's clock or admin.StoreConfirmTime has confirmed them.
 // The default is an hour. It panics if d is less than a second.
 func MaxDowntime(d time.Duration) HostOption {
 	if d < time.Second {

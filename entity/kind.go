@@ -153,12 +153,13 @@ func Merge[S any](fn func(key string, newer, older *S) *S) Option {
 //
 // migrate converts a state with the lower version from; decode it with rpc.Decode into the type
 // that it had then. It runs for every call until the entity's next change stores the result, or
-// "meshnode entity migrate" does. If migrate is nil, an old state is decoded as it is, and loses the fields that S lacks.
+// "meshnode entity migrate" does. If migrate is nil, an old state is decoded as it is, unless that would drop a
+// field that is not zero.
 //
 // A node never damages a state that it does not fully understand. It forwards a call that meets a durable state
 // with a higher version to a member that knows that version, and otherwise rejects it.
 // It also rejects changes to a state with the same version that has a
-// field which S lacks. Both errors are Unavailable, because an upgrade resolves them.
+// field which S lacks, and even queries if the state also lacks a field of S, as after a rename. These errors are Unavailable, because an upgrade resolves them.
 func Schema[S any](version uint32, migrate func(from uint32, state []byte) (*S, error)) Option {
 	return func(k *kind) {
 		requireState[S](k, "Schema")

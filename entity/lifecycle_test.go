@@ -78,7 +78,7 @@ func TestOldVersionKeepsNewState(t *testing.T) {
 			state  map[string]any
 			want   string
 		}{
-			{1, map[string]any{"Balance": 5, "Owner": "alice"}, "has the field .Owner"},
+			{1, map[string]any{"Balance": 5, "Log": nil, "Owner": "alice"}, "has the field .Owner"},
 			{1, map[string]any{"Balance": 5, "Enabled": false}, "has the field .Enabled"}, // it may be a pointer
 			{2, map[string]any{"Balance": 5}, "has schema version 2"},
 		} {
@@ -141,6 +141,36 @@ func TestMigrationInHandoff(t *testing.T) {
 		}
 		if got := h.deposit(n, "x", 1); got != 501 {
 			t.Errorf("balance %d; want 501", got)
+		}
+	})
+}
+
+func TestOldCodeKeepsTheNewFieldsOfARow(t *testing.T) {
+	runDurable(t, func(t *testing.T, h *harness) {
+		type item struct {
+			Qty  int
+			Note string
+		}
+		newer, older := entity.NewMap[item](h.kind, "items"), entity.NewMap[struct{ Qty int }](h.kind, "items")
+		h.define("write", func(ctx *entity.Context) error {
+			return errors.Join(newer.Set(ctx, "a", item{1, "kept"}), newer.Set(ctx, "b", item{1, "dropped"}))
+		})
+		h.define("update", func(ctx *entity.Context) error {
+			row, _, err := older.Get(ctx, "a")
+			_, _, _ = older.Get(ctx, "b")
+			row.Qty++
+			return errors.Join(err, older.Set(ctx, "a", row), older.Delete(ctx, "b"), older.Set(ctx, "b", row))
+		})
+		h.define("check", func(ctx *entity.Context) error {
+			rows, err := newer.Range(ctx, entity.Range{})
+			if got := fmt.Sprint(rows); got != "[{a {2 kept}} {b {2 }}]" {
+				t.Errorf("the rows are %s", got)
+			}
+			return err
+		})
+		n := h.start("a")
+		for _, action := range []string{"write", "update", "check"} {
+			h.mustDo(n, "x", action)
 		}
 	})
 }

@@ -135,8 +135,8 @@ func (m Method[S, Req, Reply]) Notify(ctx context.Context, c rpc.Caller, key str
 // Send stores a message for the entity, and returns its id. See rpc.Method.Send.
 //
 // With a handler's context, the message is sent if and only if the handler's call commits, and c may be
-// nil. An in-memory kind does not store it: it is delivered at most once, is dropped if the target's mailbox
-// is full, has at most 64 KiB, and cannot be delayed. A durable kind can ask for the reply with rpc.ReplyTo.
+// nil. The message of an in-memory kind has at most 64 KiB, and cannot be delayed. On a node without a store,
+// it waits in memory, and is delivered at most once. A durable kind can ask for the reply with rpc.ReplyTo.
 func (m Method[S, Req, Reply]) Send(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (id string, err error) {
 	return m.rpc.Send(ctx, c, req, withKey(opts, key)...)
 }

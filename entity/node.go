@@ -35,6 +35,7 @@ func envOf(n *node.Node) hosting.Env {
 	}
 	return hosting.Env{
 		Env:           kernel,
+		Cluster:       inside.Cluster,
 		Agreement:     storage,
 		Registers:     inside.Registers,
 		Policy:        inside.Policy,

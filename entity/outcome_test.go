@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -216,7 +217,7 @@ func TestOutcomeReachesParticipantAndDeletedSender(t *testing.T) {
 
 func TestSendChecksReplyTo(t *testing.T) {
 	forBothKinds(t, func(t *testing.T, h *harness) {
-		done := entity.NewMethod[entity.Outcome[any, string], int](h.kind, "Done")
+		done := entity.NewMethod[entity.Outcome[any, string], int](h.kind, "Done", entity.Internal())
 		h.extra = func(*node.Node) {
 			done.Handle(h.host, func(*entity.Context, *Account, *entity.Outcome[any, string]) (*int, error) { return nil, nil })
 		}
@@ -236,7 +237,7 @@ func TestSendChecksReplyTo(t *testing.T) {
 			wantError(t, send(t.Context(), 1, done), rpc.InvalidArgument, "use Await")
 			wantError(t, send(ctx, 1, h.balance), rpc.InvalidArgument, "is a query")
 			wantError(t, send(ctx, 1, h.say), rpc.InvalidArgument, "has no handler")
-			wantError(t, send(ctx, 1, h.add), rpc.InvalidArgument, "takes int")
+			wantError(t, send(ctx, 1, h.add), rpc.FailedPrecondition, "could forge")
 			wantError(t, send(ctx, 1, rpc.NewMethod[int, int]("other.Done")), rpc.InvalidArgument, "not a method of account")
 			wantError(t, send(ctx, deep, done), rpc.InvalidArgument, "at most 63 levels")
 			wantError(t, send(ctx, make([]byte, 4<<20-200), done), rpc.ResourceExhausted, "does not fit into its outcome")
@@ -294,7 +295,7 @@ func TestTypedOutcome(t *testing.T) {
 		take, place := entity.NewMethod[int, int](entity.New[int]("stock"), "Take"), entity.NewMethod[struct{}, struct{}](orders, "Place")
 		h.extra = func(*node.Node) {
 			take.Handle(h.host, func(*entity.Context, *int, *int) (*int, error) { return new(4), nil })
-			taken := entity.NewMethod[entity.Outcome[int, int], struct{}](orders, "Taken")
+			taken := entity.NewMethod[entity.Outcome[int, int], struct{}](orders, "Taken", entity.Internal())
 			taken.Handle(h.host, func(_ *entity.Context, o *Order, outcome *entity.Outcome[int, int]) (*struct{}, error) {
 				o.Confirmed = outcome.Err() == nil
 				got <- fmt.Sprint(o.Confirmed, outcome.Request, outcome.Reply)
@@ -312,5 +313,34 @@ func TestTypedOutcome(t *testing.T) {
 		if outcome := <-got; outcome != "true 1 4" {
 			t.Errorf("got %s; want a success with the request 1 and the reply 4", outcome)
 		}
+	})
+}
+
+func TestPurgeRefusesWhileAnOutcomeIsPending(t *testing.T) {
+	runDurable(t, func(t *testing.T, h *harness) {
+		added := entity.NewMethod[entity.Outcome[int, Account], struct{}](h.kind, "Added", entity.Internal())
+		h.extra = func(*node.Node) {
+			added.Handle(h.host, func(_ *entity.Context, a *Account, _ *entity.Outcome[int, Account]) (*struct{}, error) {
+				a.Balance++
+				return nil, nil
+			})
+		}
+		h.define("ask", func(ctx *entity.Context) error {
+			_, err := h.add.Send(ctx, nil, "other", new(1), rpc.ReplyTo(added), rpc.After(time.Minute))
+			return err
+		})
+		n := h.start("a")
+		h.mustDo(n, "x", "ask")
+		purge := func(key string) error {
+			_, err := entityrpc.Purge("account").Call(t.Context(), n, new(entityrpc.PurgeRequest), rpc.Key(key))
+			return err
+		}
+		wantError(t, purge("x"), rpc.FailedPrecondition, "would create it again")
+		unrelated := purge("y")
+		time.Sleep(2 * time.Minute)
+		if err := errors.Join(unrelated, purge("x")); err != nil {
+			t.Fatal(err)
+		}
+		h.wantBalance(t, n, "x", 0)
 	})
 }

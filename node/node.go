@@ -60,11 +60,11 @@ const Protocol = 11
 // core implements Node, whose methods have the documentation.
 type core struct {
 	extensible
-	withWorkers
-	cfg  Config
-	log  zerolog.Logger
-	boot uint64 // identifies this run of the process
-	life lifecycle
+	withWorkers //nolint:unused // Package rpcstate calls its method.
+	cfg         Config
+	log         zerolog.Logger
+	boot        uint64 // identifies this run of the process
+	life        lifecycle
 
 	isSimulated  bool       // Only the simulator reaches its port, so that needs no protection.
 	gossipKeysMu sync.Mutex // held by applyGossipKeys
@@ -96,7 +96,7 @@ type core struct {
 
 type (
 	extensible  = extension.Holder
-	withWorkers = rpcstate.WorkersHolder
+	withWorkers = rpcstate.WorkersHolder //nolint:unused // as above
 )
 
 // New validates cfg and returns a node that accepts handlers but is not started. The error wraps
@@ -139,7 +139,7 @@ func New(cfg Config) (*Node, error) {
 		Epochs: n.epochs.ForApp, Announcer: n.announcer, Memory: n.memory, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		Identify: func(leaf *x509.Certificate) (name, role string, err error) { return mtls.Identify(cfg.TLS, leaf) },
-		MaxBody:  n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
+		MaxBody:  n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Cluster: cfg.Cluster, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
 		HandleService: n.server.HandleAll, ResetService: n.server.ResetService, InterceptStep: cfg.Interceptors.Step,
 		SetConcurrency: n.server.SetConcurrency, LimitsOf: n.server.LimitsOf,
 		Policy: n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, ReportTransactions: n.stats.ReportTransactions,

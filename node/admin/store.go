@@ -13,6 +13,9 @@ var (
 	// StoreInit creates the store. It fails with AlreadyExists if a member knows one, and with
 	// Unavailable if a member does not answer. The store is writable once it has enough voters.
 	StoreInit = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreInit", rpc.Strict(), rpc.MethodTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
+	// StoreAdopt gives a database to the node's cluster, and returns that cluster's name. The request names the cluster that
+	// has the database now. With another name, it fails with FailedPrecondition.
+	StoreAdopt = rpc.NewMethod[string, string]("mesh.StoreAdopt", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 	// StoreConfirmTime makes timers with a time of day follow the majority's wall clocks; see
 	// StoreStatusReply.Unconfirmed. It fails with FailedPrecondition if they differ from the request by over a minute.
 	StoreConfirmTime = rpc.NewMethod[ConfirmTimeRequest, ConfirmTimeReply]("mesh.StoreConfirmTime", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))

@@ -30,7 +30,7 @@ func TestHelpOfTheFullBuild(t *testing.T) {
 		"rebalance", "rebalance pause", "rebalance plan", "rebalance reset", "rebalance resume",
 		"resume", "ring", "rollout", "rollout clear", "rollout set", "rollout status", "route", "run",
 		"sim", "sim compare", "sim fuzz", "sim init", "sim list", "sim test", "stats",
-		"store", "store backup", "store backups", "store can-stop", "store compact", "store confirm-time", "store init", "store recover", "store restore", "store status", "store verify", "top", "uncordon",
+		"store", "store adopt", "store backup", "store backups", "store can-stop", "store compact", "store confirm-time", "store init", "store recover", "store restore", "store status", "store verify", "top", "uncordon",
 		"upgrade", "upgrade finalize", "upgrade status",
 		"user", "user block", "user purge", "user top", "user unblock", "version", "weight",
 		"workflow", "workflow cancel", "workflow check", "workflow list", "workflow retry", "workflow show", "workflow signal", "workflow start",

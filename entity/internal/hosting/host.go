@@ -31,12 +31,12 @@ import (
 	"github.com/meshnode/meshnode/entity/internal/search"
 	"github.com/meshnode/meshnode/entity/internal/storage/backup"
 	"github.com/meshnode/meshnode/entity/internal/storage/monitor"
+	"github.com/meshnode/meshnode/entity/internal/storage/savedblocks"
 	"github.com/meshnode/meshnode/entity/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
-	"github.com/meshnode/meshnode/internal/control/singleton"
 	"github.com/meshnode/meshnode/internal/disk"
 	"github.com/meshnode/meshnode/internal/entityclient/chunks"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
@@ -60,15 +60,13 @@ type HostConfig struct {
 // Env is what the kernel and the features need from a node beyond its public API. entity.NewHost fills it in.
 type Env struct {
 	runtime.Env
+	Cluster   string // the name of the node's cluster
 	Policy    *policy.Enforcer
 	Sinks     *chunks.Sinks
 	Agreement monitor.Storage
-	Registers interface {
-		singleton.Registers
-		backup.Registers
-	}
-	Disk disk.FS          // holds HostConfig.IDFile
-	Wall func() time.Time // reads the node's wall clock
+	Registers savedblocks.Registers
+	Disk      disk.FS          // holds HostConfig.IDFile
+	Wall      func() time.Time // reads the node's wall clock
 	// InterceptStep is node.Interceptors.Step, and may be nil.
 	InterceptStep rpc.ServerInterceptor
 	// ReportBacklog adds the store's backlog to the node's activity.
@@ -113,8 +111,9 @@ func (h *Host) serveStore(client *storeclient.Client, cfg HostConfig) {
 	n := h.Node
 	env := &h.Env
 	env.Metrics.Add(client.Collect)
-	monitor.Start(env.Lifetime, n, monitor.Config{
+	refuseForeign := monitor.Start(env.Lifetime, n, monitor.Config{
 		Client:    client,
+		Cluster:   env.Cluster,
 		Backend:   cfg.Store,
 		Storage:   env.Agreement,
 		Registers: env.Registers,
@@ -139,9 +138,10 @@ func (h *Host) serveStore(client *storeclient.Client, cfg HostConfig) {
 	})
 	pauses.Serve(n, pauses.Gate{Store: client}, env.Metrics)
 	h.usage.Serve(n, env.Metrics)
+	go savedblocks.Keep(env.Lifetime, n, client, env.Registers)
 	sharedVersion := func(ctx context.Context) (int, error) { return monitor.SharedVersion(ctx, n) }
-	backup.Serve(n, cfg.Store, env.Registers, sharedVersion, cfg.MaxDowntime)
-	stored.Serve(n, cfg.Store, client)
+	backup.Serve(n, cfg.Store, refuseForeign, env.Registers, sharedVersion, cfg.MaxDowntime)
+	stored.Serve(n, cfg.Store, refuseForeign, client)
 }
 
 // KindConfig configures a Kind.

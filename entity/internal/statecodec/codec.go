@@ -25,8 +25,9 @@ type Codec struct {
 
 	kind   string
 	codec  *rpc.Codec
-	exact  bool     // every small value of Type survives its encoding
-	shapes sync.Map // reflect.Type → *shape
+	strict *rpc.Codec // refuses unknown fields
+	exact  bool       // every small value of Type survives its encoding
+	shapes sync.Map   // reflect.Type → *shape
 }
 
 // A state within these limits, in bytes, cannot exceed the memory that the decoder may allocate.
@@ -42,7 +43,7 @@ func New[S any](kind string) (*Codec, error) {
 }
 
 func newCodec(kind string, t reflect.Type, codec *rpc.Codec) (*Codec, error) {
-	c := &Codec{Type: t, Schema: 1, kind: kind, codec: codec}
+	c := &Codec{Type: t, Schema: 1, kind: kind, codec: codec, strict: codec.Strict()}
 	c.exact = isExact(c.Type, nil)
 	return c, stateCheck{}.check(c.Type, kind)
 }
@@ -61,15 +62,6 @@ func (c *Codec) EncodeValue(value any) (backend.State, *rpc.Error) {
 	return s, c.verify(value, s.Data)
 }
 
-// DecodeValue decodes a value that has no schema, such as a row.
-func (c *Codec) DecodeValue(data []byte) (any, *rpc.Error) {
-	value, err := c.codec.Decode(data)
-	if err != nil {
-		return nil, rpc.Errorf(rpc.Internal, "does not fit its type: %v", err)
-	}
-	return value, nil
-}
-
 // Decode returns a new value with the content of s. It first migrates *s to the codec's schema.
 func (c *Codec) Decode(s *backend.State) (value any, invalid *rpc.Error) {
 	var err error
@@ -83,8 +75,8 @@ func (c *Codec) Decode(s *backend.State) (value any, invalid *rpc.Error) {
 			return nil, rpc.Errorf(rpc.Internal, "cannot be migrated from schema version %d: %v", s.Schema, rpc.AsError(err).Message)
 		}
 	default:
-		if value, err = c.codec.Decode(s.Data); err != nil {
-			return nil, rpc.Errorf(rpc.Internal, "does not fit its type: %v; %s.DeleteState deletes it", err, c.kind)
+		if value, invalid = c.decodeAsIs(s); invalid != nil {
+			return nil, invalid
 		}
 	}
 	if s.Schema < c.Schema {
@@ -95,6 +87,39 @@ func (c *Codec) Decode(s *backend.State) (value any, invalid *rpc.Error) {
 		*s = migrated
 	}
 	return value, nil
+}
+
+// decodeAsIs decodes a state without a conversion. It fails if a field seems to be renamed, or a new schema would drop one.
+func (c *Codec) decodeAsIs(s *backend.State) (any, *rpc.Error) {
+	value, hasUnknown, err := c.decodeChecked(s.Data, s.Native)
+	switch {
+	case err != nil:
+		return nil, rpc.Errorf(rpc.Internal, "does not fit its type: %v; %s.DeleteState deletes it", err, c.kind)
+	case !hasUnknown:
+		return value, nil
+	}
+	reencoded, _ := c.encode(value, len(s.Data)) // a zero value may have no encoding
+	if s.Schema < c.Schema {
+		if field := droppedData(c.Type, s.Data, reencoded.Data); field != "" {
+			return nil, rpc.Errorf(rpc.Unavailable, "has data in the field %.128s, which schema version %d lacks; "+
+				"give entity.Schema a function that converts the field, or omits it", field, c.Schema).After(time.Second)
+		}
+	} else if from, to := renamedField(c.Type, s.Data, reencoded.Data); from != "" {
+		return nil, rpc.Errorf(rpc.Unavailable, "has the unknown field %.128s, and lacks %.128s; upgrade the node, "+
+			"or if you have renamed the field, raise entity.Schema, with a function that converts it", from, to).After(time.Second)
+	}
+	return value, nil
+}
+
+// decodeChecked also reports whether data may have a field that Type lacks. Native data has none.
+func (c *Codec) decodeChecked(data []byte, isNative bool) (value any, hasUnknown bool, err error) {
+	if !isNative {
+		if value, err = c.strict.Decode(data); err == nil {
+			return value, false, nil
+		}
+	}
+	value, err = c.codec.Decode(data)
+	return value, !isNative, err
 }
 
 // Encode returns the state for a value that Decode has returned for before, and that a handler may have
@@ -115,7 +140,7 @@ func (c *Codec) Encode(value any, before backend.State) (after backend.State, ch
 		}
 		if field := droppedField(c.Type, before.Data, reencoded.Data); field != "" {
 			return before, false, rpc.Errorf(rpc.Unavailable,
-				"has the field %.128s, which this node would drop; upgrade the node, or raise entity.Schema to remove the field", field).After(time.Second)
+				"has the field %.128s, which this node would drop; upgrade the node, or to remove the field, raise entity.Schema, with a function that omits it", field).After(time.Second)
 		}
 	}
 	return after, true, c.verify(value, after.Data)

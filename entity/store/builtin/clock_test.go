@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,17 +23,19 @@ type alarms struct {
 	c         *cluster
 	add, tick entity.Method[int, int, int]
 	set       entity.Method[int, alarm, struct{}]
+	now       *atomic.Pointer[time.Time] // as the latest Set has seen it
 }
 
 type alarm struct {
 	In, Every time.Duration
+	FromNow   time.Duration
 	At        time.Time
 	Cron      string
 }
 
 func serveAlarms(c *cluster) *alarms {
 	kind := entity.New[int]("alarm", entity.Expire(720*time.Hour))
-	a := &alarms{c, entity.NewMethod[int, int](kind, "Add"), entity.NewMethod[int, int](kind, "Tick"), entity.NewMethod[alarm, struct{}](kind, "Set")}
+	a := &alarms{c, entity.NewMethod[int, int](kind, "Add"), entity.NewMethod[int, int](kind, "Tick"), entity.NewMethod[alarm, struct{}](kind, "Set"), new(atomic.Pointer[time.Time])}
 	c.serve = func(n *node.Node, s store.Store) {
 		host := entity.NewHost(n, entity.WithStore(s))
 		for _, m := range []entity.Method[int, int, int]{a.add, a.tick} {
@@ -40,7 +43,10 @@ func serveAlarms(c *cluster) *alarms {
 		}
 		a.set.Handle(host, func(ctx *entity.Context, _ *int, req *alarm) (*struct{}, error) {
 			when := entity.After(req.In)
+			a.now.Store(new(ctx.Now()))
 			switch {
+			case req.FromNow > 0:
+				when = entity.At(ctx.Now().Add(req.FromNow))
 			case req.Every > 0:
 				when = entity.Every(req.Every)
 			case req.Cron != "":

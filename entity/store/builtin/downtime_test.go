@@ -62,6 +62,52 @@ func TestWrongClocksAtBootEndNothingEarly(t *testing.T) {
 	})
 }
 
+func TestNowIsRightAfterANightWithoutAConfirmation(t *testing.T) {
+	for _, confirms := range []bool{false, true} {
+		scenario(t, func(t *testing.T, c *cluster) {
+			a, voters := serveAlarms(c), c.create("a", "b", "c")
+			a.arm("earlier", alarm{At: time.Now().Add(6 * time.Hour)})
+			c.crash(voters...)
+			time.Sleep(12 * time.Hour)
+			c.start(voters...)
+			a.arm("at", alarm{FromNow: 3 * time.Minute})
+			a.arm("cron", alarm{Cron: "* * * * *"})
+			if lag := time.Since(*a.now.Load()); lag.Abs() > time.Second {
+				t.Errorf("Now is %v behind", lag)
+			}
+			time.Sleep(time.Minute)
+			a.want(map[string]int{"earlier": 0})
+			if confirms {
+				c.confirmTime(time.Now(), nil)
+			}
+			time.Sleep(115 * time.Second)
+			a.want(map[string]int{"at": 0})
+			time.Sleep(6 * time.Second)
+			a.want(map[string]int{"at": 1, "cron": 3})
+		})
+	}
+}
+
+func TestTimerThatIsSetByWrongClocksOutlastsTheirCorrection(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		a, voters := serveAlarms(c), c.create("a", "b", "c")
+		a.addTo("kept", 1)
+		c.crash(voters...)
+		c.skew(year, voters...)
+		c.start(voters...)
+		a.arm("at", alarm{FromNow: 2 * time.Minute})
+		a.arm("cron", alarm{Cron: "* * * * *"})
+		c.skew(0, voters...)
+		time.Sleep(110 * time.Second)
+		a.want(map[string]int{"at": 0})
+		time.Sleep(100 * time.Second)
+		a.want(map[string]int{"at": 1})
+		if ticks := a.addTo("cron", 0); ticks < 3 {
+			t.Errorf("%d ticks; want one each minute", ticks)
+		}
+	})
+}
+
 func TestWrongMajorityThatFormsAfterTheBootIsNotFollowed(t *testing.T) {
 	scenario(t, func(t *testing.T, c *cluster) {
 		a, voters := serveAlarms(c), c.create("a", "b", "c")

@@ -54,6 +54,7 @@ type Node struct {
 	MaxBody   int            // the limit on a request or reply, in bytes
 	// Identify is mtls.Identify with the node's TLS.
 	Identify func(*x509.Certificate) (name, role string, err error)
+	Cluster  string        // node.Config.Cluster, or its default
 	Zone     string        // node.Config.Zone
 	Timeout  time.Duration // of a call for which neither the caller nor the method sets one
 	// Lifetime is done when the node closes: at the end of Stop, or at once on Close.

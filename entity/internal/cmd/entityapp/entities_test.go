@@ -32,7 +32,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const testManifest = `{"kinds": [{"name": "counter", "storage": STORAGE, "methods": [{"name": "Add"}, {"name": "Get"}, {"name": "Echo"}, {"name": "Slow", "timeout": "10s"},
+const testManifest = `{"kinds": [{"name": "counter", "storage": STORAGE, "methods": [{"name": "Add", "internal": true}, {"name": "Get"}, {"name": "Echo"}, {"name": "Slow", "timeout": "10s"},
 	{"name": "Crash"}, {"name": "Hang"}, {"name": "Block"}, {"name": "Stream"}]}]}`
 
 // entityTest is a cluster in virtual time whose nodes each supervise a simulated app.

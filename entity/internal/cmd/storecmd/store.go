@@ -84,6 +84,7 @@ func Commands(a *cli.App) []*cobra.Command {
 	parent.AddCommand(newBackups(a))
 	addRestore(a, add)
 	addConfirmTime(a, add)
+	addAdopt(a, add)
 	return []*cobra.Command{parent}
 }
 

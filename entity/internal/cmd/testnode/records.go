@@ -10,7 +10,6 @@ import (
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 const (
@@ -31,7 +30,7 @@ type records struct {
 
 	mu       sync.Mutex
 	size     int
-	messages []store.Message // those of in-memory kinds have no ID
+	messages []store.Message
 	events   map[store.EntityID][]event
 }
 
@@ -75,17 +74,6 @@ func (r *records) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome
 func (r *records) addMessage(m store.Message) {
 	kept := store.Message{ID: m.ID, Target: m.Target, Method: m.Method, Body: slices.Clone(m.Body)}
 	r.record(len(m.Body), func() { r.messages = append(r.messages, kept) })
-}
-
-// isMemoryMessage reports whether call is the message of an in-memory kind, which no store sees.
-func isMemoryMessage(call *rpc.Call) bool {
-	_, untyped := call.Req.(*[]byte)
-	return call.OneWay && call.For != nil && untyped
-}
-
-func (r *records) addMemoryMessage(call *rpc.Call) {
-	target := store.EntityID{Kind: call.Spec.Service(), Key: call.Dest.Key}
-	r.addMessage(store.Message{Target: target, Method: call.Spec.Name(), Body: *call.Req.(*[]byte)})
 }
 
 func (r *records) observerOf(kind string) feed.Observer {

@@ -192,13 +192,11 @@ func start(cfg devcmd.HarnessConfig, clock *clock) (t *testNode, appConn net.Con
 
 // bypasses reports whether intercept has no interest in a call.
 func (t *testNode) bypasses(_ context.Context, call *rpc.Call) bool {
-	return !t.awaitsResult(call) && !isMemoryMessage(call)
+	return !t.awaitsResult(call)
 }
 
 func (t *testNode) intercept(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-	if isMemoryMessage(call) {
-		t.records.addMemoryMessage(call)
-	} else if err := t.skipUntilEnd(ctx, call); err != nil {
+	if err := t.skipUntilEnd(ctx, call); err != nil {
 		return err
 	}
 	return next(ctx, call)

@@ -53,6 +53,8 @@ type Backend interface {
 	Now() time.Time
 	// Wall returns the time for schedules with a time of day.
 	Wall() time.Time
+	// ConfirmedWall is that of schedule.Clock.
+	ConfirmedWall() time.Time
 }
 
 // Entity is an entity in memory. A call enters the Mailbox, waits for its turn, calls Begin, runs its
@@ -213,6 +215,7 @@ type Node interface {
 	ClusterTable() *router.Table
 	Changed() <-chan struct{}
 	Done() <-chan struct{}
+	OnDrain(func(context.Context))
 	OnHandoff(service string, h node.Handoff) error
 }
 

@@ -24,6 +24,9 @@ type Header struct {
 	// At is the wall time at which a timer fires, in Unix microseconds. The message's Due follows from it;
 	// see delivery.Retime. It is 0 for a delay or a fixed rate.
 	At int64 `msgpack:"a,omitempty"`
+	// Unconfirmed means that the timer was set by wall clocks whose leap was not confirmed. It fires at its Due, or earlier
+	// if the confirmed clock reaches At.
+	Unconfirmed bool `msgpack:"u,omitempty"`
 	// Nonce distinguishes the message from earlier ones with its id. Unlike store.Message.Seq, it
 	// survives a restore, and the retiming that may follow it.
 	Nonce []byte `msgpack:"n,omitempty"`
@@ -63,6 +66,23 @@ func (h *Header) WallTime(m *store.Message) time.Time {
 		return m.Due
 	}
 	return time.Time{}
+}
+
+// Offsets tells how far wall time is ahead of store time: as confirmed, and on the clocks of the majority.
+type Offsets interface {
+	Offset() time.Duration
+	Majority() time.Duration
+}
+
+// SetWallTime records the wall time of a timer, because its offset to store time may change. It returns the timer's Due.
+func (h *Header) SetWallTime(s schedule.Schedule, offsets Offsets) time.Time {
+	h.At = s.At.UnixMicro()
+	offset := offsets.Offset()
+	majority := offsets.Majority()
+	if h.Unconfirmed = !s.Confirmed && majority > offset; h.Unconfirmed {
+		offset = majority
+	}
+	return DueAt(s.At, offset)
 }
 
 // DueAt returns the store time at which wall time reaches at.

@@ -26,6 +26,8 @@ type Receipt struct {
 	At        time.Time     `msgpack:"a,omitempty"` // the wall time of the tick; zero if the timer follows store time
 	ReplyTo   *ReplyTo      `msgpack:"p,omitempty"`
 
+	Unconfirmed bool `msgpack:"u,omitempty"` // see Header
+
 	// The messages of a batch are sent concurrently, and the entity runs them in the order of Index. If a
 	// message's predecessor has not succeeded within BatchWait, the call fails with Aborted.
 	Batch uint64 `msgpack:"b,omitempty"` // random

@@ -17,7 +17,7 @@ const (
 	maxEvents     = 1000
 	maxEventSize  = 256 << 10
 	maxEventsSize = 1 << 20
-	maxOneWay     = 64 << 10 // a size that the request of a one-way call may always have
+	maxFromMemory = 64 << 10 // a message of an in-memory kind
 )
 
 const (

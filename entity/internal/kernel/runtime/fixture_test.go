@@ -31,6 +31,7 @@ type soleOwner struct {
 	table *router.Table
 }
 
+func (soleOwner) OnDrain(func(context.Context))        {}
 func (soleOwner) Name() string                         { return "a" }
 func (soleOwner) Logger() zerolog.Logger               { return zerolog.Nop() }
 func (soleOwner) Register(*rpc.Handler) error          { return nil }

@@ -178,7 +178,7 @@ func (k *Kind) newBackend() (backend.Backend, error) {
 	}
 	switch {
 	case !k.cfg.Durable:
-		return memory.New(cfg, k.cfg.Memory)
+		return memory.New(cfg, k.cfg.Memory, k.host.store)
 	case k.host.store == nil:
 		return nil, errors.New(k.host.env.Storage.Refusal(cfg.Kind))
 	}

@@ -25,6 +25,8 @@ type dataClock struct{ client *storeclient.Client }
 func (c dataClock) Now() time.Time  { return c.client.DataTime(c.client.Now()) }
 func (c dataClock) Wall() time.Time { return c.client.Wall() }
 
+func (c dataClock) ConfirmedWall() time.Time { return c.client.ConfirmedWall() }
+
 // PendingMessages returns the oldest undelivered messages and timers of a durable entity, without their bodies.
 func (k *Kind) PendingMessages(ctx context.Context, key string, limit int) ([]store.Message, error) {
 	return k.host.store.Messages(ctx, store.MessageQuery{Status: store.Pending, Target: &store.EntityID{Kind: k.cfg.Name, Key: key}, Limit: limit})

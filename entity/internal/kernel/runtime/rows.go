@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"fmt"
+	"maps"
 
 	"github.com/meshnode/meshnode/entity/internal/kernel/backend"
 	"github.com/meshnode/meshnode/entity/internal/kernel/rows"
@@ -57,6 +58,36 @@ func (r *Run) WriteRows(write func(*rows.Txn) error) error {
 		})
 	})
 }
+
+// RememberRow keeps a row of a map until the run ends. A row without a value replaces one that was kept.
+func (r *Run) RememberRow(collection string, row rows.Row) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if row.Value == nil {
+		delete(r.remembered, rowID{collection, row.Key})
+		return
+	}
+	if r.remembered == nil {
+		r.remembered = map[rowID][]byte{}
+	}
+	r.remembered[rowID{collection, row.Key}] = row.Value
+}
+
+// RememberedRow returns the value of a row that RememberRow has kept, or nil.
+func (r *Run) RememberedRow(collection, key string) []byte {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.remembered[rowID{collection, key}]
+}
+
+// ForgetRows undoes RememberRow for a whole map.
+func (r *Run) ForgetRows(collection string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.remembered, func(id rowID, _ []byte) bool { return id.collection == collection })
+}
+
+type rowID struct{ collection, key string }
 
 // WroteRows reports whether the run has changed a collection.
 func (r *Run) WroteRows() bool {

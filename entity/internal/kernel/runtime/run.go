@@ -36,6 +36,7 @@ type Run struct {
 	mu            sync.Mutex
 	effects       backend.Effects
 	collections   *collections // nil until the handler uses one
+	remembered    map[rowID][]byte
 	returned      bool
 	checking      bool // see Check
 	refused       bool // see Reject

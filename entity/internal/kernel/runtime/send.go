@@ -6,6 +6,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshnode/meshnode/entity/internal/kernel/backend"
+	"github.com/meshnode/meshnode/entity/internal/kernel/backend/memory/backlog"
 	"github.com/meshnode/meshnode/entity/internal/kernel/message"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/call/callid"
@@ -22,18 +23,22 @@ func (r *Run) Send(m messages.Message, sender *rpc.Identity, replyTo *message.Re
 	case len(m.Body) > k.maxBody:
 		return "", errTooLarge("a request", len(m.Body), k.maxBody)
 	case k.cfg.Durable:
-	case len(m.Body) > maxOneWay:
-		return "", errTooLarge("from an in-memory kind, a request", len(m.Body), maxOneWay)
+	case len(m.Body) > maxFromMemory:
+		return "", errTooLarge("from an in-memory kind, a request", len(m.Body), maxFromMemory)
 	case m.Delay > 0 || m.Timeout > 0:
-		return "", rpc.Errorf(rpc.FailedPrecondition, "an in-memory kind cannot delay a message or retry it; set a timer that sends it, or make the kind durable")
+		return "", rpc.Errorf(rpc.FailedPrecondition, "an in-memory kind cannot delay a message or give it a timeout; set a timer that sends it, or make the kind durable")
 	}
 	var target entityrpc.Method
-	if k.cfg.Durable { // Its properties concern only stored messages.
+	if k.host.store != nil { // Its properties concern only stored messages.
 		target = k.host.env.Catalog.MethodOf(r, m.Method)
 	}
 	m.Unordered = m.Unordered || target.Overtakes
 	message.ContinueTrace(&m, r.Info().Metadata)
-	stored, err := message.New(m, message.Header{Caller: sender, ReplyTo: replyTo, Nonce: r.nonceOf(&m, &target)})
+	header := message.Header{Caller: sender, ReplyTo: replyTo, Nonce: r.nonceOf(&m, &target)}
+	if !k.cfg.Durable {
+		header.Retention = backlog.Retention
+	}
+	stored, err := message.New(m, header)
 	if err == nil && sender != nil && k.hooks.Guard != nil {
 		err = k.hooks.Guard.CheckSender(r, sender, &stored)
 	}
@@ -76,15 +81,22 @@ func (r *Run) nonceOf(m *messages.Message, target *entityrpc.Method) []byte {
 // ReplyTo returns the address of a method of the run's entity, given its full name.
 func (r *Run) ReplyTo(method string) (*message.ReplyTo, error) {
 	k := r.call.kind
-	switch declared, _ := k.FindMethod(method); {
+	switch declared, exists := k.FindMethod(method); {
 	case !k.cfg.Durable:
 		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s is in memory, so it cannot get replies to its messages; make it durable", k.cfg.Name)
 	case wire.ServiceOf(method) != k.cfg.Name:
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is not a method of %s: a reply goes to the sender", method, k.cfg.Name)
 	case declared.Query:
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is a query; a reply needs a method", method)
+	case exists && !declared.Internal && !k.cfg.Trusted && !r.isOnlyForAdmins(method):
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s gets a reply, which its callers could forge; declare it as internal", method)
 	}
 	return &message.ReplyTo{Method: method, Key: r.Key(), Limit: min(k.maxBody, store.MaxTxnSize/2)}, nil
+}
+
+func (r *Run) isOnlyForAdmins(method string) bool {
+	m := r.MethodOf(method)
+	return m != nil && m.Spec.Role() == rpc.RoleAdmin
 }
 
 // SendMessage is Send for rpc.Method.Send, which passes its own spec, and the name given to rpc.ReplyTo or "".

@@ -17,6 +17,9 @@ import (
 // minPeriod is the shortest period of a timer.
 const minPeriod = time.Millisecond
 
+// Slack is the largest backward step of wall time that does not repeat the ticks of a cron timer.
+const Slack = 10 * time.Second
+
 const everyPrefix = "@every "
 
 const cronPrefix = "CRON_TZ="
@@ -29,6 +32,8 @@ type Schedule struct {
 	Delay    time.Duration // counts if At is zero
 	At       time.Time     // in wall time, except for a fixed rate, which is in store time
 	Periodic string
+	// Confirmed means that the timer follows Clock.ConfirmedWall, because it may be older than a leap of the clocks.
+	Confirmed bool `msgpack:"-"`
 }
 
 // After returns the schedule that fires once, after d.
@@ -51,15 +56,25 @@ func (s Schedule) FollowsWall() bool {
 type Clock interface {
 	Now() time.Time
 	Wall() time.Time
+	// ConfirmedWall is Wall without a leap that awaits its confirmation.
+	ConfirmedWall() time.Time
 }
 
 // Advance moves a periodic schedule to its next tick in the future.
 func (s *Schedule) Advance(clock Clock) (err error) {
-	now := clock.Now()
-	if IsCron(s.Periodic) {
-		now = clock.Wall()
+	previous := s.At
+	var now time.Time
+	switch {
+	case !IsCron(s.Periodic):
+		now = clock.Now()
+	case s.Confirmed:
+		now = clock.ConfirmedWall()
+	default:
+		if now = clock.Wall(); previous.Sub(now) > Slack { // The clocks were wrong, and have been corrected.
+			previous = now
+		}
 	}
-	s.At, err = Next(s.Periodic, s.At, now)
+	s.At, err = Next(s.Periodic, previous, now)
 	return err
 }
 

@@ -301,7 +301,7 @@ func (e *Entity) timer(t Timer) (timer backend.Timer, err error) {
 	if _, ok := e.Kind.Find(timer.Method); !ok && len(e.Kind.Methods) > 0 {
 		return timer, fmt.Errorf("%s has no method %.64q", e.Kind.Name, t.Method)
 	}
-	delay := t.Due.Sub(e.Store.Wall())
+	delay := t.Due.Sub(e.Store.ConfirmedWall())
 	hasFixedRate := t.Schedule != "" && !schedule.IsCron(t.Schedule)
 	followsWall := t.Wall || schedule.IsCron(t.Schedule)
 	isOverdue := delay <= 0 // A delay cannot express its due time.
@@ -314,6 +314,7 @@ func (e *Entity) timer(t Timer) (timer backend.Timer, err error) {
 		timer.Schedule = schedule.After(delay)
 	}
 	timer.Periodic = t.Schedule
+	timer.Confirmed = true
 	if t.Schedule != "" {
 		_, err = schedule.Next(t.Schedule, t.Due, t.Due)
 	}

@@ -13,12 +13,14 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/meshnode/meshnode/entity/internal/kernel/backend/durable"
+	"github.com/meshnode/meshnode/entity/internal/kernel/message"
 	"github.com/meshnode/meshnode/entity/internal/messages/delivery"
 	"github.com/meshnode/meshnode/entity/internal/pace"
 	"github.com/meshnode/meshnode/entity/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 const (
@@ -39,6 +41,8 @@ type Purge struct {
 	Kind, Key string
 	Store     *storeclient.Client // nil if the node has none
 	Retention time.Duration       // of the ids of erased messages
+	// GetsOutcomes means that the kind has a method which can receive the outcome of a message.
+	GetsOutcomes bool
 	// List returns a page of the selected entities.
 	List   func(ctx context.Context, from string) ([]entityrpc.Summary, error)
 	Delete func(ctx context.Context, key string) error
@@ -54,6 +58,9 @@ type Purge struct {
 // purges the others, and fails with FailedPrecondition.
 func (p *Purge) Run(ctx context.Context) (*entityrpc.Purged, error) {
 	p.refused = map[string]error{}
+	if err := p.checkOutcomes(ctx); err != nil {
+		return nil, err
+	}
 	if err := p.purgeUntilEmpty(ctx); err != nil {
 		return nil, err
 	}
@@ -62,6 +69,32 @@ func (p *Purge) Run(ctx context.Context) (*entityrpc.Purged, error) {
 		return nil, rpc.Errorf(rpc.FailedPrecondition, "purged all keys but %d, such as %.128q: %s", len(p.refused), key, rpc.AsError(p.refused[key]).Message)
 	}
 	return &p.counts, nil
+}
+
+// checkOutcomes fails if a message to another entity is pending, whose outcome would create a purged one again.
+func (p *Purge) checkOutcomes(ctx context.Context) error {
+	if !p.GetsOutcomes {
+		return nil
+	}
+	query := store.MessageQuery{Status: store.Pending, Limit: entityrpc.PageSize}
+	for {
+		page, err := p.Store.Messages(ctx, query)
+		for _, m := range page {
+			query.After = m.Seq
+			header, _ := message.HeaderOf(&m)
+			if to := header.ReplyTo; to != nil && p.selects(wire.ServiceOf(to.Method), to.Key) && !p.selects(m.Target.Kind, m.Target.Key) {
+				return rpc.Errorf(rpc.FailedPrecondition, "%.128q waits for the outcome of the message %s to %s %.128q, which would create it again; "+
+					"wait for that, or end it with 'meshnode queue cancel'", to.Key, m.ID, m.Method, m.Target.Key)
+			}
+		}
+		if err != nil || len(page) < query.Limit {
+			return err
+		}
+	}
+}
+
+func (p *Purge) selects(kind, key string) bool {
+	return kind == p.Kind && (key == p.Key || p.Prefix && strings.HasPrefix(key, p.Key))
 }
 
 // purgeUntilEmpty repeats the purge, because an entity that is purged late may send a message to one that was purged early.

@@ -48,12 +48,13 @@ func (s Selection) Has(id store.EntityID) bool {
 type service struct {
 	node    *node.Node
 	backend store.Store
+	gate    func(context.Context) error // of the reads that bypass client
 	client  *storeclient.Client
 }
 
 // Serve registers the methods.
-func Serve(n *node.Node, backend store.Store, client *storeclient.Client) {
-	s := &service{n, backend, client}
+func Serve(n *node.Node, backend store.Store, gate func(context.Context) error, client *storeclient.Client) {
+	s := &service{n, backend, gate, client}
 	Kinds.Handle(n, s.kinds)
 	List.Handle(n, s.list)
 	Drop.Handle(n, s.drop)
@@ -71,6 +72,9 @@ func storeError(err error) error {
 func isReserved(kind string) bool { return strings.HasPrefix(kind, "mesh.") }
 
 func (s *service) kinds(ctx context.Context, _ *struct{}) (*map[string]int, error) {
+	if err := s.gate(ctx); err != nil {
+		return nil, err
+	}
 	counts := map[string]int{}
 	errDone := errors.New("no more entities")
 	err := s.backend.Export(ctx, store.ExportQuery{}, func(item store.Item) error {
@@ -107,6 +111,9 @@ func (s *service) list(ctx context.Context, req *Selection) (*entityrpc.Page, er
 func (s *service) export(ctx context.Context, stream *rpc.ServerStream[Selection, backup.Chunk]) error {
 	req, err := stream.Recv()
 	if err != nil {
+		return err
+	}
+	if err := s.gate(ctx); err != nil {
 		return err
 	}
 	log := s.node.Logger()

@@ -55,7 +55,7 @@ func (a *attempt) run() {
 	case a.suspicion >= poison:
 		a.record(a.deadLetter(rpc.Internal, poisonText), outcomePoison)
 	case a.isEarly(header):
-		a.postponeUnsent(time.UnixMicro(header.At).Sub(a.store.Wall()))
+		a.postponeUnsent(time.UnixMicro(header.At).Sub(a.store.ConfirmedWall()))
 	case m.Timer != "" && a.pauses.HoldsTimer(a.claims, m.Target, m.Due, m.Timer == backend.ExpiryTimer):
 		a.postponeUnsent(pauses.Recheck)
 	default:
@@ -68,7 +68,7 @@ func (a *attempt) run() {
 
 // isEarly reports whether the message is a timer that Retime has yet to move to its wall time.
 func (a *attempt) isEarly(header *message.Header) bool {
-	return header.At != 0 && a.store.Wall().Add(earlyTolerance).UnixMicro() < header.At
+	return header.At != 0 && !header.Unconfirmed && a.store.ConfirmedWall().Add(earlyTolerance).UnixMicro() < header.At
 }
 
 // deliverWhenAccepted sends the message until its owner has a slot for it, or the throttle postpones it.
@@ -184,19 +184,20 @@ func isRejection(err error) bool {
 func (a *attempt) receipt(header *message.Header) message.Receipt {
 	m := &a.message
 	return message.Receipt{
-		ID:        m.ID,
-		Seq:       m.Seq,
-		Timer:     m.Timer,
-		Due:       m.Due,
-		Retention: header.Retention,
-		MaxReply:  maxReply(header),
-		Schedule:  header.Schedule,
-		Nonce:     header.Nonce,
-		At:        header.WallTime(m),
-		ReplyTo:   header.ReplyTo,
-		Batch:     a.batch,
-		Index:     int32(a.index),
-		More:      a.next != nil,
+		ID:          m.ID,
+		Seq:         m.Seq,
+		Timer:       m.Timer,
+		Due:         m.Due,
+		Retention:   header.Retention,
+		MaxReply:    maxReply(header),
+		Schedule:    header.Schedule,
+		Nonce:       header.Nonce,
+		At:          header.WallTime(m),
+		Unconfirmed: header.Unconfirmed,
+		ReplyTo:     header.ReplyTo,
+		Batch:       a.batch,
+		Index:       int32(a.index),
+		More:        a.next != nil,
 	}
 }
 

@@ -91,10 +91,9 @@ func (a *attempt) nextTick() []store.Message {
 		return nil
 	}
 	if schedule.IsCron(header.Schedule) {
-		var at time.Time
-		at, err = schedule.Next(header.Schedule, header.WallTime(&m), a.store.Wall())
-		m.Due = message.DueAt(at, a.store.Offset())
-		header.At = at.UnixMicro()
+		next := schedule.Schedule{At: header.WallTime(&m), Periodic: header.Schedule, Confirmed: !header.Unconfirmed}
+		err = next.Advance(a.store)
+		m.Due = header.SetWallTime(next, a.store)
 	} else {
 		m.Due, err = schedule.Next(header.Schedule, m.Due, a.store.Now())
 	}

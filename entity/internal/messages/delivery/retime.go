@@ -13,11 +13,7 @@ import (
 	"github.com/meshnode/meshnode/entity/store"
 )
 
-const (
-	retimePage = 256
-	// cronSlack is the largest backward step of wall time that does not repeat the ticks of a cron timer.
-	cronSlack = 10 * time.Second
-)
+const retimePage = 256
 
 // Retime moves the timers that have a wall time to the current offset. It handles a page of those whose
 // Seq exceeds cursor, and returns the next cursor, or 0 after the last page.
@@ -67,8 +63,12 @@ func retimed(old *store.Message, now time.Time, offset time.Duration) (m store.M
 	if at.IsZero() {
 		return m, false
 	}
+	if header.Unconfirmed && !message.DueAt(at, offset).Before(old.Due) {
+		return m, false
+	}
+	header.Unconfirmed = false // The confirmed clock has caught up.
 	if header.Schedule != "" { // its tick may have been computed while wall time was far ahead
-		soon := now.Add(offset + cronSlack)
+		soon := now.Add(offset + schedule.Slack)
 		if next, err := schedule.Next(header.Schedule, soon, soon); err == nil && next.Before(at) {
 			at = next
 		}

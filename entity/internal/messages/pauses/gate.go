@@ -32,7 +32,7 @@ func (g Gate) entry(kind string) (e pausetable.Entry, now time.Time) {
 		return e, now
 	}
 	if e = g.Store.Pauses().Of(kind); !e.Since.IsZero() {
-		now = g.Store.Wall()
+		now = g.Store.ConfirmedWall()
 	}
 	return e, now
 }
@@ -73,7 +73,7 @@ func (g Gate) Total(kind string) time.Duration {
 // WasHeld reports whether a pause has delayed a pending message that was due at a store time.
 func (g Gate) WasHeld(kind string, due time.Time) bool {
 	e, _ := g.entry(kind)
-	return !e.Until.IsZero() && g.Store.ToWall(due).Before(e.Until.Add(Recheck))
+	return !e.Until.IsZero() && due.Add(g.Store.Offset()).Before(e.Until.Add(Recheck))
 }
 
 // Restrict makes a claim skip the paused kinds.

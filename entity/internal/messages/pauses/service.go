@@ -37,7 +37,7 @@ func Serve(n *node.Node, g Gate, registry *metrics.Registry) {
 	s := &service{Gate: g, node: n}
 	admin.Pause.Handle(n, s.pause)
 	admin.Resume.Handle(n, func(ctx context.Context, req *admin.PauseRequest) (*admin.PauseList, error) {
-		return s.change(ctx, req, func(t *pausetable.Table) { t.Resume(req.Kind, s.Store.Wall()) })
+		return s.change(ctx, req, func(t *pausetable.Table) { t.Resume(req.Kind, s.Store.ConfirmedWall()) })
 	})
 	admin.Pauses.Handle(n, func(ctx context.Context, _ *struct{}) (*admin.PauseList, error) {
 		if err := s.Store.RefreshPauses(ctx); err != nil {
@@ -54,7 +54,7 @@ func (s *service) pause(ctx context.Context, req *admin.PauseRequest) (*admin.Pa
 	}
 	info, _ := rpc.InfoFrom(ctx)
 	return s.change(ctx, req, func(t *pausetable.Table) {
-		e := pausetable.Entry{Since: s.Store.Wall(), Calls: req.Calls, By: info.Caller.Name}
+		e := pausetable.Entry{Since: s.Store.ConfirmedWall(), Calls: req.Calls, By: info.Caller.Name}
 		if req.For > 0 {
 			e.Until = e.Since.Add(req.For)
 		}
@@ -126,7 +126,7 @@ func (s *service) list(t *pausetable.Table) *admin.PauseList {
 	if t == nil {
 		return list
 	}
-	now := s.Store.Wall()
+	now := s.Store.ConfirmedWall()
 	kinds := slices.Sorted(maps.Keys(t.Entries))
 	for _, kind := range kinds {
 		e := t.Entries[kind]
@@ -149,7 +149,7 @@ func (s *service) collect(sink *metrics.Sink) {
 	sink.Family("meshnode_paused_seconds", "How long a kind has been paused. The kind * stands for all, and is 0 unless they are paused together. Aggregate with max.", "kind")
 	var all time.Duration
 	for _, p := range s.list(s.Store.Pauses()).Pauses {
-		if age := s.Store.Wall().Sub(p.Since); p.Kind == pausetable.All {
+		if age := s.Store.ConfirmedWall().Sub(p.Since); p.Kind == pausetable.All {
 			all = age
 		} else {
 			sink.Gauge(age.Seconds(), p.Kind)

@@ -43,10 +43,13 @@ type Node interface {
 
 // Serve lets admins call Download and Upload for s. At most maxDowntime of a backup's age counts as passed. shared
 // returns the newest cluster version that the members support.
-func Serve(n Node, s store.Store, registers Registers, shared func(context.Context) (int, error), maxDowntime time.Duration) {
+func Serve(n Node, s store.Store, gate func(context.Context) error, registers Registers, shared func(context.Context) (int, error), maxDowntime time.Duration) {
 	log := n.Logger()
 	backupStream.Handle(n, func(ctx context.Context, stream *rpc.ServerStream[struct{}, Chunk]) error {
 		log.Info().Str("caller", Requester(ctx)).Msg("backup requested")
+		if err := gate(ctx); err != nil {
+			return err
+		}
 		return toRPC(Write(ctx, WithBlocks(s, registers), ChunkWriter(stream.Send)))
 	})
 	restoreStream.Handle(n, func(ctx context.Context, stream *rpc.ServerStream[Chunk, Report]) error {
@@ -55,6 +58,9 @@ func Serve(n Node, s store.Store, registers Registers, shared func(context.Conte
 			return err
 		}
 		log.Info().Str("caller", Requester(ctx)).Bool("force", first.Options.Replace).Bool("dry_run", first.Options.DryRun).Int("entities", first.Summary.Entities).Msg("restore requested")
+		if err := gate(ctx); err != nil {
+			return err
+		}
 		if version, err := shared(ctx); err != nil || version < first.Summary.ClusterVersion {
 			return cmp.Or[error](err, rpc.Errorf(rpc.FailedPrecondition, "the backup has the cluster version %d, which not all members support; "+
 				"nothing has changed; see 'meshnode upgrade status'", first.Summary.ClusterVersion))

@@ -47,16 +47,19 @@ type monitor struct {
 	wall    func() time.Time
 	disk    disk.FS
 	idFile  string // may be empty
+	cluster string // the name of the node's cluster
 
 	maxDowntime time.Duration
 
 	gateOpen atomic.Bool
 	resumed  atomic.Bool                 // a check has found the store resumed since the timekeeper last read a majority
 	latest   atomic.Pointer[observation] // nil until a check has passed
+	foreign  atomic.Pointer[string]      // why the database is another cluster's; nil if it is not
 	checks   atomic.Uint64               // that have begun
 
 	lock          chan struct{} // guards the fields below; not a mutex, because a check waits for the store
 	state         agreement.StoreState
+	published     agreement.StoreState
 	saved         binding   // what idFile holds
 	shared        bool      // a member has confirmed that it uses the same database
 	incompatible  bool      // state.Refusal is a store.ErrIncompatible
@@ -91,6 +94,7 @@ type Storage interface {
 // Config configures Start.
 type Config struct {
 	Client    *storeclient.Client
+	Cluster   string      // the name of the node's cluster
 	Backend   store.Store // of Client
 	Storage   Storage
 	Metrics   *metrics.Registry
@@ -106,7 +110,9 @@ type Config struct {
 
 // Start sets the gate of cfg.Client, and monitors its store until ctx is done. It serves admin.StoreStatus and
 // admin.StoreInit, unless the store does. Call it before n starts.
-func Start(ctx context.Context, n *node.Node, cfg Config) {
+//
+// Whatever bypasses cfg.Client must first call refuseForeign, which fails for the database of another cluster.
+func Start(ctx context.Context, n *node.Node, cfg Config) (refuseForeign func(context.Context) error) {
 	m := &monitor{
 		node:    n,
 		client:  cfg.Client,
@@ -115,6 +121,7 @@ func Start(ctx context.Context, n *node.Node, cfg Config) {
 		wall:    cfg.Wall,
 		disk:    cfg.Disk,
 		idFile:  cfg.IDFile,
+		cluster: cfg.Cluster,
 		lock:    make(chan struct{}, 1),
 
 		maxDowntime: cfg.MaxDowntime,
@@ -122,15 +129,17 @@ func Start(ctx context.Context, n *node.Node, cfg Config) {
 	m.client.Gate = m.gate
 	m.state.Down = "it has not answered yet"
 	m.loadID()
-	m.storage.SetStore(m.state)
+	m.publish()
 	cfg.Metrics.Add(m.collect)
 	serveAdmin(n, m.storage, m.client, cfg.Backend)
 	readClockVersion.Handle(n, m.serveClockVersion)
 	admin.StoreConfirmTime.Handle(n, m.confirmTime)
+	admin.StoreAdopt.Handle(n, m.adopt)
 	m.serveVersion(cfg.Backend)
 	go m.run(ctx)
 	job := &singleton.Job{Node: n, Registers: cfg.Registers, Service: "mesh", Key: "timekeeper", Eligible: canUseStore}
 	go (&timekeeper{monitor: m, job: job, retime: cfg.Retime}).run(ctx)
+	return m.refuseForeign
 }
 
 func (m *monitor) loadID() {
@@ -209,14 +218,17 @@ func (m *monitor) check(ctx context.Context) error {
 }
 
 func (m *monitor) checkLocked(ctx context.Context) error {
-	before := m.state
 	began := time.Now()
 	info, clock, err := m.client.Inspect(ctx)
 	m.storage.FailIfTooOld(info.ClusterVersion, err)
 	m.refuseIncompatible(err)
-	if m.bind(info.ID); m.state.Refusal != "" {
+	m.bind(info.ID)
+	if isDatabase := !info.Wall.IsZero(); err == nil && isDatabase {
+		err = m.checkOwner(ctx)
+	}
+	if refusal := m.refusal(); refusal != "" {
 		m.gateOpen.Store(false)
-		err = errRefused(m.state.Refusal)
+		err = errRefused(refusal)
 	} else if err == nil && info.Resumed {
 		m.gateOpen.Store(false)
 		m.resumed.Store(true)
@@ -239,14 +251,29 @@ func (m *monitor) checkLocked(ctx context.Context) error {
 	}
 	m.setDown(down)
 	m.setSlow(time.Since(began))
-	if m.state != before {
-		m.storage.SetStore(m.state)
-	}
+	m.publish()
 	if err == nil {
 		m.gateOpen.Store(true)
 		m.saveID()
 	}
 	return err
+}
+
+// refusal returns why the node must not use the store, or "".
+func (m *monitor) refusal() string {
+	if why := m.foreign.Load(); why != nil && m.state.Refusal == "" {
+		return *why
+	}
+	return m.state.Refusal
+}
+
+// publish reports the state if it has changed.
+func (m *monitor) publish() {
+	state := m.state
+	if state.Refusal = m.refusal(); state != m.published {
+		m.published = state
+		m.storage.SetStore(state)
+	}
 }
 
 // refuseIncompatible refuses a store from a check that finds it incompatible until one that passes. Unlike an outage,
@@ -262,7 +289,7 @@ func (m *monitor) refuseIncompatible(err error) {
 	default:
 		return
 	}
-	m.storage.SetStore(m.state) // also if the check is canceled
+	m.publish() // also if the check is canceled
 }
 
 // bind compares the id of the store that has answered, if any, with the one that the node is bound to.
@@ -344,7 +371,7 @@ func (m *monitor) collect(s *metrics.Sink) {
 	m.collectDowntime(s)
 	s.Family("meshnode_clock_skew_seconds", "How far the wall clock of this node, or of its database, is ahead of the majority's. Stored data is not affected. Alert on more than a few seconds in either direction.", "clock")
 	if o := m.latest.Load(); o != nil {
-		s.Gauge(m.wall().Sub(m.client.Wall().Add(o.clock.Unconfirmed)).Seconds(), "node")
+		s.Gauge(m.wall().Sub(m.client.Wall()).Seconds(), "node")
 		if o.serverSkew != nil {
 			s.Gauge(o.serverSkew.Seconds(), "database")
 		}

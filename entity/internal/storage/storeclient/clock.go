@@ -85,15 +85,26 @@ func (c *Client) adopt(clock Clock) {
 	}
 }
 
-// Wall returns the wall time of the cluster, which follows the majority of the members' clocks.
-func (c *Client) Wall() time.Time { return c.Now().Add(c.Offset()) }
+// Majority returns the latest Clock.Majority that the client has read or saved.
+func (c *Client) Majority() time.Duration {
+	if clock := c.wallClock.Load(); clock != nil {
+		return clock.Majority()
+	}
+	return 0
+}
+
+// Wall returns the time that the clocks of most members show.
+func (c *Client) Wall() time.Time { return c.Now().Add(c.Majority()) }
+
+// ConfirmedWall is Wall without a leap that awaits its confirmation. What began before that leap follows this clock.
+func (c *Client) ConfirmedWall() time.Time { return c.Now().Add(c.Offset()) }
 
 // ToWall converts a store time for display. The zero time stays zero.
 func (c *Client) ToWall(t time.Time) time.Time {
 	if t.IsZero() {
 		return t
 	}
-	return t.Add(c.Offset())
+	return t.Add(c.Majority())
 }
 
 // observeClock takes note of the store time in the response to a request that began at sent. If that has jumped by more
@@ -139,19 +150,13 @@ func (c *Client) Inspect(ctx context.Context) (info store.Info, clock Clock, err
 
 // SaveClock commits clock.Txn, and returns the new version.
 func (c *Client) SaveClock(ctx context.Context, clock Clock) (store.Version, error) {
-	outcomes, err := run(ctx, c, opCheck, func(ctx context.Context) ([]store.Outcome, error) {
-		outcomes, err := c.store.Commit(ctx, []store.Txn{clock.Txn()})
-		return checkLength(outcomes, err, 1)
-	})
+	version, err := c.WriteRecord(ctx, clock.Txn())
 	if err != nil {
 		return 0, err
 	}
-	if outcomes[0].Err != nil {
-		return 0, outcomes[0].Err
-	}
-	clock.Version = outcomes[0].Version
+	clock.Version = version
 	c.adopt(clock)
-	return clock.Version, nil
+	return version, nil
 }
 
 func (c *Client) Advance(ctx context.Context, t time.Time) error {

@@ -48,6 +48,8 @@ var (
 	Pauses = Record{store.EntityID{Kind: "mesh.pause"}, Include, Keep}
 	// Blocks exists only in backups, once for each page of the registers that block users.
 	Blocks = Record{store.EntityID{Kind: jobKind, Key: "mesh.blocks"}, Include, Keep}
+	// SavedBlocks has the pages of those registers in a store.
+	SavedBlocks = Record{store.EntityID{Kind: jobKind, Key: "mesh.blocks.saved"}, Omit, Keep}
 	// LastBackup describes the latest scheduled backup. Restored data needs a new one.
 	LastBackup = Record{store.EntityID{Kind: jobKind, Key: "mesh.backup"}, Omit, Delete}
 	// BackupFiles lists the files that the scheduled backups have written. Those outlast a restore.
@@ -56,6 +58,8 @@ var (
 	BackupWriter = Record{store.EntityID{Kind: jobKind, Key: "mesh.backup.writer"}, Omit, Keep}
 	// Comparison is the result of comparing the replicas of the built-in store. It needs clusterversion.ReplicaComparison.
 	Comparison = Record{store.EntityID{Kind: jobKind, Key: "mesh.comparison"}, Omit, Keep}
+	// Owner is the name of the cluster that uses a database. The built-in store has none.
+	Owner = Record{store.EntityID{Kind: jobKind, Key: "mesh.cluster"}, Omit, Keep}
 	// Ancestry is a backup.Ancestry. Each restore writes it.
 	Ancestry = Record{store.EntityID{Kind: jobKind, Key: "mesh.ancestry"}, Include, Keep}
 )
@@ -67,7 +71,7 @@ func Migration(kind string) Record {
 
 // Of returns the record with an id, or false if the id is one of the application's.
 func Of(id store.EntityID) (Record, bool) {
-	for _, r := range []Record{Origin, Clock, RestoreMarker, Pauses, Blocks, LastBackup, BackupFiles, BackupWriter, Comparison, Ancestry} {
+	for _, r := range []Record{Origin, Clock, RestoreMarker, Pauses, Blocks, SavedBlocks, LastBackup, BackupFiles, BackupWriter, Comparison, Owner, Ancestry} {
 		if r.ID == id {
 			return r, true
 		}

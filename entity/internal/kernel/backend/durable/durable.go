@@ -57,6 +57,8 @@ func New(cfg backend.Config, s *storeclient.Client, retention time.Duration) *Ba
 func (b *Backend) Now() time.Time  { return b.store.Now() }
 func (b *Backend) Wall() time.Time { return b.store.Wall() }
 
+func (b *Backend) ConfirmedWall() time.Time { return b.store.ConfirmedWall() }
+
 func (b *Backend) idOf(key string) store.EntityID { return store.EntityID{Kind: b.cfg.Kind, Key: key} }
 
 func (b *Backend) Open(c *backend.Call) (backend.Entity, error) {

@@ -70,9 +70,7 @@ func (b *Backend) timerMessage(id store.MessageID, t backend.Timer) store.Messag
 	header := message.Header{Schedule: t.Periodic}
 	due := t.At
 	if t.FollowsWall() {
-		// The header keeps the wall time, because its offset to store time may change before the timer is due.
-		header.At = t.At.UnixMicro()
-		due = message.DueAt(t.At, b.store.Offset())
+		due = header.SetWallTime(t.Schedule, b.store)
 	}
 	return store.Message{
 		ID:     id.ID,
@@ -96,7 +94,7 @@ func tickOf(c *backend.Call) *backend.Timer {
 		Name:     r.Timer,
 		Method:   c.Info.Method,
 		Body:     c.Request,
-		Schedule: schedule.Schedule{At: r.At, Periodic: r.Schedule},
+		Schedule: schedule.Schedule{At: r.At, Periodic: r.Schedule, Confirmed: !r.Unconfirmed},
 	}
 	if r.At.IsZero() {
 		tick.At = r.Due

@@ -27,6 +27,7 @@ func (b *Backend) export(partition uint32, w io.Writer) (err error) {
 	if sh == nil {
 		return nil
 	}
+	b.backlog.AwaitMove(partition)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if sh.takeovers > 0 {

@@ -13,14 +13,13 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/entity/internal/kernel/backend"
+	"github.com/meshnode/meshnode/entity/internal/kernel/backend/memory/backlog"
 	"github.com/meshnode/meshnode/entity/internal/kernel/feed"
 	"github.com/meshnode/meshnode/entity/internal/kernel/mailbox"
-	"github.com/meshnode/meshnode/entity/internal/kernel/message"
 	"github.com/meshnode/meshnode/entity/internal/kernel/rows"
+	"github.com/meshnode/meshnode/entity/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/entity/store"
 	"github.com/meshnode/meshnode/internal/base/membudget"
-	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
@@ -58,6 +57,8 @@ type Backend struct {
 	stampID   stamp              // the low bits of this node's stamps
 	memory    *membudget.Account // shared with the node's other in-memory kinds
 	log       zerolog.Logger
+	backlog   *backlog.Backlog
+	hasStore  bool
 	fullLog   zerolog.Logger // rate-limited, because calls trigger its messages
 }
 
@@ -93,14 +94,20 @@ type entity struct {
 	countedBytes int // what Backend.memory counts for the entity
 }
 
-// New returns the backend of a kind, and registers its handoff.
-func New(cfg backend.Config, opts Options) (*Backend, error) {
+// New returns the backend of a kind, and registers its handoff. client is nil without a store.
+func New(cfg backend.Config, opts Options, client *storeclient.Client) (*Backend, error) {
 	n := cfg.Node
 	b := &Backend{
 		cfg: cfg, opts: opts, shards: make([]atomic.Pointer[shard], n.ClusterTable().Params().Partitions),
 		start: time.Now(), stampID: stamp(wire.ServiceID(n.Name()) % stampTick), log: n.Logger(),
 		memory: cfg.Memory.Account(membudget.InMemory), fullLog: ratelog.Limit(n.Logger(), 1),
 	}
+	var sender backlog.Sender = backlog.ToTarget{Node: n, Catalog: cfg.Catalog}
+	if b.hasStore = client != nil; b.hasStore {
+		sender = backlog.ToStore{Client: client}
+	}
+	b.backlog = backlog.New(cfg.Lifetime, sender, b.log)
+	n.OnDrain(b.backlog.Drain)
 	return b, n.OnHandoff(cfg.Kind, node.Handoff{
 		Export: b.export, Import: b.importPartition, Drop: b.drop, Size: b.size, Interrupt: b.interrupt,
 		InterruptAfter: opts.InterruptAfter, Takeovers: opts.Takeovers,
@@ -109,6 +116,8 @@ func New(cfg backend.Config, opts Options) (*Backend, error) {
 
 func (b *Backend) Now() time.Time  { return time.Now().Add(time.Duration(b.skipped.Load())) }
 func (b *Backend) Wall() time.Time { return b.Now() }
+
+func (b *Backend) ConfirmedWall() time.Time { return b.Now() }
 
 // LookUp finds nothing, because in-memory kinds do not deduplicate calls.
 func (b *Backend) LookUp(*backend.Call) (*backend.Outcome, error) { return nil, nil }
@@ -223,18 +232,27 @@ func (e *entity) Begin(c *backend.Call) (s backend.Snapshot, err error) {
 	return s, nil
 }
 
-// Commit sends the messages as one-way calls before it releases the turn, to keep their order.
-func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pending, error) {
+// Commit queues the messages before it releases the turn, to keep their order. With a store, it is pending until that has them.
+func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (pending *backend.Pending, _ error) {
+	sh := e.shard
+	sends := len(effects.Messages) > 0
+	if sends {
+		if full := sh.backlog.Check(effects.Messages); full != nil {
+			return nil, backend.InvalidEffects{Err: full}
+		}
+	}
 	if effects.Err == nil {
 		if err := e.apply(c, effects); err != nil {
 			return nil, err
 		}
 	}
-	for i := range effects.Messages {
-		e.shard.notify(c, &effects.Messages[i])
+	if sends {
+		if sent := sh.backlog.Add(c.Info.Partition, effects.Messages); sh.hasStore {
+			pending = &backend.Pending{Done: sent}
+		}
 	}
 	e.mailbox.Release(&c.Ticket)
-	return nil, nil
+	return pending, nil
 }
 
 func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
@@ -301,18 +319,6 @@ func (e *entity) deleteLocked() {
 	e.rows = nil
 	e.shard.cfg.Feeds.Advance(e.key, entityrpc.Position{})
 	e.shard.cfg.Feeds.Deleted(e.key)
-}
-
-// notify makes a one-way call. The node counts and logs one that it drops. A client interceptor that
-// panics must not fail the call that has committed the message.
-func (b *Backend) notify(ctx context.Context, m *store.Message) {
-	var header message.Header
-	_ = rpc.Decode(m.Header, &header) // message.New has encoded it, and checked the method's name
-	spec, _ := dispatch.Untyped(m.Method, outbound.FromJSON(header.FromJSON))
-	_ = dispatch.IsolatedCaller{Caller: b.cfg.Node}.Invoke(context.WithoutCancel(ctx), &rpc.Call{
-		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Metadata: header.Metadata, For: header.Caller, OneWay: true,
-		Timeout: b.timeoutOf(ctx, m.Method),
-	})
 }
 
 // timeoutOf returns the timeout that an entity's method declares, or 0.
