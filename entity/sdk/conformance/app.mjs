@@ -51,6 +51,7 @@ const probe = entity("probe", {
   schema: 2,
   migrate: (state, schema) => ({ value: [schema, state] }),
   retries: { Hang: { attempts: 2, backoff: "1d" } },
+  internal: ["Replied"],
   timeouts: { Hang: "300ms", Wait: "1m" },
   requests: { Order: z.object({ items: z.array(z.object({ qty: z.int() })) }) },
   queries: {
@@ -63,6 +64,7 @@ const probe = entity("probe", {
   methods: {
     Get: (ctx) => ctx.state.value,
     Set: (ctx, value) => (ctx.state.value = value),
+    Replied: (ctx, outcome) => (ctx.state.value = outcome),
     Add: (ctx, n) => (ctx.state.value = (ctx.state.value ?? 0) + n),
     Info: (ctx) => [ctx.key, ctx.callId, ctx.caller, ctx.metadata],
     Key: (ctx) => ctx.key,

@@ -58,6 +58,7 @@ probe = Entity(
 probe.method("Get")(lambda ctx: ctx.state["value"])
 
 
+@probe.method("Replied", internal=True)
 @probe.method("Set")
 async def set_value(ctx, value):
     ctx.state["value"] = value

@@ -68,7 +68,7 @@ func TestSDKExportAndImportNeedLittleMemory(t *testing.T) {
 	for i := range count {
 		want = fmt.Appendf(want, `{"key":"%09d","schema":1,"state":{"value":"%0100[1]d"}}`+"\n", i)
 	}
-	want = fmt.Appendf(want, `{"key":"large","schema":1,"state":{},"collections":[{"name":"log","list":true,"rows":%d}]}`+"\n", 5*count)
+	want = fmt.Appendf(want, `{"key":"large","schema":1,"state":{"value":null},"collections":[{"name":"log","list":true,"rows":%d}]}`+"\n", 5*count)
 	for i := range 5 * count {
 		want = fmt.Appendf(want, `{"key":"large","collection":"log","index":%d,"value":%[1]d}`+"\n", i)
 	}

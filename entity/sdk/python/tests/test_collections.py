@@ -76,7 +76,9 @@ class CollectionsTest(NodeTest):
                 rows.get("k"), rows.set("k", [1]), rows.get("k")
             )
             after.append(2)
-            return [before, await rows.get("k")]
+            unchanged = await rows.get("k")
+            await rows.set("k", after)
+            return [before, unchanged]
 
         self.assertEqual(self.call(handler), [None, [1]])
 

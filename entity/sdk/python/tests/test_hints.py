@@ -160,13 +160,13 @@ class HintsTest(NodeTest):
     def test_a_random_default_of_a_new_field_does_not_fail_queries(self) -> None:
         @dataclass
         class State:
-            id: UUID = field(default_factory=uuid4)
+            id: str = field(default_factory=lambda: uuid4().hex)
 
-        kind = Entity("x", state=State())
+        kind = Entity("x", state=State(id=""))
 
         @kind.query("Id")
         def get(ctx: Context[Any]) -> UUID:
-            return UUID(int=ctx.state.id.int)
+            return UUID(ctx.state.id or uuid4().hex)
 
         kind.method("Ask")(lambda ctx: ctx.query("x.Id", "other").version)
         self.assertEqual(self.subject(kind, state={}).call("Ask"), 4)

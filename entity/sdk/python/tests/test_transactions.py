@@ -52,7 +52,9 @@ account.query("Total", participants={"of": "account"})(
 )
 account.query("Cheat", participants={"of": "account"})(lambda ctx, *, of: of.Close())
 bank.method("Send")(lambda ctx, message: ctx.send(**message))
-bank.method("Tip", participants={"key": account})(lambda ctx, *, key: key.Add(Money(1)))
+bank.method("Tip", participants={"key": account}, internal=True)(
+    lambda ctx, *, key: key.Add(Money(1))
+)
 bank.method("Visit", participants={"to": account})(lambda ctx, *, to: None)
 bank.query("Peek")(lambda ctx, key: ctx.query("account.Balance", key))
 
@@ -95,7 +97,7 @@ def pay_in_thread(
     return [from_.call(balance), *(reply.cents for reply in replies)]
 
 
-@bank.method("Added")
+@bank.method("Added", internal=True)
 def added(ctx: Context[int], outcome: Outcome[Money, Money]) -> None:
     assert outcome.id and ctx.caller.role == "admin"
     outcomes.append(outcome)

@@ -143,8 +143,10 @@ test("rows are copies, also of a part of a buffer", async (t) => {
     const list = ctx.list("l");
     const bytes = Buffer.from([1, 2, 3]);
     await Promise.all([list.push(bytes.subarray(1, 2)), list.push([]), bytes.fill(0)]);
-    (await list.get(1)).push("changed");
+    const copy = await list.get(1);
+    copy.push("changed");
     assert.deepEqual(await list.last(2), [Uint8Array.of(2), []]);
+    await list.push(copy);
   });
 });
 

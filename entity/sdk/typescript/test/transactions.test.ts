@@ -54,6 +54,7 @@ test("replyTo must be able to take the outcome, whose key can be a participant",
   const x = entity("x", {
     state: 0,
     requests: { Number: z.number() },
+    internal: ["Key"],
     participants: { To: { to: "x" }, Key: { key: "x" } },
     methods: {
       Send: (ctx, [key, replyTo]) => ctx.send("x.Number", key, 1, { replyTo }),
@@ -183,6 +184,7 @@ test("each message and reply arrives once, and delayed ones last", async (t) => 
     entity("x", {
       state: [] as unknown[],
       storage,
+      internal: ["Done"],
       methods: {
         Send: (ctx, { text, ...options }) => ctx.send("target.Add", "a", text, options),
         Done: (ctx, { request, error }: Outcome<string>) =>

@@ -1,5 +1,8 @@
 """Codecs for the types of pydantic 2, which is imported only if a hint uses it."""
 
+from contextlib import suppress
+from copy import deepcopy
+from functools import partial
 from importlib import import_module
 from typing import Any, Literal
 
@@ -7,12 +10,15 @@ from .annotations import unions_in
 from .codec import MAX_ISSUES, Codec, Convert, Invalid, expect
 from .roundtrip import check_no_hidden_field, check_same, check_same_members
 from .sets import needs_sorting, sort_sets
+from .unset import omit_unset
 
-Use = Literal["state", "sent", "result", "reply", "event", "request", "journaled"]
+Use = Literal["state", "sent", "declared", "result", "reply", "event", "request", "journaled"]
 """What a codec encodes, and therefore what the JSON may lose.
 
 - "state" loses nothing. Neither does a row, or a step's result.
-- "sent" is an outgoing request. It may convert a part, such as a tuple to a list.
+- "sent" is an outgoing request. It may convert a part, such as a tuple to a list. It omits the
+  unset fields that are None.
+- "declared" is "sent" to a receiver with the same type, so it omits other unset fields too.
 - "result" is a workflow's result. It is like "sent", but includes computed fields.
 - "reply" and "event" may also omit or mask fields. A reply includes computed ones.
 - "request" is an incoming request. "journaled" is a request that a run of an earlier release has
@@ -33,12 +39,13 @@ def is_constraint(annotation: Any) -> bool:
 
 def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
     """Return a codec that follows the model's configuration, and add the schemas it refers to."""
-    converter = _Converter(hint, sorts_sets=use in ("state", "sent", "journaled"))
+    converter = _Converter(hint, sorts_sets=use in ("state", "sent", "declared", "journaled"))
     load = converter.load_state if use == "state" else converter.load
     dumpers: dict[Use, Convert] = {
         "request": converter.dump,
-        "journaled": converter.dump,
-        "sent": converter.dump_sent,
+        "journaled": converter.dump_journaled,
+        "sent": partial(converter.dump_sent, only_none=True),
+        "declared": partial(converter.dump_sent, only_none=False),
         "event": converter.dump_event,
         "reply": converter.dump_reply,
         "result": converter.dump_result,
@@ -98,7 +105,25 @@ class _Converter:
         check_same(value, self.load(data), converts=False)  # a model does not validate assignments
         return data
 
-    def dump_sent(self, value: Any) -> Any:
+    def dump_journaled(self, value: Any) -> Any:
+        return self._without_unset(value, self.dump(value), only_none=True)
+
+    def dump_sent(self, value: Any, only_none: bool) -> Any:
+        return self._without_unset(value, self._dump_checked(value), only_none)
+
+    def _without_unset(self, value: Any, data: Any, only_none: bool) -> Any:
+        """Return data without the unset fields, unless they tell the members of a union apart."""
+        if not self._unions:
+            omit_unset(value, data, only_none=only_none)
+            return data
+        shorter = deepcopy(data)
+        omit_unset(value, shorter, only_none=only_none)
+        with suppress(Invalid):
+            check_same_members(value, self.load(shorter), self._unions)
+            return shorter
+        return data
+
+    def _dump_checked(self, value: Any) -> Any:
         data = self.dump(value)
         try:
             received = self.load(data)
@@ -117,7 +142,7 @@ class _Converter:
         return self._check_members(value, self.dump(value, round_trip=False))
 
     def dump_result(self, value: Any) -> Any:
-        self.dump_sent(value)
+        self._dump_checked(value)
         return self.dump(value, round_trip=False)
 
     def _check_members(self, value: Any, data: Any) -> Any:

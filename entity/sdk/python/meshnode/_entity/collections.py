@@ -5,13 +5,15 @@ Each operation is sent when it is called, so the order does not depend on what t
 
 from base64 import b64decode, b64encode
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from .._common.codec import ANY, Codec, Invalid, convert, expect
 from .._common.errors import EntityError, JsonError, log
 from .._common.hints import cached_codec_of
-from .._common.json import Pair, dumps
+from .._common.json import SCALAR_TYPES, Pair, dumps
+from .copies import Copy
 from .entity import present
 
 if TYPE_CHECKING:
@@ -66,6 +68,8 @@ class _Collection:
     def _write(self, members: dict[str, Any], row: bytes = b"") -> Any:
         self._run.check_effect(f"ctx.{self._shape}", stored=True)
         self._run.wrote_rows = True
+        if members["op"] != "push":
+            self._run.copies.note_row(self._label, members.get("key"))
         return self._run.request(
             "rows",
             b"%b%b%b}" % (self._head, dumps(members)[1:-1], row),
@@ -73,6 +77,10 @@ class _Collection:
         )
 
     def _encode(self, value: Any) -> bytes:
+        self._run.copies.note_value(value)
+        return self._text_of(value)
+
+    def _text_of(self, value: Any) -> bytes:
         root = f"{self._label}: value"
         data = convert(self._codec.dump, value, root)
         is_binary = type(data) is bytes and self._codec in (ANY, _BYTES)
@@ -82,6 +90,15 @@ class _Collection:
         return b',"bytes":"%b"' % b64encode(text) if is_binary else b',"value":%b' % text
 
     def _decode(self, row: dict[str, Any]) -> Any:
+        value = self._load(row)
+        may_store = not self._run.method.is_query and not self._run.is_authorizing
+        if may_store and type(value) not in SCALAR_TYPES and type(value) is not bytes:
+            with suppress(JsonError):  # a handler could not set it either
+                original = self._text_of(value)
+                self._run.copies.add(Copy(self._label, row["key"], value, self._text_of, original))
+        return value
+
+    def _load(self, row: dict[str, Any]) -> Any:
         try:
             if "bytes" in row and self._codec not in (ANY, _BYTES):
                 raise Invalid("want JSON, got bytes")

@@ -177,8 +177,8 @@ class Context(Generic[S]):
 
         after and reply_to need a durable kind.
 
-        reply_to names a method of this entity, which is then called exactly once with the message's
-        Outcome.
+        reply_to names an internal method of this entity, which is then called exactly once with the
+        message's Outcome.
 
         as_caller is as for query.
         """

@@ -13,6 +13,7 @@ from .._common.errors import EntityError, JsonError, log, retryable
 from .._common.hints import codec_of, declares_type
 from .._common.json import dumps
 from .index import IndexValue, index_value
+from .initial import check_has_members, check_not_generated
 from .method import Method
 
 S = TypeVar("S")
@@ -54,8 +55,8 @@ _RESERVED = {
 class Entity(Generic[S]):
     """A kind of entity. It holds no per-key state.
 
-    Each new entity gets a copy of state, which is one fixed value: a default_factory does not run
-    again.
+    Each new entity gets a copy of state, which is one fixed value, so it cannot have a
+    default_factory that makes ids or times. Every state must keep the keys of a dict.
 
     expire deletes an entity that has neither changed nor published for that long. If you add or
     shorten it, it applies to an existing entity at its next write, or by `meshnode entity migrate`.
@@ -301,6 +302,7 @@ class Entity(Generic[S]):
         return self._encode(self._template)
 
     def _manifest(self) -> dict[str, Any]:
+        convert(check_not_generated, self._template, "state")
         self._load(None, 0)  # an invalid initial state fails the start, and not the first call
         indexes = [
             {"name": name, "version": version} for name, (_, version) in self._indexes.items()
@@ -331,7 +333,12 @@ class Entity(Generic[S]):
         return entries
 
     def _encode(self, state: Any) -> bytes:
+        convert(self._check_members, state, "state")
         return dumps(convert(self._codec.dump, state, "state"), "state")
+
+    def _check_members(self, state: Any) -> Any:
+        check_has_members(self._template, state)
+        return state
 
     async def _answer_index_state(self, stored: Any, schema: int) -> bytes:
         def answer() -> bytes:
@@ -369,9 +376,10 @@ class Entity(Generic[S]):
                 raise TypeError(f"{self.kind}: migrate returned no state")
             with retryable():
                 text = dumps(dump_or_plain(self._codec, migrated, "state"), "state")
-                return convert(self._codec.load, json.loads(text), "state")
+                loaded = convert(self._codec.load, json.loads(text), "state")
+                return convert(self._check_members, loaded, "state")
         try:
-            return self._codec.load(state)
+            return self._check_members(self._codec.load(state))
         except Invalid as error:
             # Another version of the app may read it, so messages must be retried.
             detail = (

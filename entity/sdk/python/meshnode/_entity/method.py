@@ -69,7 +69,7 @@ class Method:
         self.state_hint = (get_args(_resolve(parameters[0].annotation, handler)) or (Any,))[0]
         self.request_hint = _resolve(request.annotation, handler) if request else Any
         self._request = codec_of(self.request_hint, "request")
-        self._sent = codec_of(self.request_hint, "sent")
+        self._sent = codec_of(self.request_hint, "declared")
         chunk, reply = _results(_resolve(signature.return_annotation, handler))
         self._chunk = codec_of(chunk, "reply")
         self.reply_hint = reply_hint(reply)

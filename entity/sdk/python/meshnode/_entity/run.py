@@ -13,6 +13,7 @@ from .._common.interceptors import Interceptor
 from .._common.json import ABSENT, LARGE, dumps, loads
 from .authorize import VERDICTS
 from .context import Context, running_loop
+from .copies import Copies
 from .entity import Entity
 from .handling import Handling, Scope, scope
 from .method import Method
@@ -70,6 +71,7 @@ class Run:
         self.returned = False
         self.used_cache = False
         self.wrote_rows = False
+        self.copies = Copies()
         self.is_committed = False
         self.transaction: str | None = None  # the node's token, once is_committed is set
         self.operations = Operations()
@@ -103,6 +105,8 @@ class Run:
             scope.reset(token)
             tasks = self.operations.take_tasks()
         await self._settle(calls, tasks)
+        if not self.state_at_delete:
+            self.copies.check()
         state = self.entity._encode(self.state)
         before = self.state_at_delete or self._baseline
         changed = state != before if before else self._differs_from_stored(state)

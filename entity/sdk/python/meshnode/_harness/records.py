@@ -11,8 +11,8 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 class Message:
     """A message that a handler, a workflow or a client has sent, to a method such as "stock.Take".
 
-    One with reply_to, or from an in-memory kind, is "done" even if its handler has failed. error is
-    that of the latest attempt, while the message is pending or dead.
+    One with reply_to is "done" even if its handler has failed. error is that of the latest attempt,
+    while the message is pending or dead.
     """
 
     method: str

@@ -196,7 +196,9 @@ class Run:
             return {"request": loads(text)} if text else {}
 
         try:
-            return encode("sent")
+            checked = encode("sent")
+            # The journal of an older release has the unset fields, so a replay must have them too.
+            return encode("journaled") if self._instance.event.get("replay") else checked
         except JsonError as error:
             reason = f"the request of the call {name} cannot be encoded: {error}"
         if self._instance.event.get("replay"):

@@ -1,6 +1,7 @@
 import { EffectError, markPermanent } from "../common/errors.js";
 import { isText, stringify } from "../common/json.js";
 import type { ListRange, MapRange, RowList, RowMap } from "../types/context.js";
+import type { Copies } from "./copies.js";
 
 // The node's limits. Sizes are in bytes.
 const maxName = 128;
@@ -36,21 +37,24 @@ class Collection {
   #where: string;
   #member: string;
   #channel: RowChannel;
+  #copies?: Copies;
 
-  constructor(type: "map" | "list", name: string, channel: RowChannel) {
+  constructor(type: "map" | "list", name: string, channel: RowChannel, copies?: Copies) {
     if (!name || !isText(name, maxName)) {
       throw new EffectError(`ctx.${type}: name: want 1 to ${maxName} bytes of UTF-8 without NUL`);
     }
     this.#where = `ctx.${type}(${JSON.stringify(name)})`;
     this.#member = `"${type}":${JSON.stringify(name)}`;
     this.#channel = channel;
+    this.#copies = copies;
   }
 
   clear(): Promise<void> {
     return this.send("clear");
   }
 
-  protected send(op: string, members: object = {}, row = ""): Promise<any> {
+  protected send(op: string, members: Record<string, any> = {}, row = ""): Promise<any> {
+    if (isWrite(op) && op !== "push") this.#copies?.noteRow(this.#where, members.key);
     const operation = JSON.stringify({ op, ...members }).slice(1, -1);
     const request = `{${this.#member},${operation}${row}}`;
     return this.#channel(`${this.#where}.${op}`, op, request);
@@ -61,7 +65,7 @@ class Collection {
   }
 
   protected one(key: string | number): Promise<any> {
-    return handled(this.send("get", { key }).then(([row]: Row[]) => row && decode(row)));
+    return handled(this.send("get", { key }).then(([row]: Row[]) => row && this.#decode(row)));
   }
 
   protected many(
@@ -75,11 +79,19 @@ class Collection {
       limit,
       reverse: reverse ? true : undefined,
     });
-    return handled(rows.then((found) => found.map((row) => [row.key, decode(row)])));
+    return handled(rows.then((found) => found.map((row) => [row.key, this.#decode(row)])));
+  }
+
+  #decode({ key, value, bytes }: Row): unknown {
+    // A small Buffer shares its memory with others.
+    if (bytes !== undefined) return new Uint8Array(Buffer.from(bytes, "base64"));
+    this.#copies?.add(this.#where, key, value);
+    return value;
   }
 
   /** Returns the member of a request that holds the value, with a leading comma. */
   protected encode(value: unknown): string {
+    this.#copies?.noteValue(value);
     const data = isBytes(value)
       ? Buffer.from(value.buffer, value.byteOffset, value.length)
       : stringify(value, `${this.#where}: value`);
@@ -99,8 +111,8 @@ class Collection {
 }
 
 export class MapHandle extends Collection implements RowMap {
-  constructor(name: string, channel: RowChannel) {
-    super("map", name, channel);
+  constructor(name: string, channel: RowChannel, copies?: Copies) {
+    super("map", name, channel, copies);
   }
 
   get(key: string) {
@@ -130,8 +142,8 @@ export class MapHandle extends Collection implements RowMap {
 }
 
 export class ListHandle extends Collection implements RowList {
-  constructor(name: string, channel: RowChannel) {
-    super("list", name, channel);
+  constructor(name: string, channel: RowChannel, copies?: Copies) {
+    super("list", name, channel, copies);
   }
 
   get(index: number) {
@@ -173,9 +185,4 @@ function handled<T>(reply: Promise<T>): Promise<T> {
 /** Unlike instanceof, it recognizes the arrays of other realms, such as Jest's. */
 function isBytes(value: any): value is Uint8Array {
   return ArrayBuffer.isView(value) && (value as Uint8Array)[Symbol.toStringTag] === "Uint8Array";
-}
-
-function decode({ value, bytes }: Row): unknown {
-  // A small Buffer shares its memory with others.
-  return bytes === undefined ? value : new Uint8Array(Buffer.from(bytes, "base64"));
 }

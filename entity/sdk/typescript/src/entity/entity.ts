@@ -54,7 +54,7 @@ export interface Definition<
   I = Empty,
   P = Empty,
 > {
-  /** The state of a new entity. Each entity gets a copy. */
+  /** The state of a new entity. Each entity gets a copy, and must keep its top-level members. */
   state: S;
   /**
    * Handlers that change an entity, one at a time. Each returns its reply; an async generator first

@@ -6,6 +6,7 @@ import type { Audience, Authority, Caller, Context } from "../types/context.js";
 import { encodeAudience } from "./audience.js";
 import { callerOf, Guard } from "./authorize.js";
 import { isWrite, ListHandle, MapHandle } from "./collections.js";
+import { Copies } from "./copies.js";
 import { Effects } from "./effects.js";
 import type { Envelope, Host, Result } from "./host.js";
 import { encodeIndexes, encodeIndexState } from "./indexes.js";
@@ -14,7 +15,7 @@ import { microtasksDone, Operations, type OperationType, pendingError } from "./
 import { handlesOf, rethrow } from "./participants.js";
 import { indexState, type Route, type Routes } from "./route.js";
 import { validate } from "./schema.js";
-import { isFrozenError, readOnly, WorkingState } from "./state.js";
+import { encodeState, isFrozenError, readOnly, WorkingState } from "./state.js";
 
 /**
  * One run of a handler, and its context. It decides which operations are allowed, and when.
@@ -30,6 +31,7 @@ export class Run implements Context<unknown>, RunningHandler {
   #call: Envelope;
   #host: Host;
   #state: WorkingState;
+  #copies?: Copies;
   #view: unknown; // of the state, once it cannot change
   #effects = new Effects();
   #cache: unknown;
@@ -146,11 +148,18 @@ export class Run implements Context<unknown>, RunningHandler {
   }
 
   map(name: string) {
-    return new MapHandle(name, this.#requestRows.bind(this));
+    return new MapHandle(name, this.#requestRows.bind(this), this.#copiesInMethod());
   }
 
   list(name: string) {
-    return new ListHandle(name, this.#requestRows.bind(this));
+    return new ListHandle(name, this.#requestRows.bind(this), this.#copiesInMethod());
+  }
+
+  /** Elsewhere nobody expects a change of a row to be stored. */
+  #copiesInMethod(): Copies | undefined {
+    if (this.#route.handler.query || this.#authorizing) return undefined;
+    this.#copies ??= new Copies();
+    return this.#copies;
   }
 
   setTimer(name: string, method: string, options: Record<string, any>) {
@@ -222,6 +231,7 @@ export class Run implements Context<unknown>, RunningHandler {
       await (this.#operations?.settle(this.#route.name, wroteRows) ?? microtasksDone());
       this.#settling = false;
       if (this.#failure) throw this.#failure;
+      if (!this.#effects.deleted) this.#copies?.check();
       return this.#result(members);
     } finally {
       this.#returned = true;
@@ -331,7 +341,7 @@ export class Run implements Context<unknown>, RunningHandler {
 
   /** Omits an unchanged state, so that reads do not write. */
   #result(members: string[]): Result {
-    const state = stringify(this.#state.value, "state");
+    const state = encodeState(this.#route.entity, this.#state.value);
     const changed = this.#state.differs(state, this.#host, this.#route.handler.query);
     if (changed || this.#needsState()) {
       const { schema, indexes } = this.#route.entity;

@@ -1,5 +1,5 @@
-import { EntityError, markPermanent } from "../common/errors.js";
-import { parse, stringify } from "../common/json.js";
+import { EntityError, JsonError, markPermanent } from "../common/errors.js";
+import { parse, pathSegment, stringify } from "../common/json.js";
 import type { Entity } from "../types/entity.js";
 import type { Envelope, Host } from "./host.js";
 
@@ -57,7 +57,16 @@ export function loadState(
         `and this version of ${entity.kind} knows only up to ${entity.schema}`,
     );
   }
-  if (schema === entity.schema) return state;
+  if (schema === entity.schema) {
+    const missing = missingMember(entity, state);
+    if (missing === undefined) return state;
+    // Another version of the app may read it, so messages must be retried.
+    throw new EntityError(
+      503,
+      `the stored state of ${entity.kind} lacks ${missing}, which the initial state has; ` +
+        "raise the schema, and add the member in migrate",
+    );
+  }
   const migrated: any = entity.migrate!(state, schema);
   if (typeof migrated?.then === "function") {
     Promise.resolve(migrated).catch(() => {}); // an unhandled rejection would end the process
@@ -68,10 +77,35 @@ export function loadState(
   }
   try {
     // It may hold objects that migrate shares between entities.
-    return parse(stringify(migrated, "state"));
+    return parse(encodeState(entity, migrated));
   } catch (error) {
     throw markPermanent(error, false); // the call is not at fault, and a deploy can fix migrate
   }
+}
+
+/** Returns the JSON of a state that is to be stored. It throws if loadState would refuse that. */
+export function encodeState(entity: Entity, state: unknown): string {
+  const missing = missingMember(entity, state);
+  if (missing === undefined) return stringify(state, "state");
+  throw markPermanent(
+    new JsonError(
+      `${missing}: the initial state has this member, so every state needs it; ` +
+        "set it to null, or remove it from the initial state",
+    ),
+  );
+}
+
+/** Returns the path of a top-level member of the initial state that another object lacks. */
+function missingMember({ state: initial }: Entity, state: any): string | undefined {
+  if (!isObject(initial) || !isObject(state)) return undefined;
+  for (const key in initial) {
+    if (state[key] === undefined || !Object.hasOwn(state, key)) return `state${pathSegment(key)}`;
+  }
+  return undefined;
+}
+
+function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 /** Returns the objects and arrays of a decoded value. */

@@ -212,8 +212,9 @@ export interface Context<S, K extends string = any, Own extends string = any>
   /** Cancels the timer of that name, if there is one. */
   cancelTimer(name: string): void;
   /**
-   * Sends a message to a method such as "stock.Reserve" after the commit. `replyTo` names a method
-   * of this entity, which gets the Outcome exactly once. Both options need a durable kind.
+   * Sends a message to a method such as "stock.Reserve" after the commit. `replyTo` names an
+   * internal method of this entity, which gets the Outcome exactly once. Both options need a durable
+   * kind.
    */
   send<N extends string, To extends Own & string = never>(
     method: TargetName<N, "methods">,
