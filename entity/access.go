@@ -39,7 +39,7 @@ type Access struct {
 }
 
 // Internal lets only the app's handlers, its timers and callers with rpc.RoleAdmin reach a method or a query, whatever
-// the access policy says. Use it for one that trusts its request, such as the target of rpc.ReplyTo.
+// the access policy says. Use it for one that trusts its request, such as a timer's. The target of rpc.ReplyTo must have it.
 func Internal() MethodOption {
 	return entityOption(func(o *methodOptions, _ *kind, _ string) { o.internal = true })
 }

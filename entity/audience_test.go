@@ -130,6 +130,6 @@ func TestFailingAuthorizeOnlySuspendsASubscription(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		bob.is("open:0")
 		r.deposit(r.a, r.key, -panicking)
-		bob.expect("open:0 1=-2")
+		bob.expect("open:0 gap(1):1") // Authorize has not admitted him to that version.
 	})
 }

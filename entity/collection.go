@@ -112,7 +112,7 @@ func (m Map[V]) Set(ctx *Context, key string, value V) error {
 
 // Delete removes a row, if there is one.
 func (m Map[V]) Delete(ctx *Context, key string) error {
-	ctx.run.RememberRow(m.c.name, rows.Row{Key: key})
+	ctx.run.ForgetRow(m.c.name, key)
 	return m.c.write(ctx, func(t *rows.Txn) error { return t.Set(m.c.name, key, nil) })
 }
 

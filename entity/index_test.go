@@ -78,6 +78,31 @@ func TestFindSelectsAndPages(t *testing.T) {
 	})
 }
 
+func TestPageSaysIfItMayHaveMissedAnEntityThatMoves(t *testing.T) {
+	runDurable(t, func(t *testing.T, h *harness) {
+		x := entity.NewIndex(h.kind, "balance", 1, func(a *Account) (int, bool) { return a.Balance, true })
+		n := h.start("a")
+		for i := range 40 {
+			h.deposit(n, fmt.Sprint("other", i), 2)
+		}
+		h.deposit(n, "mover", 3)
+		slowStore(h)
+		for delay := time.Duration(0); delay < 6*roundTrip; delay += roundTrip / 4 {
+			var moving sync.WaitGroup
+			moving.Go(func() {
+				time.Sleep(delay)
+				h.deposit(n, "mover", -2)
+			})
+			time.Sleep(2 * roundTrip)
+			if got := findAll(t, n, x, entity.Filter[int]{KeyPrefix: "m", Limit: 2}); got == "" {
+				t.Errorf("a move after %v has hidden the entity from a page that seems complete", delay)
+			}
+			moving.Wait()
+			h.deposit(n, "mover", 2)
+		}
+	})
+}
+
 // A page takes several reads of the store if it filters by a key prefix, or runs a query for many matches.
 func TestPageHasEntityOnceIfItMovesBetweenReads(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {

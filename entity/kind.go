@@ -158,8 +158,8 @@ func Merge[S any](fn func(key string, newer, older *S) *S) Option {
 //
 // A node never damages a state that it does not fully understand. It forwards a call that meets a durable state
 // with a higher version to a member that knows that version, and otherwise rejects it.
-// It also rejects changes to a state with the same version that has a
-// field which S lacks, and even queries if the state also lacks a field of S, as after a rename. These errors are Unavailable, because an upgrade resolves them.
+// At the same version, it rejects a change if the state has a field that S lacks. If the state also lacks a field of S, as
+// after a rename, it rejects queries too. These errors are Unavailable, because a deploy resolves them.
 func Schema[S any](version uint32, migrate func(from uint32, state []byte) (*S, error)) Option {
 	return func(k *kind) {
 		requireState[S](k, "Schema")

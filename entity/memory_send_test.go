@@ -160,3 +160,57 @@ func TestInMemorySendIsStoredBeforeItsReply(t *testing.T) {
 		h.wantInOrder(2)
 	})
 }
+
+func TestFullBacklogDoesNotWaitForItself(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		h := newHarness(t)
+		relay := entity.NewMethod[numbered, struct{}](h.kind, "Relay")
+		h.extra = func(*node.Node) {
+			relay.Handle(h.host, func(ctx *entity.Context, _ *Account, _ *numbered) (*struct{}, error) {
+				<-time.After(10 * time.Millisecond)
+				_, err := h.add.Send(ctx, nil, "sink", new(1))
+				return nil, err
+			})
+		}
+		h.define("fan", func(ctx *entity.Context) (err error) {
+			for _, worker := range "0123456789" {
+				_, failure := relay.Send(ctx, nil, string(worker), &numbered{Padding: make([]byte, 60_000)})
+				err = errors.Join(err, failure)
+			}
+			return err
+		})
+		a := h.start("a")
+		accepted := 0
+		for ; accepted < 1000; accepted += 10 {
+			if _, err := h.do.Call(t.Context(), a, "source", new("fan")); err != nil {
+				break
+			}
+		}
+		time.Sleep(10 * time.Second)
+		h.wantBalance(t, a, "sink", accepted)
+	})
+}
+
+func TestLeaveWaitsForTheMessagesOfARunningCall(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		h := newHarness(t)
+		h.pause = 1200 * time.Millisecond
+		a, b := h.start("a"), h.start("b")
+		h.Agree()
+		target, key := keyAt(a), keyAt(b)
+		h.define("late", func(ctx *entity.Context) (err error) {
+			<-time.After(500 * time.Millisecond)
+			for range 4 {
+				_, failure := h.add.Send(ctx, nil, target, new(1))
+				err = errors.Join(err, failure)
+			}
+			return err
+		})
+		go h.mustDo(a, key, "late")
+		time.Sleep(100 * time.Millisecond)
+		if err := h.Stop("b"); err != nil {
+			t.Error(err)
+		}
+		h.wantBalance(t, a, target, 4)
+	})
+}

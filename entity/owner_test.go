@@ -2,6 +2,7 @@ package entity_test
 
 import (
 	"bytes"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -93,6 +94,16 @@ func TestBlocksOutlastARestartOfAllNodesWithoutDataDirectories(t *testing.T) {
 		time.Sleep(time.Second)
 		if blocked, err := admin.BlockedUsers.Call(t.Context(), a, nil); err != nil || strings.Join(*blocked, " ") != "eve" {
 			t.Errorf("blocked are %v, %v", blocked, err)
+		}
+
+		_, err := admin.BlockUser.Call(t.Context(), a, &admin.UserBlock{User: "eve"})
+		if err := errors.Join(err, h.Stop("a")); err != nil {
+			t.Fatal(err)
+		}
+		a = h.start("a")
+		time.Sleep(time.Second)
+		if blocked, err := admin.BlockedUsers.Call(t.Context(), a, nil); err != nil || len(*blocked) > 0 {
+			t.Errorf("after a leave, blocked are %v, %v", blocked, err)
 		}
 	})
 }

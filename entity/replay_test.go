@@ -65,7 +65,7 @@ func TestUserReplaysOnlyWhatAuthorizeHasPermitted(t *testing.T) {
 	})
 }
 
-func TestAdmissionFollowsASubscriptionToTheNextOwner(t *testing.T) {
+func TestNextOwnerReplaysOnlyTheCurrentVersion(t *testing.T) {
 	forBothRooms(t, func(t *testing.T, r *room) {
 		bob := r.subscribe(asUser(r.a, "bob", ""), r.key, "")
 		r.Freeze("a")
@@ -74,5 +74,19 @@ func TestAdmissionFollowsASubscriptionToTheNextOwner(t *testing.T) {
 		r.Resume("a")
 		time.Sleep(20 * time.Second)
 		bob.expect("open:0 1=1")
+	})
+}
+
+func TestNextOwnerHidesTheEventsOfABanThatItHasNotSeen(t *testing.T) {
+	forBothRooms(t, func(t *testing.T, r *room) {
+		bob := r.subscribe(asUser(r.a, "bob", ""), r.key, "")
+		r.Freeze("a")
+		_ = r.Stop("b")
+		r.deposit(r.c, r.key, banned)
+		r.mustDo(r.c, r.key, "announce")
+		r.deposit(r.c, r.key, -banned)
+		r.Resume("a")
+		time.Sleep(20 * time.Second)
+		bob.expect("open:0 gap(1):1")
 	})
 }

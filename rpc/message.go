@@ -41,7 +41,7 @@ type transaction interface {
 // key meanwhile.
 func After(d time.Duration) CallOption { return CallOption{kind: optAfter, timeout: d} }
 
-// ReplyTo lets the handler of a durable entity ask for the reply to its message. method is an entity.Method of the
+// ReplyTo lets the handler of a durable entity ask for the reply to its message. method is an internal entity.Method of the
 // same kind, and takes the entity.Outcome of the message's types; Send checks both. It is applied to the sender exactly
 // once, with the reply or the final failure. The message never becomes a dead letter.
 func ReplyTo(method interface{ Name() string }) CallOption {

@@ -280,7 +280,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The clocks of most nodes have leapt ahead by {{ $value | humanizeDuration }}.'
-          description: 'Timers with a time of day stay behind until you confirm or correct the clocks.'
+          description: 'Earlier timers with a time of day stay behind until you confirm or correct the clocks.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeclocksunconfirmed
       - alert: MeshnodeKindPaused
         expr: max by (job, kind) (meshnode_paused_seconds) > 3600

@@ -348,7 +348,7 @@ tests:
           - exp_labels: {job: meshnode, severity: warning}
             exp_annotations:
               summary: 'The clocks of most nodes have leapt ahead by 2h 0m 0s.'
-              description: 'Timers with a time of day stay behind until you confirm or correct the clocks.'
+              description: 'Earlier timers with a time of day stay behind until you confirm or correct the clocks.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeclocksunconfirmed
       - eval_time: 1h
         alertname: MeshnodePlacementErrors

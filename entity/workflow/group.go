@@ -153,7 +153,7 @@ func cancelOthers[T any](futures []*Future[T], except *branch) {
 }
 
 // All calls fn for each item in a branch, at most concurrency at once, or all at once if that is 0. It returns their
-// values in the order of the items.
+// values in the order of the items. Give the steps and calls in fn a Key.
 //
 // After a failure it starts no more, cancels the rest, and waits until they have ended. It then returns the first error,
 // together with the values so far. So a compensation follows all that it undoes. The error is wrapped; see Outcomes.

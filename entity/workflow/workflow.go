@@ -128,7 +128,7 @@ func (w Workflow[In, Out]) Start(ctx context.Context, c rpc.Caller, id string, i
 	return w.runs.start(ctx, c, id, &input)
 }
 
-// Run starts a run, unless there is one with this id, and then is like Result. An entity's handler cannot use it, because
+// Run is Start and then Result. An entity's handler cannot use it, because
 // its Start takes effect only with its commit.
 func (w Workflow[In, Out]) Run(ctx context.Context, c rpc.Caller, id string, input In) (out Out, _ error) {
 	if ctx.Value(callid.ParentKey{}) != nil {
@@ -157,7 +157,7 @@ func (w Workflow[In, Out]) Cancel(ctx context.Context, c rpc.Caller, id string) 
 }
 
 // Status returns "queued", "running", "waiting", "paused", "completed", "failed" or "canceled". detail says what the run waits for,
-// or why it has paused or failed.
+// why it has paused or failed, or which compensation a cancellation has refused.
 func (w Workflow[In, Out]) Status(ctx context.Context, c rpc.Caller, id string) (status, detail string, err error) {
 	s, err := w.runs.status(ctx, c, id)
 	if err != nil {

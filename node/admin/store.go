@@ -16,7 +16,7 @@ var (
 	// StoreAdopt gives a database to the node's cluster, and returns that cluster's name. The request names the cluster that
 	// has the database now. With another name, it fails with FailedPrecondition.
 	StoreAdopt = rpc.NewMethod[string, string]("mesh.StoreAdopt", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
-	// StoreConfirmTime makes timers with a time of day follow the majority's wall clocks; see
+	// StoreConfirmTime makes the earlier timers with a time of day follow the majority's wall clocks; see
 	// StoreStatusReply.Unconfirmed. It fails with FailedPrecondition if they differ from the request by over a minute.
 	StoreConfirmTime = rpc.NewMethod[ConfirmTimeRequest, ConfirmTimeReply]("mesh.StoreConfirmTime", rpc.Strict(), rpc.Requires(rpc.RoleAdmin))
 )

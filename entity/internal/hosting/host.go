@@ -111,7 +111,7 @@ func (h *Host) serveStore(client *storeclient.Client, cfg HostConfig) {
 	n := h.Node
 	env := &h.Env
 	env.Metrics.Add(client.Collect)
-	refuseForeign := monitor.Start(env.Lifetime, n, monitor.Config{
+	checkCluster := monitor.Start(env.Lifetime, n, monitor.Config{
 		Client:    client,
 		Cluster:   env.Cluster,
 		Backend:   cfg.Store,
@@ -138,10 +138,10 @@ func (h *Host) serveStore(client *storeclient.Client, cfg HostConfig) {
 	})
 	pauses.Serve(n, pauses.Gate{Store: client}, env.Metrics)
 	h.usage.Serve(n, env.Metrics)
-	go savedblocks.Keep(env.Lifetime, n, client, env.Registers)
+	savedblocks.Start(env.Lifetime, n, client, env.Registers)
 	sharedVersion := func(ctx context.Context) (int, error) { return monitor.SharedVersion(ctx, n) }
-	backup.Serve(n, cfg.Store, refuseForeign, env.Registers, sharedVersion, cfg.MaxDowntime)
-	stored.Serve(n, cfg.Store, refuseForeign, client)
+	backup.Serve(n, cfg.Store, checkCluster, env.Registers, sharedVersion, cfg.MaxDowntime)
+	stored.Serve(n, cfg.Store, checkCluster, client)
 }
 
 // KindConfig configures a Kind.

@@ -11,29 +11,29 @@ import (
 	"github.com/meshnode/meshnode/internal/entityclient/entityrpc"
 )
 
-// Authorize can only decide about the current version of an entity. So a user may replay only the events that were published
-// while it kept admitting them, and this file remembers since when that is.
+// Authorize can only decide about the current version of an entity. So a user may replay only the events of that version,
+// and those that were published while it kept admitting them. This file remembers since when that is.
 
-// maxAbsent limits the users of a kind for whom Authorize still runs, although they have no subscription.
-const maxAbsent = 10_000
+// maxGracePeriods limits the users of a kind for whom Authorize still runs, although they have no subscription.
+const maxGracePeriods = 10_000
 
 // admissions has the users whom Authorize has admitted at each change since their first subscription. The zero value is empty.
 type admissions struct {
-	mu     sync.Mutex
-	byUser map[admissionID]*admission
-	absent int
+	mu           sync.Mutex
+	byUser       map[admissionID]*admission
+	gracePeriods int
 }
 
 type admissionID struct{ key, user string }
 
 // admission is one user's unbroken permission for one entity. admissions.mu guards it.
 //
-// Invariant: while it is in byUser, it has subscriptions or an absence, which run Authorize after each change.
+// Invariant: while it is in byUser, a subscription or a grace period runs Authorize after each change.
 type admission struct {
 	id            admissionID
 	since         entityrpc.Cursor
 	subscriptions int
-	endAbsence    context.CancelFunc // nil while it has subscriptions
+	endGrace      context.CancelFunc // nil while it has subscriptions
 }
 
 // join returns the user's admission. If there is none, it begins at since.
@@ -48,58 +48,57 @@ func (as *admissions) join(id admissionID, since entityrpc.Cursor) *admission {
 		}
 		as.byUser[id] = a
 	}
-	if a.endAbsence != nil {
-		a.endAbsence()
-		a.endAbsence = nil
+	if a.endGrace != nil {
+		a.endGrace()
+		a.endGrace = nil
 	}
 	a.subscriptions++
 	return a
 }
 
-// leave ends a subscription. If that was the last, it returns the context of the absence, for which the caller must call expire.
-func (as *admissions) leave(lifetime context.Context, a *admission, isAdmitted bool) (absence context.Context) {
+// leave ends a subscription. If that was the last, it returns the context of the grace period, for which the caller must call expire.
+func (as *admissions) leave(lifetime context.Context, a *admission, isAdmitted bool) (grace context.Context) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	a.subscriptions--
 	switch {
 	case as.byUser[a.id] != a:
-	case !isAdmitted, a.subscriptions == 0 && as.absent >= maxAbsent:
+	case !isAdmitted, a.subscriptions == 0 && as.gracePeriods >= maxGracePeriods:
 		delete(as.byUser, a.id)
 	case a.subscriptions == 0:
-		as.absent++
-		absence, a.endAbsence = context.WithCancel(lifetime)
+		as.gracePeriods++
+		grace, a.endGrace = context.WithCancel(lifetime)
 	}
-	return absence
+	return grace
 }
 
-// expire ends an absence. Unless the user has returned, that ends the admission too.
-func (as *admissions) expire(absence context.Context, a *admission) {
+// expire ends a grace period. Unless the user has returned, that ends the admission too.
+func (as *admissions) expire(grace context.Context, a *admission) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
-	as.absent--
-	if absence.Err() == nil {
-		a.endAbsence()
+	as.gracePeriods--
+	if grace.Err() == nil {
+		a.endGrace()
 		delete(as.byUser, a.id)
 	}
 }
 
-// limitReplay keeps a user from the events before their admission, and tells the caller's node when that has begun.
-func (s *subscription) limitReplay(req *entityrpc.WatchRequest, open *entityrpc.Event) {
+// limitReplay skips the events from before the user's admission. Call it after a verdict, and after the feed is up to date.
+func (s *subscription) limitReplay(isResumed bool) {
 	if !s.isGuarded() {
 		return
 	}
-	since := s.events.End()
-	if req.AdmittedSince != nil {
-		since = *req.AdmittedSince
-	} else if req.After == nil {
-		since = open.Cursor
+	since, end := s.events.CurrentVersion()
+	if s.ticket.ReadOthers() { // The verdict says nothing about the time when this version was new.
+		since = end
 	}
 	s.admission = s.realtime.admissions.join(admissionID{s.call.Key, dispatch.Principal(s.call.Info.Caller)}, since)
-	open.AdmittedSince = &s.admission.since
-	s.events.SkipTo(s.admission.since)
+	if isResumed {
+		s.events.SkipTo(s.admission.since)
+	}
 }
 
-// close releases the feed and the ticket, or leaves them to the absence of a user who may resume.
+// close releases the feed and the ticket, or leaves them to the grace period of a user who may resume.
 func (s *subscription) close() {
 	release := func() {
 		s.events.Close()
@@ -107,20 +106,20 @@ func (s *subscription) close() {
 			s.ticket.Leave()
 		}
 	}
-	var absence context.Context
+	var grace context.Context
 	rt := s.realtime
 	if s.admission != nil {
-		absence = rt.admissions.leave(rt.host.lifetime, s.admission, !s.wasRefused)
+		grace = rt.admissions.leave(rt.host.lifetime, s.admission, !s.wasRefused)
 	}
-	if absence == nil {
+	if grace == nil {
 		release()
 		return
 	}
 	s.events.Linger()
 	go func() {
 		defer release()
-		defer rt.admissions.expire(absence, s.admission)
-		limited, cancel := context.WithTimeout(absence, feed.Retention)
+		defer rt.admissions.expire(grace, s.admission)
+		limited, cancel := context.WithTimeout(grace, feed.Retention)
 		defer cancel()
 		for s.awaitChangeIfAdmitted(limited) {
 		}

@@ -97,7 +97,7 @@ func (rt *Kind) subscribe(ctx context.Context, stream *rpc.ServerStream[entityrp
 		}
 	}
 	open := s.events.Start(req.After) // before it joins, so that it gets what PresenceChanged publishes
-	s.limitReplay(req, &open)
+	s.limitReplay(req.After != nil)
 	s.deletionsAtStart = s.events.Deletions()
 	if req.Presence != "" {
 		return s.serveWithPresence(req, &open)

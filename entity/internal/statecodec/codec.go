@@ -101,8 +101,8 @@ func (c *Codec) decodeAsIs(s *backend.State) (any, *rpc.Error) {
 	reencoded, _ := c.encode(value, len(s.Data)) // a zero value may have no encoding
 	if s.Schema < c.Schema {
 		if field := droppedData(c.Type, s.Data, reencoded.Data); field != "" {
-			return nil, rpc.Errorf(rpc.Unavailable, "has data in the field %.128s, which schema version %d lacks; "+
-				"give entity.Schema a function that converts the field, or omits it", field, c.Schema).After(time.Second)
+			return nil, rpc.Errorf(rpc.Internal, "has data in the field %.128s, which schema version %d lacks; "+
+				"give entity.Schema a function that converts the field, or omits it", field, c.Schema)
 		}
 	} else if from, to := renamedField(c.Type, s.Data, reencoded.Data); from != "" {
 		return nil, rpc.Errorf(rpc.Unavailable, "has the unknown field %.128s, and lacks %.128s; upgrade the node, "+

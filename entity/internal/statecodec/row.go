@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// DecodeRow decodes a value that has no schema. hasUnknown means that it has data in a field which Type lacks.
+// DecodeRow decodes a row, which has no schema. hasUnknown means that the row may have a field that Type lacks.
 func (c *Codec) DecodeRow(data []byte) (value any, hasUnknown bool, _ *rpc.Error) {
 	value, hasUnknown, err := c.decodeChecked(data, false)
 	if err != nil {

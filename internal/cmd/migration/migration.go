@@ -91,7 +91,7 @@ func (c Client) replace(ctx context.Context, lost entityrpc.Migration) (*entityr
 	return c.Start(ctx, lost.Target)
 }
 
-// CheckDeletions is entityrpc.CheckDeletions.
+// CheckDeletions fails if a migration would delete entities at once.
 func (c Client) CheckDeletions(ctx context.Context) error {
 	_, err := retry(ctx, func() (*struct{}, error) {
 		return nil, entityrpc.CheckDeletions(ctx, c.Caller, c.Kind, "run '"+Command(c.Kind)+" --force'")

@@ -73,8 +73,6 @@ func ParseCursor(id string) (c *Cursor, err error) {
 // WatchRequest opens a subscription. With presence, later ones on its stream renew or replace Value.
 type WatchRequest struct {
 	After *Cursor `json:"after"` // nil: start with the next event
-	// AdmittedSince is that of the subscription's previous stream. It must never come from the user.
-	AdmittedSince *Cursor `json:"admitted_since,omitempty"`
 	// Presence asks for the presence set. It is a secret that identifies the subscription if its caller has no connection.
 	Presence string `json:"presence,omitempty"`
 	Value    []byte `json:"value,omitempty"`    // see NewPresence
@@ -96,8 +94,6 @@ type Event struct {
 	Transient bool   `json:"transient,omitempty"` // the event or the gap concerns emitted events
 	Data      []byte `json:"data,omitempty"`      // of TypeEvent; MessagePack
 	Missed    uint64 `json:"missed,omitempty"`    // of TypeGap; 0 if the number is unknown
-	// AdmittedSince, in a user's TypeOpen, is the place from which on Authorize has admitted them.
-	AdmittedSince *Cursor `json:"admitted_since,omitempty"`
 
 	// These belong to TypePresence. No connection is in both Set and Left.
 	Reset bool            `json:"reset,omitempty"` // Set is the whole set
@@ -112,9 +108,8 @@ func Subscribe(ctx context.Context, c rpc.Caller, watch rpc.Stream[WatchRequest,
 		s := &subscription{Caller: c, presence: presence}
 		s.ctx, s.cancel = context.WithCancel(ctx)
 		defer s.cancel()
-		var admittedSince *Cursor
 		for e, err := range watch.Follow(s.ctx, s, key, func(last *Event) *WatchRequest {
-			req := &WatchRequest{After: after, AdmittedSince: admittedSince}
+			req := &WatchRequest{After: after}
 			if last != nil {
 				req.After = &last.Cursor
 			}
@@ -123,9 +118,6 @@ func Subscribe(ctx context.Context, c rpc.Caller, watch rpc.Stream[WatchRequest,
 			}
 			return req
 		}, opts...) {
-			if err == nil && e.AdmittedSince != nil {
-				admittedSince, e.AdmittedSince = e.AdmittedSince, nil
-			}
 			if err == nil && e.Type == TypeOpen && s.opened {
 				continue
 			}

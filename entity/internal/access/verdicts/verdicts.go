@@ -130,6 +130,13 @@ func (t *Ticket) Existed() bool {
 	return t.existed
 }
 
+// ReadOthers reports whether the latest verdict depends on other entities.
+func (t *Ticket) ReadOthers() bool {
+	t.table.mu.Lock()
+	defer t.table.mu.Unlock()
+	return t.readOthers
+}
+
 // IdleAge returns the maxAge for a subscriber that is sent nothing, and when the verdict will reach it.
 func (t *Ticket) IdleAge() (maxAge, left time.Duration) {
 	t.table.mu.Lock()

@@ -29,6 +29,6 @@ func addAdopt(a *cli.App, add addFunc) {
 		if err != nil {
 			return err
 		}
-		return a.Print(map[string]string{"cluster": *cluster}, fmt.Sprintf("the store belongs to the cluster %q", *cluster))
+		return a.Print(map[string]string{"cluster": *cluster}, fmt.Sprintf("the store belongs to the cluster %q; its nodes follow within seconds", *cluster))
 	})
 }

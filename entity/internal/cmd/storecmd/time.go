@@ -14,8 +14,8 @@ import (
 )
 
 const confirmTimeLong = `Confirms that the nodes' clocks are right, after a stop or a leap longer than --max-downtime.
-Timers with a time of day then follow them again, and those that are overdue fire. Delays and
-expiry stay late. It fails if this machine's clock differs from the nodes' by over a minute.
+The earlier timers with a time of day then follow them too, and those that are overdue fire.
+Delays and expiry stay late. It fails if this machine's clock differs from the nodes' by over a minute.
 
 If the clocks are wrong, correct them instead. The clock of PostgreSQL or MongoDB confirms
 them without this command.`

@@ -147,7 +147,7 @@ func jsonText(v any) string {
 func newStart(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "start WORKFLOW ID [INPUT]",
-		Short:   "Start a run, unless there is one with this id and input",
+		Short:   "Start a run once; fail if its id exists with another input",
 		Args:    cli.ArgCount(2, 3, "want a workflow, an id for the run, and optionally its input as JSON"),
 		Example: `  meshnode workflow start checkout order-7 '{"item":"tea"}' --wait`,
 	}

@@ -53,7 +53,7 @@ type Backend interface {
 	Now() time.Time
 	// Wall returns the time for schedules with a time of day.
 	Wall() time.Time
-	// ConfirmedWall is that of schedule.Clock.
+	// ConfirmedWall is Wall without a leap that awaits its confirmation.
 	ConfirmedWall() time.Time
 }
 

@@ -1,5 +1,7 @@
 package feed
 
+import "github.com/meshnode/meshnode/internal/entityclient/entityrpc"
+
 // Changed reports that an entity's state or rows have changed, which may end a subscriber's access. Call it before the
 // Publish of the same commit.
 func (h *Hub) Changed(key string) {
@@ -10,18 +12,37 @@ func (h *Hub) Changed(key string) {
 }
 
 // MayHaveChanged is Changed without OnChange.
-func (h *Hub) MayHaveChanged(key string) {
-	if h.subscribers.Load() == 0 {
+func (h *Hub) MayHaveChanged(key string) { h.update(key, (*feed).countChange) }
+
+// EndVersion reports that the events so far may be from an earlier state of the entity than its current one.
+func (h *Hub) EndVersion(key string) { h.update(key, (*feed).endVersion) }
+
+func (h *Hub) update(key string, change func(*feed)) {
+	if h.count.Load() == 0 {
 		return
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if f := h.feeds[key]; f != nil {
-		f.countChange()
+		change(f)
 	}
 }
 
+func (f *feed) endCursor() entityrpc.Cursor {
+	return entityrpc.Cursor{Position: f.resumeAt(len(f.entries)), Emitted: f.transient.last}
+}
+
+func (f *feed) endVersion() { f.versionStart = f.endCursor() }
+
+// CurrentVersion returns the cursors around the events that are known to be from the entity's current state and rows.
+func (s *Subscriber) CurrentVersion() (start, end entityrpc.Cursor) {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	return s.feed.versionStart, s.feed.endCursor()
+}
+
 func (f *feed) countChange() {
+	f.endVersion()
 	f.changes++
 	if f.changed != nil {
 		close(f.changed)
@@ -29,7 +50,7 @@ func (f *feed) countChange() {
 	}
 }
 
-// Changes returns how often the entity has changed while it had subscribers, and a channel that is closed at the next change.
+// Changes returns how often the entity has changed while it had a feed, and a channel that is closed at the next change.
 func (s *Subscriber) Changes() (count uint64, next <-chan struct{}) {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()

@@ -39,7 +39,6 @@ type Hub struct {
 	// count is len(feeds). It lets Advance skip the lock.
 	count       atomic.Int64
 	subscribers atomic.Int64
-	lingering   atomic.Int64 // those of subscribers
 	gaps        atomic.Uint64
 
 	// mu also guards all feeds and subscribers.
@@ -97,6 +96,8 @@ type feed struct {
 	// changes counts the calls of Changed, and the jumps. changed is to it what wake is to the entries.
 	changes uint64
 	changed chan struct{}
+	// versionStart is a cursor after which all events are from the entity's current state and rows.
+	versionStart entityrpc.Cursor
 	// deletions may count one deletion several times. Reading it needs no lock.
 	deletions atomic.Uint64
 	// deletedEpoch is the epoch of the latest deleted entity that has published events, or 0.
@@ -224,9 +225,7 @@ func (h *Hub) Expire() {
 }
 
 // Stats returns the number of subscribers, and of the gaps that they were sent.
-func (h *Hub) Stats() (subscribers int64, gaps uint64) {
-	return h.subscribers.Load() - h.lingering.Load(), h.gaps.Load()
-}
+func (h *Hub) Stats() (subscribers int64, gaps uint64) { return h.subscribers.Load(), h.gaps.Load() }
 
 // feedLocked returns an entity's feed, and creates it if necessary.
 func (h *Hub) feedLocked(key string) *feed {

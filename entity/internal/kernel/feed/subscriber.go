@@ -82,7 +82,7 @@ func (s *Subscriber) Start(from *entityrpc.Cursor) entityrpc.Event {
 	s.deletions = f.deletions.Load()
 	s.emittedStart = f.transient.start
 	if from == nil {
-		s.cursor = entityrpc.Cursor{Position: f.resumeAt(len(f.entries)), Emitted: f.transient.last}
+		s.cursor = f.endCursor()
 	} else {
 		s.cursor = *from
 		s.rewind(from.Position)
@@ -90,13 +90,6 @@ func (s *Subscriber) Start(from *entityrpc.Cursor) entityrpc.Event {
 		s.cursor.Emitted = cmp.Or(from.Emitted, s.emittedStart)
 	}
 	return entityrpc.Event{Type: entityrpc.TypeOpen, Cursor: s.cursor}
-}
-
-// End returns the cursor after the latest event.
-func (s *Subscriber) End() entityrpc.Cursor {
-	s.hub.mu.Lock()
-	defer s.hub.mu.Unlock()
-	return entityrpc.Cursor{Position: s.feed.resumeAt(len(s.feed.entries)), Emitted: s.feed.transient.last}
 }
 
 // SkipTo makes Next report the events up to a cursor as a gap. Call it after Start.
@@ -119,7 +112,7 @@ func (s *Subscriber) SkipTo(c entityrpc.Cursor) {
 // Linger omits a subscriber from Stats, because it only follows Changes from now on.
 func (s *Subscriber) Linger() {
 	s.isLingering = true
-	s.hub.lingering.Add(1)
+	s.hub.subscribers.Add(-1)
 }
 
 // rewind moves a subscriber from the end of the feed back to the entries that are known to follow the position after.
@@ -204,9 +197,8 @@ func (s *Subscriber) Close() {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	s.feed.subscribers--
-	s.hub.subscribers.Add(-1)
-	if s.isLingering {
-		s.hub.lingering.Add(-1)
+	if !s.isLingering {
+		s.hub.subscribers.Add(-1)
 	}
 	s.hub.trimLocked(s.key, s.feed, never)
 }

@@ -71,15 +71,15 @@ func (h *Header) WallTime(m *store.Message) time.Time {
 // Offsets tells how far wall time is ahead of store time: as confirmed, and on the clocks of the majority.
 type Offsets interface {
 	Offset() time.Duration
-	Majority() time.Duration
+	MajorityOffset() time.Duration
 }
 
 // SetWallTime records the wall time of a timer, because its offset to store time may change. It returns the timer's Due.
 func (h *Header) SetWallTime(s schedule.Schedule, offsets Offsets) time.Time {
 	h.At = s.At.UnixMicro()
 	offset := offsets.Offset()
-	majority := offsets.Majority()
-	if h.Unconfirmed = !s.Confirmed && majority > offset; h.Unconfirmed {
+	majority := offsets.MajorityOffset()
+	if h.Unconfirmed = !s.FollowsConfirmedWall && majority > offset; h.Unconfirmed {
 		offset = majority
 	}
 	return DueAt(s.At, offset)

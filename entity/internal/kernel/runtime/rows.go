@@ -59,14 +59,10 @@ func (r *Run) WriteRows(write func(*rows.Txn) error) error {
 	})
 }
 
-// RememberRow keeps a row of a map until the run ends. A row without a value replaces one that was kept.
+// RememberRow keeps the stored bytes of a row with unknown fields, so that a write in this run can preserve those fields.
 func (r *Run) RememberRow(collection string, row rows.Row) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if row.Value == nil {
-		delete(r.remembered, rowID{collection, row.Key})
-		return
-	}
 	if r.remembered == nil {
 		r.remembered = map[rowID][]byte{}
 	}
@@ -78,6 +74,13 @@ func (r *Run) RememberedRow(collection, key string) []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.remembered[rowID{collection, key}]
+}
+
+// ForgetRow undoes RememberRow.
+func (r *Run) ForgetRow(collection, key string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.remembered, rowID{collection, key})
 }
 
 // ForgetRows undoes RememberRow for a whole map.

@@ -32,8 +32,8 @@ type Schedule struct {
 	Delay    time.Duration // counts if At is zero
 	At       time.Time     // in wall time, except for a fixed rate, which is in store time
 	Periodic string
-	// Confirmed means that the timer follows Clock.ConfirmedWall, because it may be older than a leap of the clocks.
-	Confirmed bool `msgpack:"-"`
+	// FollowsConfirmedWall means that the timer follows Clock.ConfirmedWall, because it may be older than a leap of the clocks.
+	FollowsConfirmedWall bool `msgpack:"-"`
 }
 
 // After returns the schedule that fires once, after d.
@@ -67,7 +67,7 @@ func (s *Schedule) Advance(clock Clock) (err error) {
 	switch {
 	case !IsCron(s.Periodic):
 		now = clock.Now()
-	case s.Confirmed:
+	case s.FollowsConfirmedWall:
 		now = clock.ConfirmedWall()
 	default:
 		if now = clock.Wall(); previous.Sub(now) > Slack { // The clocks were wrong, and have been corrected.

@@ -314,7 +314,7 @@ func (e *Entity) timer(t Timer) (timer backend.Timer, err error) {
 		timer.Schedule = schedule.After(delay)
 	}
 	timer.Periodic = t.Schedule
-	timer.Confirmed = true
+	timer.FollowsConfirmedWall = true
 	if t.Schedule != "" {
 		_, err = schedule.Next(t.Schedule, t.Due, t.Due)
 	}

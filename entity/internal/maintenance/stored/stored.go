@@ -46,15 +46,15 @@ func (s Selection) Has(id store.EntityID) bool {
 
 // service serves the methods. Invariant: it writes only through client, whose gate is shut during a restore.
 type service struct {
-	node    *node.Node
-	backend store.Store
-	gate    func(context.Context) error // of the reads that bypass client
-	client  *storeclient.Client
+	node         *node.Node
+	backend      store.Store
+	checkCluster func(context.Context) error // of the reads that bypass client
+	client       *storeclient.Client
 }
 
 // Serve registers the methods.
-func Serve(n *node.Node, backend store.Store, gate func(context.Context) error, client *storeclient.Client) {
-	s := &service{n, backend, gate, client}
+func Serve(n *node.Node, backend store.Store, checkCluster func(context.Context) error, client *storeclient.Client) {
+	s := &service{n, backend, checkCluster, client}
 	Kinds.Handle(n, s.kinds)
 	List.Handle(n, s.list)
 	Drop.Handle(n, s.drop)
@@ -72,7 +72,7 @@ func storeError(err error) error {
 func isReserved(kind string) bool { return strings.HasPrefix(kind, "mesh.") }
 
 func (s *service) kinds(ctx context.Context, _ *struct{}) (*map[string]int, error) {
-	if err := s.gate(ctx); err != nil {
+	if err := s.checkCluster(ctx); err != nil {
 		return nil, err
 	}
 	counts := map[string]int{}
@@ -113,7 +113,7 @@ func (s *service) export(ctx context.Context, stream *rpc.ServerStream[Selection
 	if err != nil {
 		return err
 	}
-	if err := s.gate(ctx); err != nil {
+	if err := s.checkCluster(ctx); err != nil {
 		return err
 	}
 	log := s.node.Logger()

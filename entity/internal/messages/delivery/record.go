@@ -91,7 +91,7 @@ func (a *attempt) nextTick() []store.Message {
 		return nil
 	}
 	if schedule.IsCron(header.Schedule) {
-		next := schedule.Schedule{At: header.WallTime(&m), Periodic: header.Schedule, Confirmed: !header.Unconfirmed}
+		next := schedule.Schedule{At: header.WallTime(&m), Periodic: header.Schedule, FollowsConfirmedWall: !header.Unconfirmed}
 		err = next.Advance(a.store)
 		m.Due = header.SetWallTime(next, a.store)
 	} else {

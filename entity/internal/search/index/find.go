@@ -41,8 +41,7 @@ func Find(
 		return nil, err
 	}
 
-	limit := min(cmp.Or(req.Limit, entityrpc.PageSize), entityrpc.PageSize)
-	q.Limit = limit + 1 // The extra match reveals whether another page follows.
+	q.Limit = limitOf(req) + 1 // The extra match reveals whether another page follows.
 
 	if req.Equals != nil && req.KeyPrefix != "" { // The first page may only show which keys to skip.
 		q.Limit = min(q.Limit, firstPage)
@@ -51,14 +50,37 @@ func Find(
 	if reply.Reason, err = checkSchema(ctx, s, kind.Name, cmp.Or(req.Schema, kind.Schema)); err != nil {
 		return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
 	}
+	second := *reply
+	isSnapshot, err := readPage(ctx, s, q, ranges, req, reply, charge)
+	if hasOneValue := req.Equals != nil; isSnapshot || hasOneValue || err != nil || reply.Incomplete {
+		return reply, err
+	}
+	// An entity whose value changes between two reads can be in neither. It is then in the second pass, unless it changes again.
+	if _, err := readPage(ctx, s, q, ranges, req, &second, func(int) error { return nil }); err != nil {
+		return nil, err
+	}
+	if !slices.EqualFunc(reply.Entities, second.Entities, func(a, b entityrpc.Match) bool { return a.Key == b.Key }) {
+		second.Reason = cmp.Or(second.Reason, "entities have changed while the page was read; repeat the search")
+		second.Incomplete = true
+	}
+	return &second, nil
+}
+
+// readPage fills reply. isSnapshot means that a change of an entity's value cannot have hidden the entity.
+func readPage(
+	ctx context.Context, s *storeclient.Client, q store.FindQuery, ranges []store.Range, req *entityrpc.FindRequest,
+	reply *entityrpc.Matches, charge func(entries int) error,
+) (isSnapshot bool, _ error) {
+	limit := limitOf(req)
+	isSnapshot = len(ranges) == 1
 	for len(ranges) > 0 && ctx.Err() == nil {
 		q.Range = ranges[0]
 		found, err := s.Find(q)
 		if err != nil {
-			return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
+			return false, rpc.Errorf(rpc.Unavailable, "%v", err)
 		}
 		if err := charge(len(found.Page)); err != nil {
-			return nil, err
+			return false, err
 		}
 		if found.Incomplete {
 			reply.Reason = cmp.Or(reply.Reason, reasonFilling)
@@ -70,7 +92,7 @@ func Find(
 		case len(matches) > limit:
 			reply.Entities = matches[:limit]
 			reply.Next = CursorAfter(&matches[limit-1])
-			return reply, nil
+			return isSnapshot, nil
 		case len(found.Page) < q.Limit:
 			reply.Entities = matches
 			ranges = ranges[1:]
@@ -81,11 +103,16 @@ func Find(
 			q.Limit *= (limit + 1) / max(len(matches), 1)
 		default:
 			reply.Entities = matches
+			isSnapshot = false
 			q.After = skipOtherKeys(found.Page[q.Limit-1], req)
 		}
 		q.Limit = min(pageGrowth*q.Limit, entityrpc.PageSize)
 	}
-	return reply, ctx.Err()
+	return isSnapshot, ctx.Err()
+}
+
+func limitOf(req *entityrpc.FindRequest) int {
+	return min(cmp.Or(req.Limit, entityrpc.PageSize), entityrpc.PageSize)
 }
 
 // appendMatches adds the entries whose keys have the prefix, unless they are there already. An entity whose value changes

@@ -50,6 +50,9 @@ func Of(m member.Info) Attributes {
 	}
 }
 
+// CanUseStore reports what a member has announced.
+func CanUseStore(m member.Info) bool { return Of(m).Usable }
+
 // encode is the inverse of Of, for a member that announces the given services.
 func (a Attributes) encode(services member.Services) string {
 	if a == (Attributes{}) {

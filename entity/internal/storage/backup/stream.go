@@ -43,11 +43,11 @@ type Node interface {
 
 // Serve lets admins call Download and Upload for s. At most maxDowntime of a backup's age counts as passed. shared
 // returns the newest cluster version that the members support.
-func Serve(n Node, s store.Store, gate func(context.Context) error, registers Registers, shared func(context.Context) (int, error), maxDowntime time.Duration) {
+func Serve(n Node, s store.Store, checkCluster func(context.Context) error, registers Registers, shared func(context.Context) (int, error), maxDowntime time.Duration) {
 	log := n.Logger()
 	backupStream.Handle(n, func(ctx context.Context, stream *rpc.ServerStream[struct{}, Chunk]) error {
 		log.Info().Str("caller", Requester(ctx)).Msg("backup requested")
-		if err := gate(ctx); err != nil {
+		if err := checkCluster(ctx); err != nil {
 			return err
 		}
 		return toRPC(Write(ctx, WithBlocks(s, registers), ChunkWriter(stream.Send)))
@@ -58,7 +58,7 @@ func Serve(n Node, s store.Store, gate func(context.Context) error, registers Re
 			return err
 		}
 		log.Info().Str("caller", Requester(ctx)).Bool("force", first.Options.Replace).Bool("dry_run", first.Options.DryRun).Int("entities", first.Summary.Entities).Msg("restore requested")
-		if err := gate(ctx); err != nil {
+		if err := checkCluster(ctx); err != nil {
 			return err
 		}
 		if version, err := shared(ctx); err != nil || version < first.Summary.ClusterVersion {

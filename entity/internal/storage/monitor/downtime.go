@@ -124,7 +124,7 @@ func describeDowntime(ctx context.Context, s store.Store, status *admin.StoreSta
 	}
 	if clock.Unconfirmed > 0 {
 		status.Unconfirmed = clock.Unconfirmed.Seconds()
-		text := fmt.Sprintf("the clocks are unconfirmed: most nodes show %s, and timers with a time of day stay %v behind them; "+
+		text := fmt.Sprintf("the clocks are unconfirmed: most nodes show %s, and earlier timers with a time of day stay %v behind them; "+
 			"if the clocks are right, run 'meshnode store confirm-time', and otherwise correct them",
 			timestamp(values[0].Now.Add(clock.Majority())), clock.Unconfirmed.Round(time.Second))
 		status.Warnings = append(status.Warnings, admin.Warning{Type: admin.ClocksUnconfirmed, Text: text})
@@ -133,7 +133,7 @@ func describeDowntime(ctx context.Context, s store.Store, status *admin.StoreSta
 
 func (m *monitor) collectDowntime(s *metrics.Sink) {
 	o := m.latest.Load()
-	s.Family("meshnode_clock_unconfirmed_seconds", "How far timers with a time of day stay behind the majority's wall clocks, which have leapt by more than --max-downtime. Alert on more than 0.")
+	s.Family("meshnode_clock_unconfirmed_seconds", "How far earlier timers with a time of day stay behind the majority's wall clocks, which have leapt by more than --max-downtime. Alert on more than 0.")
 	if o != nil {
 		s.Gauge(o.clock.Unconfirmed.Seconds())
 	}

@@ -111,8 +111,8 @@ type Config struct {
 // Start sets the gate of cfg.Client, and monitors its store until ctx is done. It serves admin.StoreStatus and
 // admin.StoreInit, unless the store does. Call it before n starts.
 //
-// Whatever bypasses cfg.Client must first call refuseForeign, which fails for the database of another cluster.
-func Start(ctx context.Context, n *node.Node, cfg Config) (refuseForeign func(context.Context) error) {
+// Whatever bypasses cfg.Client must first call checkCluster, which fails for the database of another cluster.
+func Start(ctx context.Context, n *node.Node, cfg Config) (checkCluster func(context.Context) error) {
 	m := &monitor{
 		node:    n,
 		client:  cfg.Client,
@@ -137,9 +137,9 @@ func Start(ctx context.Context, n *node.Node, cfg Config) (refuseForeign func(co
 	admin.StoreAdopt.Handle(n, m.adopt)
 	m.serveVersion(cfg.Backend)
 	go m.run(ctx)
-	job := &singleton.Job{Node: n, Registers: cfg.Registers, Service: "mesh", Key: "timekeeper", Eligible: canUseStore}
+	job := &singleton.Job{Node: n, Registers: cfg.Registers, Service: "mesh", Key: "timekeeper", Eligible: agreement.CanUseStore}
 	go (&timekeeper{monitor: m, job: job, retime: cfg.Retime}).run(ctx)
-	return m.refuseForeign
+	return m.checkCluster
 }
 
 func (m *monitor) loadID() {

@@ -54,7 +54,7 @@ func (m *monitor) adoptUnowned(ctx context.Context) error {
 // isStoreInUse reports whether this node or another member has accepted the store.
 func (m *monitor) isStoreInUse() bool {
 	return m.wasUp || slices.ContainsFunc(m.node.Members().Members, func(p member.Info) bool {
-		return canUseStore(p) && agreement.Of(p).Store == m.state.ID
+		return agreement.CanUseStore(p) && agreement.Of(p).Store == m.state.ID
 	})
 }
 
@@ -66,8 +66,8 @@ func (m *monitor) errForeign() error {
 	return nil
 }
 
-// refuseForeign is the gate of the operations that also work on a store that the node cannot use, such as a restore.
-func (m *monitor) refuseForeign(ctx context.Context) error {
+// checkCluster is the gate of the operations that also work on a store that the node cannot use, such as a restore.
+func (m *monitor) checkCluster(ctx context.Context) error {
 	_ = m.gate(ctx) // It checks, unless the store is in use.
 	if err := m.errForeign(); err != nil {
 		return rpc.Errorf(rpc.FailedPrecondition, "%v", err)

@@ -17,7 +17,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/control/adminrpc"
-	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/admin"
 	"github.com/meshnode/meshnode/rpc"
@@ -45,7 +44,7 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 		}
 	}
 	status.Warnings = append(status.Warnings, silentMembers(ctx, n, members, names)...)
-	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (agreement.Of(self).Store != 0 || !slices.ContainsFunc(n.Members().Members, canUseStore)) {
+	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (agreement.Of(self).Store != 0 || !slices.ContainsFunc(n.Members().Members, agreement.CanUseStore)) {
 		if status.Problem = storage.Refusal(""); status.Problem != "" {
 			status.Cause = admin.StoreMismatch
 		}
@@ -96,9 +95,6 @@ func isRestoring(ctx context.Context, s store.Store) bool {
 	values, err := sysrecord.Load(ctx, s, sysrecord.RestoreMarker)
 	return err == nil && values[0].Record.Version != 0
 }
-
-// canUseStore reports what a member has announced.
-func canUseStore(m member.Info) bool { return agreement.Of(m).Usable }
 
 var readStoreID = rpc.NewMethod[struct{}, uint64]("mesh.StoreID", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 

@@ -17,12 +17,15 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/control/singleton"
-	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const interval = 250 * time.Millisecond
+const (
+	interval      = 250 * time.Millisecond
+	retryInterval = 10 * time.Second
+	leaveTimeout  = time.Second
+)
 
 // Registers is the part of extension.Registers that the copy needs.
 type Registers interface {
@@ -32,38 +35,76 @@ type Registers interface {
 }
 
 type keeper struct {
+	node      *node.Node
 	client    *storeclient.Client
 	registers Registers
-	merged    store.Version // of the record that the registers include
-	saved     []string      // the blocked users in that record, if this node has written it
+	job       *singleton.Job
+	changed   atomic.Bool // the registers may differ from the record
+
+	turn   chan struct{} // guards the fields below; not a mutex, because its holder waits for the store
+	merged store.Version // of the record that the registers include
+	saved  []string      // the blocked users in that record, if this node has written it
 }
 
-// Keep merges the saved blocks into the registers. From then on, one member saves each change. It returns when ctx is done.
-func Keep(ctx context.Context, n *node.Node, client *storeclient.Client, registers Registers) {
-	k := &keeper{client: client, registers: registers}
-	canUseStore := func(m member.Info) bool { return agreement.Of(m).Usable }
-	job := &singleton.Job{Node: n, Registers: registers, Service: "mesh", Key: "blocks", Eligible: canUseStore}
-	var changed atomic.Bool
-	changed.Store(true)
-	registers.OnChange(func() { changed.Store(true) })
-	for isLoaded := false; pause.Sleep(ctx, interval); {
-		if isLoaded && !changed.Load() {
-			continue
+// Start merges the saved blocks into the registers. From then on, one member saves each change, and so does a node that
+// leaves. Call it before n starts.
+func Start(ctx context.Context, n *node.Node, client *storeclient.Client, registers Registers) {
+	k := &keeper{node: n, client: client, registers: registers, turn: make(chan struct{}, 1)}
+	k.job = &singleton.Job{Node: n, Registers: registers, Service: "mesh", Key: "blocks", Eligible: agreement.CanUseStore}
+	k.changed.Store(true)
+	registers.OnChange(func() { k.changed.Store(true) })
+	n.OnDrain(func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+		defer cancel()
+		if k.canUseStore() {
+			k.saveChanges(ctx)
 		}
-		switch self, _ := n.Members().Find(n.Name()); {
-		case !canUseStore(self):
+	})
+	go k.run(ctx)
+}
+
+func (k *keeper) canUseStore() bool {
+	self, _ := k.node.Members().Find(k.node.Name())
+	return agreement.CanUseStore(self)
+}
+
+func (k *keeper) run(ctx context.Context) {
+	for isLoaded := false; pause.Sleep(ctx, interval); {
+		switch {
+		case isLoaded && !k.changed.Load(), !k.canUseStore():
 		case !isLoaded:
-			isLoaded = k.load(ctx) == nil
-		case job.Assigned():
-			changed.Store(false)
-			if err := k.save(ctx); err != nil {
-				changed.Store(true)
-				log := n.Logger()
-				log.Warn().Err(err).Msg("cannot save the blocks of users in the store; a restart of all nodes without data directories would lose them")
-				pause.Sleep(ctx, 10*time.Second)
-			}
+			isLoaded = k.inTurn(ctx, k.load) == nil
+		case k.job.Assigned() && !k.saveChanges(ctx):
+			pause.Sleep(ctx, retryInterval)
 		}
 	}
+}
+
+func (k *keeper) inTurn(ctx context.Context, work func(context.Context) error) error {
+	select {
+	case k.turn <- struct{}{}:
+		defer func() { <-k.turn }()
+		return work(ctx)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (k *keeper) saveChanges(ctx context.Context) (ok bool) {
+	err := k.inTurn(ctx, func(ctx context.Context) error {
+		if !k.changed.Swap(false) {
+			return nil
+		}
+		return k.save(ctx)
+	})
+	if err != nil {
+		k.changed.Store(true)
+	}
+	if err != nil && len(k.registers.Values(policy.BlockKind)) > 0 {
+		log := k.node.Logger()
+		log.Warn().Err(err).Msg("cannot save the blocks of users in the store; a restart of all nodes without data directories would lose them")
+	}
+	return err == nil
 }
 
 func (k *keeper) load(ctx context.Context) error {

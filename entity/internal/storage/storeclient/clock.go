@@ -85,8 +85,8 @@ func (c *Client) adopt(clock Clock) {
 	}
 }
 
-// Majority returns the latest Clock.Majority that the client has read or saved.
-func (c *Client) Majority() time.Duration {
+// MajorityOffset returns the latest Clock.Majority that the client has read or saved.
+func (c *Client) MajorityOffset() time.Duration {
 	if clock := c.wallClock.Load(); clock != nil {
 		return clock.Majority()
 	}
@@ -94,7 +94,7 @@ func (c *Client) Majority() time.Duration {
 }
 
 // Wall returns the time that the clocks of most members show.
-func (c *Client) Wall() time.Time { return c.Now().Add(c.Majority()) }
+func (c *Client) Wall() time.Time { return c.Now().Add(c.MajorityOffset()) }
 
 // ConfirmedWall is Wall without a leap that awaits its confirmation. What began before that leap follows this clock.
 func (c *Client) ConfirmedWall() time.Time { return c.Now().Add(c.Offset()) }
@@ -104,7 +104,7 @@ func (c *Client) ToWall(t time.Time) time.Time {
 	if t.IsZero() {
 		return t
 	}
-	return t.Add(c.Majority())
+	return t.Add(c.MajorityOffset())
 }
 
 // observeClock takes note of the store time in the response to a request that began at sent. If that has jumped by more

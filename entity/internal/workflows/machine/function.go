@@ -14,7 +14,7 @@ type Event struct {
 	Error  *wf.Failure `json:"error,omitempty"`
 	Time   int64       `json:"time"`
 	Caller *wf.Caller  `json:"caller,omitempty"` // of the start, or of a signal
-	// NeedsKeys is that of the start.
+	// NeedsKeys, in the first event, means that a repeated step or call must have a key.
 	NeedsKeys bool `json:"-"`
 	// Replay means that earlier code has already reacted to this event.
 	Replay bool `json:"replay,omitempty"`

@@ -70,7 +70,8 @@ func compare(old, next any) (path string, changed bool) {
 	return "", old != next
 }
 
-// Digest identifies a value, whatever the order of its members and the form of its numbers. Its results are stored.
+// Digest identifies a value, whatever the order of its members and the form of its numbers. Unlike Canonical, it treats
+// 1.0 and 1 as equal. Journals store the result, so it must never change.
 func Digest(v wf.Value) string {
 	if _, err := jsonpack.ToJSON(v); err != nil && len(v) > 0 {
 		return callid.Digest("raw", string(v), "")

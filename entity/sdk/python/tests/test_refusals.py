@@ -56,6 +56,9 @@ class RefusalTest(NodeTest):
             item["left"] -= 1
             if then == "set":
                 items.set("tea", dict(item))
+            elif then == "late":
+                items.set("tea", item)
+                item["left"] -= 1
             elif then == "move":
                 ctx.list("sold").push(item)
             return item["left"]
@@ -65,6 +68,7 @@ class RefusalTest(NodeTest):
         h = self.subject(shop)
         h.call("Fill")
         self.fails(500, "the row 'tea' was changed, but not stored", h.call, "Sell", "forget")
+        self.fails(500, "the row 'tea' was changed, but not stored", h.call, "Sell", "late")
         self.assertEqual(
             [h.call("Try", ""), h.call("Sell", "move"), h.call("Sell", "set")], [0] * 3
         )

@@ -28,6 +28,7 @@ test("a changed row must be stored", async (t) => {
         const item = (await items.get("tea"))!;
         item.left--;
         if (then === "set") await items.set("tea", { ...item });
+        if (then === "late") await items.set("tea", item).then(() => item.left--);
         if (then === "move") await ctx.list("sold").push(item);
         return item.left;
       },
@@ -36,6 +37,7 @@ test("a changed row must be stored", async (t) => {
   const mesh = await start(t, [shop]);
   await mesh.call("shop.Fill", "k");
   await assert.rejects(mesh.call("shop.Sell", "k", "forget"), /"tea" was changed, but not stored/);
+  await assert.rejects(mesh.call("shop.Sell", "k", "late"), /"tea" was changed, but not stored/);
   assert.equal(await mesh.call("shop.Sell", "k", "move"), 0);
   assert.equal(await mesh.call("shop.Sell", "k", "set"), 0);
 });

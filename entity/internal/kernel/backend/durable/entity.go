@@ -349,7 +349,11 @@ func (e *entity) confirmLocked(version store.Version) {
 	if changesData(e.pipeline.Sent()) {
 		feeds.Changed(e.key)
 	}
-	for _, run := range e.pipeline.Confirm(version) {
+	runs := e.pipeline.Confirm(version)
+	for i, run := range runs {
+		if isLastOfSeveral := i > 0 && i == len(runs)-1; isLastOfSeveral {
+			feeds.EndVersion(e.key)
+		}
 		if run.events != nil {
 			feeds.Publish(e.key, run.events)
 		}

@@ -148,6 +148,7 @@ func (e *entity) applySettlementLocked(s *Settlement) {
 	if s.Stale || s.Record != nil || len(s.Emitted)+len(s.Events) > 0 { // A large settlement arrives in parts.
 		feeds.Changed(e.key)
 	}
+	defer feeds.EndVersion(e.key) // A settlement has the events of several transactions.
 	for _, event := range s.Emitted {
 		feeds.Emit(e.key, event)
 	}

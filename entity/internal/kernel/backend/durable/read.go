@@ -153,10 +153,21 @@ func (b *Backend) SyncFeed(c *backend.Call, sub *feed.Subscriber) bool {
 		return false
 	}
 	position := SnapshotOf(record).Position
-	if e := b.peek(c.Key); e == nil || e.idle() {
+	e := b.peek(c.Key)
+	if e == nil || e.idle() {
 		sub.Advance(position, updates)
 	}
+	if e == nil || !e.hasConfirmed(record.Version) { // The feed has yet to learn of that commit, or never will.
+		b.cfg.Feeds.EndVersion(c.Key)
+	}
 	return sub.HasReached(&entityrpc.Cursor{Position: position})
+}
+
+// hasConfirmed reports whether a version is the latest that the entity knows to be committed.
+func (e *entity) hasConfirmed(version store.Version) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.committed.Version == version
 }
 
 func (b *Backend) Unchanged(ctx context.Context, entities []backend.Known) ([]bool, error) {

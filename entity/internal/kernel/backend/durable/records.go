@@ -94,7 +94,7 @@ func tickOf(c *backend.Call) *backend.Timer {
 		Name:     r.Timer,
 		Method:   c.Info.Method,
 		Body:     c.Request,
-		Schedule: schedule.Schedule{At: r.At, Periodic: r.Schedule, Confirmed: !r.Unconfirmed},
+		Schedule: schedule.Schedule{At: r.At, Periodic: r.Schedule, FollowsConfirmedWall: !r.Unconfirmed},
 	}
 	if r.At.IsZero() {
 		tick.At = r.Due

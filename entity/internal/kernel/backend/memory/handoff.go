@@ -47,6 +47,14 @@ func (b *Backend) export(partition uint32, w io.Writer) (err error) {
 	return nil
 }
 
+// hasCalls reports whether an entity that this node has owned still has a call.
+func (b *Backend) hasCalls() (found bool) {
+	for i := 0; i < len(b.shards) && !found; i++ {
+		b.shards[i].Load().each(func(e *entity) { found = found || e.pins > 0 })
+	}
+	return found
+}
+
 // size estimates the bytes that export writes.
 func (b *Backend) size(partition uint32) (bytes int) {
 	const overhead = 32 // of a record

@@ -107,7 +107,11 @@ func New(cfg backend.Config, opts Options, client *storeclient.Client) (*Backend
 		sender = backlog.ToStore{Client: client}
 	}
 	b.backlog = backlog.New(cfg.Lifetime, sender, b.log)
-	n.OnDrain(b.backlog.Drain)
+	n.OnDrain(func(ctx context.Context) {
+		if hasReceivers := b.hasStore || len(n.Members().Members) > 1; hasReceivers { // A stopping node takes no new calls.
+			b.backlog.Drain(ctx, b.hasCalls)
+		}
+	})
 	return b, n.OnHandoff(cfg.Kind, node.Handoff{
 		Export: b.export, Import: b.importPartition, Drop: b.drop, Size: b.size, Interrupt: b.interrupt,
 		InterruptAfter: opts.InterruptAfter, Takeovers: opts.Takeovers,
@@ -232,12 +236,12 @@ func (e *entity) Begin(c *backend.Call) (s backend.Snapshot, err error) {
 	return s, nil
 }
 
-// Commit queues the messages before it releases the turn, to keep their order. With a store, it is pending until that has them.
+// Commit queues the messages before it releases the turn, to keep their order. With a store, the reply waits until they are stored.
 func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (pending *backend.Pending, _ error) {
 	sh := e.shard
 	sends := len(effects.Messages) > 0
 	if sends {
-		if full := sh.backlog.Check(effects.Messages); full != nil {
+		if full := sh.backlog.Check(c.Info, effects.Messages); full != nil {
 			return nil, backend.InvalidEffects{Err: full}
 		}
 	}

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from .._common.codec import ANY, Codec, Invalid, convert, expect
 from .._common.errors import EntityError, JsonError, log
 from .._common.hints import cached_codec_of
-from .._common.json import SCALAR_TYPES, Pair, dumps
+from .._common.json import SCALAR_TYPES, Pair, dumps, loads
 from .copies import Copy
 from .entity import present
 
@@ -69,18 +69,29 @@ class _Collection:
         self._run.check_effect(f"ctx.{self._shape}", stored=True)
         self._run.wrote_rows = True
         if members["op"] != "push":
-            self._run.copies.note_row(self._label, members.get("key"))
+            self._run.copies.forget_row(self._label, members.get("key"))
         return self._run.request(
             "rows",
             b"%b%b%b}" % (self._head, dumps(members)[1:-1], row),
             "optional-reply" if members["op"] == "push" else "written",
         )
 
-    def _encode(self, value: Any) -> bytes:
-        self._run.copies.note_value(value)
-        return self._text_of(value)
+    def _store(self, members: dict[str, Any], value: Any) -> Any:
+        """Write a value. If a read has returned it, its later changes must be stored too."""
+        was_read = self._run.copies.has(value)
+        text = self._encode(value)
+        written = self._write(members, text)
+        if was_read:
+            self._watch(members.get("key", -1), value, b"{%b}" % text[1:])
+        return written
 
-    def _text_of(self, value: Any) -> bytes:
+    def _watch(self, key: str | int, value: Any, row: bytes) -> None:
+        def reload() -> Any:
+            return self._load({"key": key, **loads(row)})
+
+        self._run.copies.add(Copy(self._label, key, value, reload, self._encode))
+
+    def _encode(self, value: Any) -> bytes:
         root = f"{self._label}: value"
         data = convert(self._codec.dump, value, root)
         is_binary = type(data) is bytes and self._codec in (ANY, _BYTES)
@@ -94,8 +105,7 @@ class _Collection:
         may_store = not self._run.method.is_query and not self._run.is_authorizing
         if may_store and type(value) not in SCALAR_TYPES and type(value) is not bytes:
             with suppress(JsonError):  # a handler could not set it either
-                original = self._text_of(value)
-                self._run.copies.add(Copy(self._label, row["key"], value, self._text_of, original))
+                self._watch(row["key"], value, dumps(row))
         return value
 
     def _load(self, row: dict[str, Any]) -> Any:
@@ -142,7 +152,7 @@ class Map(_Collection, Generic[V]):
 
     def set(self, key: str, value: V) -> Any:
         """Add or replace a row."""
-        return self._write({"op": "set", "key": self._text("key", key)}, self._encode(value))
+        return self._store({"op": "set", "key": self._text("key", key)}, value)
 
     def delete(self, key: str) -> Any:
         """Delete a row, if there is one."""
@@ -177,7 +187,7 @@ class List(_Collection, Generic[V]):
 
     def push(self, value: V) -> Any:
         """Append a row, and return its index."""
-        return self._write({"op": "push"}, self._encode(value))
+        return self._store({"op": "push"}, value)
 
     def get(self, index: int) -> Any:
         """Return a copy of the value at an index, or None."""

@@ -15,12 +15,18 @@ class Copy:
     collection: str
     key: str | int
     value: Any
+    reload: Callable[[], Any]
+    """Returns another copy of what is stored."""
     encode: Callable[[Any], bytes]
-    original: bytes
 
     def is_changed(self) -> bool:
+        stored = self.reload()
+        if self.value == stored:
+            return False
         with suppress(JsonError):
-            return self.encode(self.value) != self.original
+            # A class may lack __eq__, and the default of a missing field may differ with each load.
+            text = self.encode(stored)
+            return self.encode(self.value) != text and self.encode(self.reload()) == text
         return True
 
 
@@ -28,29 +34,31 @@ class Copies:
     """The copies whose changes would be lost if the run ended now."""
 
     def __init__(self) -> None:
+        self._by_id: dict[int, Copy] = {}
         self._by_row: dict[tuple[str, str | int], list[Copy]] = {}
-        self._written: dict[int, Any] = {}  # by id; it keeps them alive, so that no id repeats
 
     def add(self, copy: Copy) -> None:
+        self._by_id[id(copy.value)] = copy
         self._by_row.setdefault((copy.collection, copy.key), []).append(copy)
 
-    def note_value(self, value: Any) -> None:
-        """Note that a value is written, perhaps to another row than the one that it is from."""
-        if self._by_row:
-            self._written[id(value)] = value
+    def has(self, value: Any) -> bool:
+        return id(value) in self._by_id
 
-    def note_row(self, collection: str, key: str | None) -> None:
-        """Note that a row is replaced or deleted, or with None, that any may be."""
-        if key is not None:
-            self._by_row.pop((collection, key), None)
+    def forget_row(self, collection: str, key: str | None) -> None:
+        """Forget the copies of a row that is replaced or deleted, or with None, of all rows."""
+        if key is None:
+            rows = [row for row in self._by_row if row[0] == collection]
         else:
-            self._by_row = {row: kept for row, kept in self._by_row.items() if row[0] != collection}
+            rows = [(collection, key)]
+        for row in rows:
+            for copy in self._by_row.pop(row, ()):
+                if self._by_id.get(id(copy.value)) is copy:
+                    del self._by_id[id(copy.value)]
 
     def check(self) -> None:
-        for copies in self._by_row.values():
-            for copy in copies:
-                if id(copy.value) not in self._written and copy.is_changed():
-                    raise EffectError(
-                        f"{copy.collection}: the row {copy.key!r} was changed, but not stored; "
-                        "set it, or change a copy of it"
-                    )
+        for copy in self._by_id.values():
+            if copy.is_changed():
+                raise EffectError(
+                    f"{copy.collection}: the row {copy.key!r} was changed, but not stored; "
+                    "set it, or change a copy of it"
+                )

@@ -3,7 +3,7 @@
 import dataclasses
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import date
+from datetime import date, timedelta
 from typing import Any
 
 from .._common.codec import Invalid
@@ -15,7 +15,7 @@ def check_not_generated(value: Any) -> None:
     factories = _factories_of(value)
     for key, part in (parts_of(value) or {}).items():
         try:
-            if key in factories and part and _varies(factories[key]):
+            if key in factories and part and _is_generated(part, factories[key]):
                 raise Invalid(
                     "its default_factory runs only once, so all entities would get the same value; "
                     "give the field a fixed default, and assign it in a handler"
@@ -30,7 +30,8 @@ def check_has_members(initial: Any, state: Any) -> None:
     """Raise Invalid if a dict lacks a key of the initial one."""
     if type(initial) is dict and type(state) is dict and not initial.keys() <= state.keys():
         missing = next(key for key in initial if key not in state)
-        raise Invalid("the initial state has this member, so every state needs it", missing)
+        reason = "the initial state has this member, so every state needs it, even if as None"
+        raise Invalid(reason, missing)
 
 
 def _factories_of(value: Any) -> dict[str, Callable[[], Any]]:
@@ -51,9 +52,15 @@ def _factories_of(value: Any) -> dict[str, Callable[[], Any]]:
     }
 
 
-def _varies(factory: Callable[[], Any]) -> bool:
+def _is_generated(value: Any, factory: Callable[[], Any]) -> bool:
     with suppress(TypeError):  # pydantic passes the other fields to some
-        first = factory()
-        # The fields of a record are checked by themselves. A clock may not have ticked yet.
-        return not is_record(first) and (isinstance(first, date) or bool(first != factory()))
+        other = factory()
+        if isinstance(value, date):  # A clock may not have ticked yet.
+            day = date(value.year, value.month, value.day)
+            is_today = abs(day - date.today()) <= timedelta(days=1)
+            return is_today or timedelta() < abs(value - other) < timedelta(days=1)
+        if parts_of(other) is None and not isinstance(other, set):
+            return True  # A constant that cannot change needs no factory.
+        # The fields of a record are checked by themselves.
+        return not is_record(other) and bool(other != factory())
     return False

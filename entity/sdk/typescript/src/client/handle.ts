@@ -101,7 +101,7 @@ async function awaitResult(ask: Ask, timeout: number, start?: Ask): Promise<any>
 
 /** Controls one run. */
 export interface WorkflowHandle<Input = any, Result = any> {
-  /** Changes nothing if the run exists. */
+  /** Changes nothing if the run exists. If that has another input, it fails with status 409. */
   start(...args: Arguments<(input: Input) => void, CallOptions>): Promise<RunStatus>;
   /** Is `start` and then `result`, in one request. */
   run(

@@ -54,7 +54,7 @@ class Collection {
   }
 
   protected send(op: string, members: Record<string, any> = {}, row = ""): Promise<any> {
-    if (isWrite(op) && op !== "push") this.#copies?.noteRow(this.#where, members.key);
+    if (isWrite(op) && op !== "push") this.#copies?.forgetRow(this.#where, members.key);
     const operation = JSON.stringify({ op, ...members }).slice(1, -1);
     const request = `{${this.#member},${operation}${row}}`;
     return this.#channel(`${this.#where}.${op}`, op, request);
@@ -89,9 +89,16 @@ class Collection {
     return value;
   }
 
+  /** Writes a value. If a read has returned it, its later changes must be stored too. */
+  protected store(op: string, members: { key?: string }, value: unknown): Promise<any> {
+    const wasRead = this.#copies?.has(value);
+    const written = this.send(op, members, this.#encode(value));
+    if (wasRead) this.#copies?.add(this.#where, members.key ?? -1, value);
+    return written;
+  }
+
   /** Returns the member of a request that holds the value, with a leading comma. */
-  protected encode(value: unknown): string {
-    this.#copies?.noteValue(value);
+  #encode(value: unknown): string {
     const data = isBytes(value)
       ? Buffer.from(value.buffer, value.byteOffset, value.length)
       : stringify(value, `${this.#where}: value`);
@@ -128,7 +135,7 @@ export class MapHandle extends Collection implements RowMap {
   }
 
   set(key: string, value: unknown) {
-    return this.send("set", { key: this.#key("key", key) }, this.encode(value));
+    return this.store("set", { key: this.#key("key", key) }, value);
   }
 
   delete(key: string) {
@@ -168,7 +175,7 @@ export class ListHandle extends Collection implements RowList {
   }
 
   push(value: unknown) {
-    return this.send("push", {}, this.encode(value));
+    return this.store("push", {}, value);
   }
 
   trim(keep: number) {

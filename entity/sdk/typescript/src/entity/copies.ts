@@ -1,45 +1,50 @@
 import { EffectError, markPermanent } from "../common/errors.js";
 
-/** The value of a row as a read has returned it, and its JSON at that time. */
+/** The value of a row as a read has returned it, and the JSON that is stored. */
 interface Copy {
+  collection: string;
+  key: string | number;
   value: object;
-  original: string;
+  stored: string;
 }
 
 /** The rows that a method has read. It finds one that was changed, but not stored. */
 export class Copies {
+  #byValue = new Map<unknown, Copy>();
   #byCollection = new Map<string, Map<string | number, Copy[]>>();
-  #written = new WeakSet<object>();
 
   add(collection: string, key: string | number, value: unknown) {
     if (typeof value !== "object" || value === null) return;
+    const copy = { collection, key, value, stored: textOf(value) };
+    this.#byValue.set(value, copy);
     const rows = this.#byCollection.get(collection) ?? new Map<string | number, Copy[]>();
     this.#byCollection.set(collection, rows);
     const copies = rows.get(key) ?? [];
-    copies.push({ value, original: textOf(value) });
+    copies.push(copy);
     rows.set(key, copies);
   }
 
-  /** Notes that a value is written, perhaps to another row than the one that it is from. */
-  noteValue(value: unknown) {
-    if (typeof value === "object" && value !== null) this.#written.add(value);
+  has(value: unknown): boolean {
+    return this.#byValue.has(value);
   }
 
-  /** Notes that a row is replaced or deleted, or without a key, that any may be. */
-  noteRow(collection: string, key?: string) {
-    if (key === undefined) this.#byCollection.delete(collection);
-    else this.#byCollection.get(collection)?.delete(key);
+  /** Forgets the copies of a row that is replaced or deleted, or without a key, of all rows. */
+  forgetRow(collection: string, key?: string) {
+    const rows = this.#byCollection.get(collection);
+    if (!rows) return;
+    for (const row of key === undefined ? [...rows.keys()] : [key]) {
+      for (const copy of rows.get(row) ?? []) {
+        if (this.#byValue.get(copy.value) === copy) this.#byValue.delete(copy.value);
+      }
+      rows.delete(row);
+    }
   }
 
   check() {
-    const isLost = ({ value, original }: Copy) =>
-      !this.#written.has(value) && textOf(value) !== original;
-    for (const [collection, rows] of this.#byCollection) {
-      for (const [key, copies] of rows) {
-        if (!copies.some(isLost)) continue;
-        const reason = `the row ${JSON.stringify(key)} was changed, but not stored`;
-        throw markPermanent(new EffectError(`${collection}: ${reason}; set it, or change a copy`));
-      }
+    for (const { collection, key, value, stored } of this.#byValue.values()) {
+      if (textOf(value) === stored) continue;
+      const reason = `the row ${JSON.stringify(key)} was changed, but not stored`;
+      throw markPermanent(new EffectError(`${collection}: ${reason}; set it, or change a copy`));
     }
   }
 }

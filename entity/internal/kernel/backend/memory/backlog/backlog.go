@@ -40,11 +40,11 @@ type Backlog struct {
 	sender   Sender
 	log      zerolog.Logger // rate-limited
 
-	mu       sync.Mutex
-	queues   map[store.EntityID]*queue
-	size     int
-	sources  map[uint32]*source // by partition; only those with messages
-	moveDone time.Time          // when AwaitMove stops waiting in any case; zero unless the node drains
+	mu           sync.Mutex
+	queues       map[store.EntityID]*queue
+	size         int
+	sources      map[uint32]*source // by partition; only those with messages
+	moveDeadline time.Time          // when AwaitMove stops waiting in any case; zero unless the node drains
 }
 
 // queue has the messages for one target, including those that are being sent.
@@ -81,19 +81,26 @@ func New(lifetime context.Context, sender Sender, log zerolog.Logger) *Backlog {
 func sizeOf(m *store.Message) int { return overhead + len(m.Target.Key) + len(m.Header) + len(m.Body) }
 
 // Check returns an error if the backlog has no room for the messages of a call. One call may exceed the limits.
-func (b *Backlog) Check(messages []store.Message) *rpc.Error {
+//
+// A call that delivers a message of a backlog has twice the room. Otherwise a full backlog could wait for itself.
+func (b *Backlog) Check(from *rpc.Info, messages []store.Message) *rpc.Error {
+	factor := 1
+	if from.Metadata[deliveryKey] != "" {
+		factor = 2
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i := range messages {
 		target := messages[i].Target
-		if q := b.queues[target]; b.size >= maxSize || q != nil && q.size >= maxTargetSize {
+		if q := b.queues[target]; b.size >= factor*maxSize || q != nil && q.size >= factor*maxTargetSize {
 			return errFull(target, q)
 		}
 	}
 	return nil
 }
 
-// Add queues the messages of one call in a partition. It closes sent once all are passed on.
+// Add queues the messages of one call in a partition. It closes sent once the Sender has accepted all of them. If one is
+// lost, sent stays open, so a caller that waits for it times out.
 func (b *Backlog) Add(partition uint32, messages []store.Message) (sent chan struct{}) {
 	c := &call{partition: partition, left: len(messages), sent: make(chan struct{})}
 	now := time.Now()

@@ -41,18 +41,20 @@ func (b *Backlog) progressOf(partition uint32) (left int, isWorthWaiting bool) {
 		left += count
 		isAdvancing = isAdvancing || now.Sub(q.advanced) < stallAfter
 	}
-	hasTime := now.Sub(from.added) < maxMoveWait && (b.moveDone.IsZero() || now.Before(b.moveDone))
+	hasTime := now.Sub(from.added) < maxMoveWait && (b.moveDeadline.IsZero() || now.Before(b.moveDeadline))
 	return left, isAdvancing && hasTime
 }
 
-// Drain waits until the backlog is empty. It leaves half of its time to the handoff of the state.
-func (b *Backlog) Drain(ctx context.Context) {
+// Drain waits until no call may send and the backlog is empty, or ctx is done. It also makes AwaitMove give up halfway to
+// ctx's deadline, which leaves time for the handoff.
+func (b *Backlog) Drain(ctx context.Context, hasCalls func() bool) {
 	if deadline, ok := ctx.Deadline(); ok {
 		b.mu.Lock()
-		b.moveDone = deadline.Add(-time.Until(deadline) / 2)
+		b.moveDeadline = deadline.Add(-time.Until(deadline) / 2)
 		b.mu.Unlock()
 	}
-	for !b.isEmpty() && pause.Sleep(ctx, pollInterval) {
+	// A call may end between the first two checks. The first only saves the cost of the second.
+	for (!b.isEmpty() || hasCalls() || !b.isEmpty()) && pause.Sleep(ctx, pollInterval) {
 	}
 }
 

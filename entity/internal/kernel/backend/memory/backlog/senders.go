@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"time"
 
 	"github.com/meshnode/meshnode/entity/internal/kernel/message"
@@ -43,14 +44,19 @@ type ToTarget struct {
 	Catalog *entityrpc.Catalog
 }
 
+// deliveryKey is the metadata that marks the calls of ToTarget.
+const deliveryKey = "mesh-backlog"
+
 // Send calls the target with one message.
 func (s ToTarget) Send(ctx context.Context, queued []*store.Message) (int, error) {
 	m := queued[0]
 	header, _ := message.HeaderOf(m) // message.New has encoded it, and checked the method's name
 	spec, _ := dispatch.Untyped(m.Method, outbound.FromJSON(header.FromJSON))
 	declared, _ := s.Catalog.KindOf(ctx, m.Method).Find(m.Method)
+	metadata := map[string]string{deliveryKey: "1"}
+	maps.Copy(metadata, header.Metadata)
 	return 1, dispatch.IsolatedCaller{Caller: s.Node}.Invoke(ctx, &rpc.Call{
-		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: new(m.Body), Metadata: header.Metadata, For: header.Caller,
+		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: new(m.Body), Metadata: metadata, For: header.Caller,
 		Timeout: declared.Timeout,
 	})
 }
