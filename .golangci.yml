@@ -65,7 +65,7 @@ linters:
         #   6  cmd and internal/cmd, in both modules
         #   5  sim, entity/entitytest, entity/internal/{shop,simworkload}
         #   4  gateway, node/{prom,telemetry}, internal/entityclient, entity/store/builtin,
-        #      entity/internal/storage/{monitor,backup}, the rest of entity
+        #      entity/internal/storage/{monitor,backup,savedblocks}, the rest of entity
         #   3  node, node/{client,shard}
         #   2  membership, node/{admin,internal}, the rest of internal and of entity/internal/storage
         #   1  router, rpc, transport, internal/{base,call,codec}, the rest of entity/store
@@ -100,7 +100,7 @@ linters:
             - "!${base-path}/node/{prom,telemetry}/**"
             - "!${base-path}/internal/{checks,cmd,demo,entityclient}/**"
             - "!${base-path}/entity/store/builtin/**"
-            - "!${base-path}/entity/internal/storage/{monitor,backup}/**"
+            - "!${base-path}/entity/internal/storage/{monitor,backup,savedblocks}/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/gateway, desc: it is in a higher layer}
@@ -111,7 +111,7 @@ linters:
           files:
             - "${base-path}/entity/{store,internal/storage}/**"
             - "!${base-path}/entity/store/builtin/**"
-            - "!${base-path}/entity/internal/storage/{monitor,backup}/**"
+            - "!${base-path}/entity/internal/storage/{monitor,backup,savedblocks}/**"
             - "!$test"
           list-mode: lax
           allow:
@@ -128,7 +128,7 @@ linters:
             - "${base-path}/entity/{store,internal/storage}/**"
             - "!${base-path}/internal/{checks,cmd,demo,entityclient}/**"
             - "!${base-path}/entity/store/builtin/**"
-            - "!${base-path}/entity/internal/storage/{monitor,backup}/**"
+            - "!${base-path}/entity/internal/storage/{monitor,backup,savedblocks}/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/node$, desc: it is in a higher layer}

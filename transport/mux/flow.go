@@ -178,20 +178,24 @@ func (f *outflow) awaitCredit(ctx context.Context, s *sender, isQueued bool) err
 	grants := f.grants.Load()
 	stalled := time.NewTimer(f.stallTimeout)
 	defer stalled.Stop()
-	select {
-	case <-s.wake:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-f.out.closed:
-		return ErrClosed
-	case <-stalled.C:
+	for {
+		select {
+		case <-s.wake:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-f.out.closed:
+			return ErrClosed
+		case <-stalled.C:
+		}
+		latest := f.grants.Load()
+		if !isQueued || latest == grants {
+			f.out.stats.add(streamsStalled, 1)
+			return ErrStalled
+		}
+		grants = latest // It must not return, or it could take the credit of an earlier sender.
+		stalled.Reset(f.stallTimeout)
 	}
-	if isQueued && f.grants.Load() != grants {
-		return nil
-	}
-	f.out.stats.add(streamsStalled, 1)
-	return ErrStalled
 }
 
 // sendDataLocked queues or writes a data frame and releases the writer's lock.

@@ -112,7 +112,7 @@ serve(*kinds)
 	for _, kind := range kinds {
 		fixture.AwaitMatch(t, kind+" has completed: 1 visited, 0 converted, 1 failed\n  alice: ", dev.Log.String)
 	}
-	save(`schema=2, migrate=lambda old, _: {"total": old["n"]}`)
+	save(`schema=2, migrate=lambda old, _: {"n": 0, "total": old["n"]}`)
 	for _, kind := range kinds {
 		fixture.AwaitMatch(t, kind+" has completed: 1 visited, 1 converted, 0 failed", dev.Log.String)
 		dev.Await("entity show "+kind+" alice", 0, `"total": 1`)

@@ -1423,3 +1423,23 @@
     - file: node/internal/server/handlers.go
       old: wrapped.cpu = new(admission.CPUUse)
       new: wrapped.cpu = nil
+
+- name: in-memory-messages-overtake-each-other
+  why: The messages of a queue seem independent, so the newest may as well go first.
+  package: entity
+  test: TestInMemorySendLosesNothingToASlowReceiver
+  reports: 'in order: false'
+  edits:
+    - file: entity/internal/kernel/backend/memory/backlog/senders.go
+      old: m := queued[0]
+      new: m := queued[len(queued)-1-len(queued)%2*(len(queued)-1)]
+
+- name: database-serves-any-cluster
+  why: The members compare the store's id, which seems to cover a wrong database.
+  package: entity
+  test: TestDatabaseRefusesASecondCluster
+  reports: meshnode store adopt
+  edits:
+    - file: entity/internal/storage/monitor/owner.go
+      old: owner != m.cluster {
+      new: owner == "" {
