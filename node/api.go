@@ -19,7 +19,8 @@ import (
 // Run. All methods are safe for concurrent use.
 type Node struct {
 	extensible
-	core coreAPI
+	withWorkers //nolint:unused // Package rpcstate calls its method.
+	core        coreAPI
 }
 
 // Invoke makes a call or opens a stream. It implements [rpc.Caller]. Use [rpc.Method] or [rpc.Stream]

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/control/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -197,6 +199,26 @@ func TestGatherAll(t *testing.T) {
 		_, err = nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpc.ToOwners, Key: "k"})
 		wantCode(t, err, rpc.InvalidArgument)
 		wantCode(t, nodes[0].Invoke(t.Context(), &rpc.Call{Spec: work.Spec(), Req: &job{}, Dest: rpc.Dest{Kind: rpc.ToAll}}), rpc.InvalidArgument)
+	})
+}
+
+// Growing the stack of a new goroutine for each peer would double the cost of a Gather.
+func TestGatherReusesGoroutines(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t)
+		wantWorker := []rpc.ClientInterceptor{func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+			if stack := string(debug.Stack()); call.Spec == work.Spec() && !strings.Contains(stack, "workerpool.(*Pool).work") {
+				return errors.New(stack)
+			}
+			return next(ctx, call)
+		}}
+		l.edit = func(cfg *Config) { cfg.Interceptors.Client = wantWorker }
+		a := l.start("a")
+		for _, from := range []rpc.Caller{a, dial(t, a, client.Config{Interceptors: wantWorker})} {
+			if got, err := work.Gather(t.Context(), from, &job{}); err != nil || len(got) != 1 || got[0].Err != nil {
+				t.Errorf("from a %T: %v, %v", from, got, err)
+			}
+		}
 	})
 }
 

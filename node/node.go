@@ -60,11 +60,10 @@ const Protocol = 11
 // core implements Node, whose methods have the documentation.
 type core struct {
 	extensible
-	withWorkers //nolint:unused // Package rpcstate calls its method.
-	cfg         Config
-	log         zerolog.Logger
-	boot        uint64 // identifies this run of the process
-	life        lifecycle
+	cfg  Config
+	log  zerolog.Logger
+	boot uint64 // identifies this run of the process
+	life lifecycle
 
 	isSimulated  bool       // Only the simulator reaches its port, so that needs no protection.
 	gossipKeysMu sync.Mutex // held by applyGossipKeys
@@ -157,8 +156,9 @@ func New(cfg Config) (*Node, error) {
 	})
 	n.wireRecords()
 	n.registerProtocols()
-	rpcstate.SetWorkers(n, n.caller.Workers())
-	return &Node{n.extensible, n}, nil
+	public := &Node{extensible: n.extensible, core: n}
+	rpcstate.SetWorkers(public, n.caller.Workers())
+	return public, nil
 }
 
 // registerProtocols serves the methods that the parts of a node call on other members.

@@ -17,7 +17,8 @@ import (
 // not know the members yet, and for 10 s after it has failed to reach any destination.
 type Client struct {
 	extensible
-	core coreAPI
+	withWorkers //nolint:unused // Package rpcstate calls its method.
+	core        coreAPI
 }
 
 // Done returns a channel that is closed when Close is called.

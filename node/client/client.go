@@ -66,10 +66,9 @@ type Config struct {
 // core implements Client, whose methods have the documentation.
 type core struct {
 	extensible
-	withWorkers //nolint:unused // Package rpcstate calls its method.
-	router      *routing.Router
-	caller      *caller.Caller // sends calls directly to their destination
-	codec       *rpcwire.Codec
+	router *routing.Router
+	caller *caller.Caller // sends calls directly to their destination
+	codec  *rpcwire.Codec
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -140,8 +139,9 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 		c.Close()
 		return nil, fmt.Errorf("cannot reach a node at %s: %w", addr, rpcwire.Cause(err))
 	}
-	rpcstate.SetWorkers(c, c.caller.Workers())
-	return &Client{c.extensible, c}, nil
+	public := &Client{extensible: c.extensible, core: c}
+	rpcstate.SetWorkers(public, c.caller.Workers())
+	return public, nil
 }
 
 // applySecret sets TLS to the credentials that Secret stands for.
