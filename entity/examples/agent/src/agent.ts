@@ -22,27 +22,37 @@ function durableModel(run: WorkflowRun) {
     model,
     middleware: {
       specificationVersion: "v4",
-      wrapGenerate: ({ params }) =>
-        run.step(
+      wrapGenerate: async ({ params }) => {
+        const stored = await run.step(
           "model",
           async ({ signal }) => {
             const reply = await model.doGenerate({ ...params, abortSignal: signal });
-            const content = reply.content.map((part) =>
-              "data" in part && part.data.type === "data"
-                ? { ...part, data: { ...part.data, data: toBase64(part.data.data) } }
-                : part,
-            );
+            const content = reply.content.map(toStored);
             return { ...reply, content, request: undefined, response: undefined }; // omits the HTTP bodies
           },
           { key: ++round },
-        ),
+        );
+        return { ...stored, content: stored.content.map(fromStored) };
+      },
     },
   });
 }
 
-/** A step's result is stored as JSON, which cannot hold the bytes of a generated file. */
-function toBase64(data: string | Uint8Array) {
-  return typeof data === "string" ? data : Buffer.from(data).toString("base64");
+type Part = Awaited<ReturnType<typeof model.doGenerate>>["content"][number];
+
+/** A step's result is stored as JSON, which can hold neither the bytes nor the URL object of a generated file. */
+function toStored(part: Part) {
+  if (!("data" in part)) return part;
+  const file = part.data;
+  if (file.type === "url") return { ...part, data: { ...file, url: file.url.href } };
+  const data = typeof file.data === "string" ? file.data : Buffer.from(file.data).toString("base64");
+  return { ...part, data: { ...file, data } };
+}
+
+function fromStored(part: ReturnType<typeof toStored>): Part {
+  if (!("data" in part)) return part;
+  const file = part.data;
+  return { ...part, data: file.type === "url" ? { ...file, url: new URL(file.url) } : file };
 }
 
 /** `ai` runs the tool calls of one reply in parallel, so each opens a branch. */
