@@ -278,8 +278,8 @@ func (n *core) shut(limit context.Context, handlers ...<-chan struct{}) {
 	}
 	n.server.Close()
 	n.awaitTasks(limit, grace)
+	n.log.Info().Msg("stopped") // first, because the process may exit once the node is done
 	close(n.life.stopped)
-	n.log.Info().Msg("stopped")
 }
 
 func (n *core) closePort() {

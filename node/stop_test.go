@@ -4,16 +4,40 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
+
+// A process may exit as soon as its node is done, and would lose a later line.
+func TestNodeLogsItsStopBeforeItIsDone(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t)
+		var n *Node
+		var wasDone []bool
+		cfg := l.config("a")
+		cfg.Logger = zerolog.New(io.Discard).Hook(zerolog.HookFunc(func(_ *zerolog.Event, _ zerolog.Level, message string) {
+			if message == "stopped" {
+				wasDone = append(wasDone, pause.IsClosed(n.Done()))
+			}
+		}))
+		n = l.launch(cfg)
+		n.Close()
+		if len(wasDone) != 1 || wasDone[0] {
+			t.Errorf("at the line, the node was done: %v", wasDone)
+		}
+	})
+}
 
 // Calls that the leaving node itself has made finish too. So do those that a handler makes while
 // the node waits for it.
