@@ -45,7 +45,8 @@ function toStored(part: Part) {
   if (!("data" in part)) return part;
   const file = part.data;
   if (file.type === "url") return { ...part, data: { ...file, url: file.url.href } };
-  const data = typeof file.data === "string" ? file.data : Buffer.from(file.data).toString("base64");
+  const data =
+    typeof file.data === "string" ? file.data : Buffer.from(file.data).toString("base64");
   return { ...part, data: { ...file, data } };
 }
 
