@@ -317,8 +317,13 @@ func TestTypedOutcome(t *testing.T) {
 }
 
 func TestPurgeRefusesWhileAnOutcomeIsPending(t *testing.T) {
+	t.Run("internal", func(t *testing.T) { testPurgeWithPendingOutcome(t, entity.Internal()) })
+	t.Run("for admins", func(t *testing.T) { testPurgeWithPendingOutcome(t, rpc.Requires(rpc.RoleAdmin)) })
+}
+
+func testPurgeWithPendingOutcome(t *testing.T, protection entity.MethodOption) {
 	runDurable(t, func(t *testing.T, h *harness) {
-		added := entity.NewMethod[entity.Outcome[int, Account], struct{}](h.kind, "Added", entity.Internal())
+		added := entity.NewMethod[entity.Outcome[int, Account], struct{}](h.kind, "Added", protection)
 		h.extra = func(*node.Node) {
 			added.Handle(h.host, func(_ *entity.Context, a *Account, _ *entity.Outcome[int, Account]) (*struct{}, error) {
 				a.Balance++

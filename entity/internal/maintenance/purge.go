@@ -3,7 +3,6 @@ package maintenance
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/meshnode/meshnode/entity/internal/kernel/backend"
 	"github.com/meshnode/meshnode/entity/internal/kernel/runtime"
@@ -26,9 +25,7 @@ func (m *Kind) purge(ctx context.Context, req *entityrpc.PurgeRequest) (*entityr
 	}
 	p := purge.Purge{PurgeRequest: *req, Kind: m.kind.Name(), Key: c.Key, Store: m.kind.Store(), Retention: m.kind.Retention()}
 	p.TakeBusy = m.kind.TakeBusy
-	p.GetsOutcomes = m.kind.Durable() && slices.ContainsFunc(m.kind.Declaration().Methods, func(declared entityrpc.Method) bool {
-		return declared.Internal && !declared.Query && !entityrpc.IsHook(declared.Name)
-	})
+	p.GetsOutcomes = m.kind.GetsOutcomes()
 	p.Delete = func(ctx context.Context, key string) error {
 		_, err := entityrpc.Delete(m.kind.Name()).Call(ctx, dispatch.IsolatedCaller{Caller: m.kind.Node()}, nil, rpc.Key(key), rpc.Timeout(m.kind.Env().CallTimeout))
 		return err

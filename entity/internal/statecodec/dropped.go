@@ -45,7 +45,7 @@ func renamedField(t reflect.Type, before, after []byte) (from, to string) {
 // members has the values of a decoded map by the text of their keys.
 type members = map[string]reflect.Value
 
-// firstMissing returns the path of the first of some members that others lack, and that counts.
+// firstMissing returns the path of the first key that is in some but not in others, or "". It skips keys for which counts is false.
 func firstMissing(some, others members, counts func(name string) bool) string {
 	for _, name := range slices.Sorted(maps.Keys(some)) {
 		if _, ok := others[name]; !ok && counts(name) {
@@ -55,7 +55,7 @@ func firstMissing(some, others members, counts func(name string) bool) string {
 	return ""
 }
 
-// finder compares two versions of a map of type t, and returns the path of a member, or "".
+// finder compares a map of type t before and after its re-encoding. It returns the path of an offending key, or "".
 type finder func(t reflect.Type, old, now members) string
 
 // findInMaps applies find to the maps that two encoded values have at the same place, until it finds a member.

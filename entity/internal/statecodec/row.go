@@ -86,7 +86,8 @@ func mergeObjects(t reflect.Type, stored, known, changed map[string]pack.Raw) (m
 	return merged, err == nil
 }
 
-// mergeArrays recognizes an element only if it is unchanged, because its position may have changed too.
+// mergeArrays restores the unknown fields of unchanged elements, which it matches by content, because they may have moved.
+// It fails if an element with unknown fields may have been edited.
 func mergeArrays(element reflect.Type, stored, known, changed []pack.Raw) (merged pack.Raw, ok bool) {
 	unmatched := map[string][]pack.Raw{} // the stored elements, by their known part
 	for i := range stored {

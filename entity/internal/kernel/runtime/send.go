@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"reflect"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -88,14 +89,26 @@ func (r *Run) ReplyTo(method string) (*message.ReplyTo, error) {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is not a method of %s: a reply goes to the sender", method, k.cfg.Name)
 	case declared.Query:
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is a query; a reply needs a method", method)
-	case exists && !declared.Internal && !k.cfg.Trusted && !r.isOnlyForAdmins(method):
+	case exists && !k.cfg.Trusted && !k.isProtected(declared):
 		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s gets a reply, which its callers could forge; declare it as internal", method)
 	}
 	return &message.ReplyTo{Method: method, Key: r.Key(), Limit: min(k.maxBody, store.MaxTxnSize/2)}, nil
 }
 
-func (r *Run) isOnlyForAdmins(method string) bool {
-	m := r.MethodOf(method)
+// GetsOutcomes reports whether the kind has a method that ReplyTo accepts from an application.
+func (k *Kind) GetsOutcomes() bool {
+	return k.cfg.Durable && slices.ContainsFunc(k.Declaration().Methods, func(declared entityrpc.Method) bool {
+		return !declared.Query && !entityrpc.IsHook(declared.Name) && k.isProtected(declared)
+	})
+}
+
+// isProtected reports whether a method is internal, or only for admins. No other caller can then forge an outcome.
+func (k *Kind) isProtected(declared entityrpc.Method) bool {
+	if declared.Internal {
+		return true
+	}
+	registered, _ := k.host.methods.Load(k.cfg.Name + "." + declared.Name)
+	m, _ := registered.(*Method)
 	return m != nil && m.Spec.Role() == rpc.RoleAdmin
 }
 

@@ -23,7 +23,7 @@ type ToStore struct{ Client *storeclient.Client }
 // Retention is the message.Header.Retention that ToStore needs. The store remembers a message for that long, and so skips a retry.
 const Retention = 2 * RetryFor
 
-// Send commits up to a megabyte of messages.
+// Send stores the first messages, about a megabyte of them, in one transaction.
 func (s ToStore) Send(ctx context.Context, queued []*store.Message) (int, error) {
 	var txn store.Txn
 	for size := 0; size < 1<<20 && len(txn.Send) < len(queued); {
@@ -44,7 +44,7 @@ type ToTarget struct {
 	Catalog *entityrpc.Catalog
 }
 
-// deliveryKey is the metadata that marks the calls of ToTarget.
+// deliveryKey is the metadata key by which Backlog.Check recognizes a call that delivers a queued message.
 const deliveryKey = "mesh-backlog"
 
 // Send calls the target with one message.
