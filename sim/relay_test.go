@@ -104,6 +104,26 @@ func TestMemberBehindOneBridgeKeepsItsState(t *testing.T) {
 	})
 }
 
+// The others suspect that member all the time, so each outage may swallow a suspicion or its refutation.
+func TestShortOutagesOfItsOnlyBridgeEvictNoMember(t *testing.T) {
+	const nodes, bridge, member = 8, 6, 7
+	testsim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Profile: membership.Local, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+		for i := range bridge {
+			c.Link(i, member).Cut()
+		}
+		time.Sleep(5 * time.Second)
+		for range 100 {
+			repair := c.Change([]int{bridge}, nil, func(l *sim.Link) { l.Cut = true })
+			time.Sleep(400 * time.Millisecond)
+			repair()
+			for range 73 { // The outages drift against the probes.
+				time.Sleep(13 * time.Millisecond)
+				wantServers(t, c, nodes)
+			}
+		}
+	})
+}
+
 func TestCallsReturnToARepairedLink(t *testing.T) {
 	testsim.Test(t, sim.Config{Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		c.Link(0, 1).Cut()

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"sync"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/membership/internal/discovery"
@@ -18,15 +19,35 @@ func (c *Cluster) bridgeLoop() {
 			return
 		case <-c.probeFailed:
 		}
-		for c.exchangeWithBridge() && pause.Sleep(c.ctx, c.tune.ProbeInterval/2) {
+		c.exchangeWithBridges()
+	}
+}
+
+// exchangeWithBridges returns when the node needs no bridge, or has none. A short outage of the bridge must not outlast
+// a suspicion. So each round announces a new incarnation, which replaces a refutation that the bridge could not pass
+// on, and waits for no exchange, which may stall on a lost segment.
+func (c *Cluster) exchangeWithBridges() {
+	var previous string
+	for {
+		next := time.Now().Add(c.tune.ProbeInterval / 2)
+		bridge, found := c.findBridge(previous)
+		if !found {
+			return
+		}
+		previous = bridge.Name
+		c.announce()
+		c.tasks.Go(func() { c.pushPullNode(bridge) })
+		if !pause.Sleep(c.ctx, time.Until(next)) {
+			return
 		}
 	}
 }
 
-// exchangeWithBridge returns false if the node needs no bridge, or has none.
-func (c *Cluster) exchangeWithBridge() bool {
+// findBridge pings all members, and returns the first that answers if most do not. If none does, it keeps the previous
+// bridge while that is a member: its outage may be short, and the next failed probe would come too late.
+func (c *Cluster) findBridge(previous string) (bridge member.Info, found bool) {
 	if c.hasLeft() || c.roster.Others(c.cfg.Name) >= discovery.LargeCluster {
-		return false
+		return member.Info{}, false
 	}
 	neighbors := c.Neighbors()
 	answered := make(chan member.Info, len(neighbors))
@@ -39,9 +60,11 @@ func (c *Cluster) exchangeWithBridge() bool {
 		})
 	}
 	pings.Wait()
-	if len(answered) == 0 || 2*len(answered) >= len(neighbors) {
-		return false
+	switch {
+	case len(answered) == 0:
+		return c.roster.Get(previous)
+	case 2*len(answered) >= len(neighbors):
+		return member.Info{}, false
 	}
-	c.pushPullNode(<-answered)
-	return true
+	return <-answered, true
 }

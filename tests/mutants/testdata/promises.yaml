@@ -552,3 +552,34 @@
     - file: node/internal/server/batchgate.go
       old: return AwaitPartition(brief, v, opened) != nil && wait > 0
       new: return AwaitPartition(brief, v, opened) != nil && wait < 0
+
+- name: bridged-member-refutes-once
+  why: The exchange seems to carry each refutation.
+  package: sim
+  test: TestShortOutagesOfItsOnlyBridgeEvictNoMember
+  runs: 10
+  reports: want 8
+  edits:
+    - file: membership/gossip/bridge.go
+      old: c.announce()
+      new: ''
+
+- name: silent-bridge-is-given-up
+  why: A node that hears nobody seems to have no bridge.
+  package: sim
+  test: TestShortOutagesOfItsOnlyBridgeEvictNoMember
+  reports: want 8
+  edits:
+    - file: membership/gossip/bridge.go
+      old: return c.roster.Get(previous)
+      new: 'return member.Info{}, false'
+
+- name: bridge-exchange-is-awaited
+  why: An exchange seems to take one round trip.
+  package: sim
+  test: TestShortOutagesOfItsOnlyBridgeEvictNoMember
+  reports: want 8
+  edits:
+    - file: membership/gossip/bridge.go
+      old: c.tasks.Go(func() { c.pushPullNode(bridge) })
+      new: c.pushPullNode(bridge)
