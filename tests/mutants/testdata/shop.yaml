@@ -32,7 +32,7 @@
   edits:
     - file: internal/call/policy/policy.go
       old: 'participants = r.Keys'
-      new: 'participants = nil'
+      new: 'participants = []string{"*"}'
 
 - name: shop-users-reach-internal-methods
   why: A method that the policy names seems to be meant for users.
