@@ -42,6 +42,9 @@ func (r *run) begin(ctx context.Context, ev *scenario.Event) (end func()) {
 	lasting := ev.HasEnd() || ev.Do == "half-open"
 	r.truth.begin(involved, lasting, isProcessFault(ev.Do), time.Now())
 	undo := r.apply(ev)
+	if r.promises != nil {
+		r.promises.FaultBegan()
+	}
 	if !lasting {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"fmt"
 	"os"
 	"runtime"
 	"slices"
@@ -55,6 +56,23 @@ workload: {mesh: true, load: 0.2}
 timeline:
 - {at: 5s, do: isolate, nodes: 0, for: 3s, times: 2, every: 3.06s}
 `))
+}
+
+// The sidecar leaves no path between the two servers. In one seed of four, a call fails before the next periodic sample of the links.
+func TestLostPathSuspendsThePromisesAtOnce(t *testing.T) {
+	for seed := range 12 {
+		mustHold(t, fmt.Appendf(nil, `
+name: no-path
+seed: %d
+nodes: 2
+profile: local
+duration: 2s
+options: [rpc.Idempotent, rpc.CallPolicy.Retries=-1]
+workload: {mesh: true, load: 0.05}
+timeline:
+- {at: 1.001s, do: sidecar, nodes: 0, for: 500ms}
+`, seed+1))
+	}
 }
 
 func mustHold(t *testing.T, text []byte) {

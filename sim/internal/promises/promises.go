@@ -202,6 +202,9 @@ func (w *Workload) Run(ctx context.Context) {
 	}
 }
 
+// FaultBegan samples the links at once, because a call can fail before the next periodic sample.
+func (w *Workload) FaultBegan() { w.conditions.sampleLinks() }
+
 // Stop ends the calls.
 func (w *Workload) Stop() { close(w.ended) }
 
