@@ -92,8 +92,9 @@ func inUse() footprint {
 func TestIdleMemory(t *testing.T) {
 	for name, limit := range map[string]float64{"tcp": 10 << 10, "tls": 32 << 10} {
 		t.Run(name, func(t *testing.T) {
-			l := &harness{t, networks(t)[name]()}
-			atRest, used := idleMemory(l, testkit.Size(100, 400))
+			l, n := &harness{t, networks(t)[name]()}, testkit.Size(100, 400)
+			idleMemory(l, n) // The runtime reuses the descriptors of ended goroutines, so a first result depends on earlier tests.
+			atRest, used := idleMemory(l, n)
 			t.Logf("%.0f bytes live at rest, %.0f just after a call", atRest.live, used.live)
 			if atRest.live > limit {
 				t.Errorf("an idle connection holds %.0f bytes on both sides together, more than %.0f", atRest.live, limit)
