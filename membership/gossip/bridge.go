@@ -23,48 +23,46 @@ func (c *Cluster) bridgeLoop() {
 	}
 }
 
-// exchangeWithBridges returns when the node needs no bridge, or has none. A short outage of the bridge must not outlast
-// a suspicion. So each round announces a new incarnation, which replaces a refutation that the bridge could not pass
-// on, and waits for no exchange, which may stall on a lost segment.
+// exchangeWithBridges returns at once if no member answers. Otherwise it runs until half of them do. It keeps pinging through
+// a later silence, because the bridge's outage may be short, and the next failed probe would come too late.
 func (c *Cluster) exchangeWithBridges() {
-	var previous string
-	for {
-		next := time.Now().Add(c.tune.ProbeInterval / 2)
-		bridge, found := c.findBridge(previous)
-		if !found {
-			return
+	for isBridged := false; !c.hasLeft() && c.roster.Others(c.cfg.Name) < discovery.LargeCluster; isBridged = true {
+		next := time.Now().Add(c.tune.ProbeInterval / 2) // for rounds in which no ping has to time out
+		neighbors := c.Neighbors()
+		answers := 0
+		for m := range c.pingAll(neighbors) {
+			if answers++; answers == 1 && isBridged {
+				c.exchangeWith(m)
+			}
 		}
-		previous = bridge.Name
-		c.announce()
-		c.tasks.Go(func() { c.pushPullNode(bridge) })
-		if !pause.Sleep(c.ctx, time.Until(next)) {
+		if answers == 0 && !isBridged || answers > 0 && 2*answers >= len(neighbors) || !pause.Sleep(c.ctx, time.Until(next)) {
 			return
 		}
 	}
 }
 
-// findBridge pings all members, and returns the first that answers if most do not. If none does, it keeps the previous
-// bridge while that is a member: its outage may be short, and the next failed probe would come too late.
-func (c *Cluster) findBridge(previous string) (bridge member.Info, found bool) {
-	if c.hasLeft() || c.roster.Others(c.cfg.Name) >= discovery.LargeCluster {
-		return member.Info{}, false
-	}
-	neighbors := c.Neighbors()
-	answered := make(chan member.Info, len(neighbors))
+// exchangeWith announces a new incarnation, which replaces a refutation that the bridge could not pass on. It does not wait for
+// the push/pull, which a lost segment can stall for longer than a suspicion lasts.
+func (c *Cluster) exchangeWith(bridge member.Info) {
+	c.announce()
+	c.reportReconnect()
+	c.tasks.Go(func() { c.pushPullNode(bridge) })
+}
+
+// pingAll delivers each member as soon as it answers, and closes the channel when the other pings have timed out.
+func (c *Cluster) pingAll(members []member.Info) <-chan member.Info {
+	answered := make(chan member.Info, len(members))
 	var pings sync.WaitGroup
-	for _, m := range neighbors {
+	for _, m := range members {
 		pings.Go(func() {
 			if c.Ping(m.Name) {
 				answered <- m
 			}
 		})
 	}
-	pings.Wait()
-	switch {
-	case len(answered) == 0:
-		return c.roster.Get(previous)
-	case 2*len(answered) >= len(neighbors):
-		return member.Info{}, false
-	}
-	return <-answered, true
+	c.tasks.Go(func() {
+		pings.Wait()
+		close(answered)
+	})
+	return answered
 }

@@ -127,9 +127,7 @@ func (d delegate) OnSuspect(name string) {
 func (d delegate) OnRefute() {
 	d.c.updates.add(refuted)
 	pause.Wake(d.c.loss.missed)
-	if d.c.silence.take(time.Now(), d.c.tune.MaxPause()) && d.c.cfg.Events.OnReconnect != nil {
-		d.c.cfg.Events.OnReconnect()
-	}
+	d.c.reportReconnect()
 }
 
 // OnPacket records the arrival, and makes an unknown sender a join candidate if

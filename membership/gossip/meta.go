@@ -79,21 +79,21 @@ func (c *Cluster) UpdateMeta(edit func(*member.Meta)) error {
 	if err := c.own.set(meta); err != nil {
 		return fmt.Errorf("membership: update: %w", err)
 	}
-	c.gossipMeta()
+	c.gossipMeta(metaChanged)
 	return nil
 }
 
-// announce gossips the metadata again, with a new incarnation.
+// announce gossips the metadata again with a new incarnation, which refutes all suspicions so far.
 func (c *Cluster) announce() {
 	c.own.updating <- struct{}{}
 	defer func() { <-c.own.updating }()
-	c.gossipMeta()
+	c.gossipMeta(refuted)
 }
 
 // gossipMeta queues the metadata for gossip. The caller holds updating.
-func (c *Cluster) gossipMeta() {
+func (c *Cluster) gossipMeta(reason updateKind) {
 	// Some time after a leave, memberlist forgets this node and cannot update it.
 	if c.running() && !c.hasLeft() && c.list.UpdateMeta() {
-		c.updates.add(metaChanged)
+		c.updates.add(reason)
 	}
 }

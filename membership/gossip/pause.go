@@ -68,6 +68,13 @@ func (c *Cluster) afterPause(gap time.Duration, random *rand.Rand) {
 	}
 }
 
+// reportReconnect calls Events.OnReconnect if a refutation or an announcement follows a long silence.
+func (c *Cluster) reportReconnect() {
+	if c.silence.take(time.Now(), c.tune.MaxPause()) && c.cfg.Events.OnReconnect != nil {
+		c.cfg.Events.OnReconnect()
+	}
+}
+
 // silence notices that this node has heard no member for some time, because it was paused or cut off. It is safe for concurrent use.
 type silence struct {
 	heardAt  atomic.Int64 // in Unix nanoseconds, because the monotonic clock stops during system sleep

@@ -571,8 +571,8 @@
   reports: want 8
   edits:
     - file: membership/gossip/bridge.go
-      old: return c.roster.Get(previous)
-      new: 'return member.Info{}, false'
+      old: answers == 0 && !isBridged
+      new: answers == 0
 
 - name: bridge-exchange-is-awaited
   why: An exchange seems to take one round trip.
@@ -583,3 +583,13 @@
     - file: membership/gossip/bridge.go
       old: c.tasks.Go(func() { c.pushPullNode(bridge) })
       new: c.pushPullNode(bridge)
+
+- name: announcement-hides-a-reconnect
+  why: A member that was declared dead seems to refute that when it returns.
+  package: membership/gossip
+  test: TestBridgedMemberNoticesThatItWasCutOff
+  reports: OnReconnect
+  edits:
+    - file: membership/gossip/bridge.go
+      old: c.reportReconnect()
+      new: ''

@@ -1,0 +1,66 @@
+package gossip
+
+import (
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+)
+
+// startBridged starts six members, and a last one that reaches only the first.
+func startBridged(h *harness, events Events) (others []*testNode, names []string, last *testNode) {
+	others, names = startMany(h, LAN, 6)
+	cfg := h.config("last", others[0].seed())
+	cfg.Profile, cfg.Events = LAN, events
+	last = h.startConfig(cfg)
+	h.sleep(5 * time.Second)
+	h.cut(func(a, b netip.AddrPort) bool { return a == last.addr && b != others[0].addr })
+	h.sleep(20 * time.Second)
+	return others, names, last
+}
+
+func TestBridgedMemberThatHearsNothingIsDropped(t *testing.T) {
+	t.Parallel()
+	virtual(t, func(t *testing.T, h *harness) {
+		others, names, last := startBridged(h, Events{})
+		h.mu.Lock()
+		h.blocked = func(_, to netip.AddrPort) bool { return to == last.addr }
+		h.mu.Unlock()
+		waitMembers(t, 12*time.Second, others, names...)
+	})
+}
+
+// The member announces an incarnation above that of its death, so it has nothing to refute.
+func TestBridgedMemberNoticesThatItWasCutOff(t *testing.T) {
+	t.Parallel()
+	for outage := 12 * time.Second; outage < 100*time.Second; outage += 21100 * time.Millisecond {
+		virtual(t, func(t *testing.T, h *harness) {
+			var reconnects atomic.Int32
+			others, names, last := startBridged(h, Events{OnReconnect: func() { reconnects.Add(1) }})
+			h.cut(func(a, _ netip.AddrPort) bool { return a == last.addr })
+			h.sleep(outage)
+			waitMembers(t, time.Second, others, names...)
+			before := reconnects.Load()
+			h.cut(nil)
+			waitMembers(t, time.Minute, others, append([]string{"last"}, names...)...)
+			testkit.Eventually(t, 5*time.Second, "OnReconnect", func() bool { return reconnects.Load() > before })
+		})
+	}
+}
+
+func TestBridgedMemberStopsAnnouncingWithoutUDP(t *testing.T) {
+	t.Parallel()
+	virtual(t, func(t *testing.T, h *harness) {
+		_, _, last := startBridged(h, Events{})
+		h.noUDP.Store(true)
+		h.cut(nil)
+		h.sleep(30 * time.Second)
+		before, _ := last.health("last")
+		h.sleep(30 * time.Second)
+		if after, _ := last.health("last"); after.Incarnation > before.Incarnation {
+			t.Errorf("the incarnation has risen from %d to %d", before.Incarnation, after.Incarnation)
+		}
+	})
+}
