@@ -21,27 +21,35 @@ type link struct {
 func (c *conditions) sampleLinks() {
 	cluster := c.cfg.Cluster
 	for i := range cluster.Len() {
-		broken := 0
+		broken, relayed := 0, 0
 		for j := range cluster.Len() {
-			if c.sampleLink(i, j) {
+			isBroken, isRelayed := c.sampleLink(i, j)
+			if isBroken {
 				broken++
 			}
+			if isRelayed {
+				relayed++
+			}
 		}
+		c.mu.Lock()
 		if 2*broken >= cluster.Len() {
-			c.mu.Lock()
 			c.wasCutOff[i] = true
-			c.mu.Unlock()
 		}
+		if 2*relayed >= cluster.Len() {
+			c.bridgedAt = time.Now()
+		}
+		c.mu.Unlock()
 	}
 }
 
-func (c *conditions) sampleLink(i, j int) (isBroken bool) {
+func (c *conditions) sampleLink(i, j int) (isBroken, isRelayed bool) {
 	cluster := c.cfg.Cluster
 	there, back := c.cfg.Control.Link(i, j), c.cfg.Control.Link(j, i)
 	isPaused := cluster.Member(i).Paused() || cluster.Member(j).Paused()
 	isDown := cluster.Node(i) == nil || cluster.Node(j) == nil
 	isBroken = isPaused || isDown || !c.isLinked(i, j)
 	hasNoPath := i != j && cluster.Node(i) != nil && c.isRunning(j) && !c.hasPath(i, j)
+	isRelayed = isBroken && !isPaused && !isDown && !hasNoPath && c.isRunning(j)
 	now := time.Now()
 	safe := c.safeOutage
 	lacksUDP := there.NoPackets || back.NoPackets
@@ -55,6 +63,9 @@ func (c *conditions) sampleLink(i, j int) (isBroken bool) {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if now.Sub(c.bridgedAt) <= c.safeOutage { // Suspicions are always under way, and may have begun before the outage.
+		safe = min(safe, c.safeOutage/2)
+	}
 	l := c.linkLocked(i, j)
 	if l.broken.sample(isBroken) > safe && isBroken || cannotPing {
 		l.brokenAt = now
@@ -74,7 +85,7 @@ func (c *conditions) sampleLink(i, j int) (isBroken bool) {
 	if isDown || there.Cut || back.Cut || there.NoPackets || back.NoPackets || there.Loss+back.Loss > 0 {
 		l.noUDPAt = now
 	}
-	return isBroken
+	return isBroken, isRelayed
 }
 
 // minRespite is how long a link must work to end an outage. In less time, a suspicion may not have been resent and refuted.
