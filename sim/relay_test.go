@@ -112,7 +112,8 @@ func TestShortOutagesOfItsOnlyBridgeEvictNoMember(t *testing.T) {
 			c.Link(i, member).Cut()
 		}
 		time.Sleep(5 * time.Second)
-		for range 100 {
+		for round := range 100 {
+			c.Link(bridge, member).Set(func(l *sim.Link) { l.NoDials = round%5 == 4 }) // Some exchanges stall.
 			repair := c.Change([]int{bridge}, nil, func(l *sim.Link) { l.Cut = true })
 			time.Sleep(400 * time.Millisecond)
 			repair()
@@ -121,6 +122,19 @@ func TestShortOutagesOfItsOnlyBridgeEvictNoMember(t *testing.T) {
 				wantServers(t, c, nodes)
 			}
 		}
+	})
+}
+
+func TestBridgedMemberThatHearsNothingIsDropped(t *testing.T) {
+	const nodes, bridge, member = 7, 5, 6
+	testsim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+		for i := range bridge {
+			c.Link(i, member).Cut()
+		}
+		time.Sleep(20 * time.Second)
+		c.OneWay(bridge, member).Cut()
+		time.Sleep(20 * time.Second)
+		wantServers(t, c, nodes-1)
 	})
 }
 

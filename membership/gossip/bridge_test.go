@@ -21,27 +21,16 @@ func startBridged(h *harness, events Events) (others []*testNode, names []string
 	return others, names, last
 }
 
-func TestBridgedMemberThatHearsNothingIsDropped(t *testing.T) {
-	t.Parallel()
-	virtual(t, func(t *testing.T, h *harness) {
-		others, names, last := startBridged(h, Events{})
-		h.mu.Lock()
-		h.blocked = func(_, to netip.AddrPort) bool { return to == last.addr }
-		h.mu.Unlock()
-		waitMembers(t, 12*time.Second, others, names...)
-	})
-}
-
 // The member announces an incarnation above that of its death, so it has nothing to refute.
 func TestBridgedMemberNoticesThatItWasCutOff(t *testing.T) {
 	t.Parallel()
-	for outage := 12 * time.Second; outage < 100*time.Second; outage += 21100 * time.Millisecond {
+	for _, outage := range []time.Duration{0, 21100 * time.Millisecond, 42200 * time.Millisecond, 84400 * time.Millisecond} { // after it was dropped
 		virtual(t, func(t *testing.T, h *harness) {
 			var reconnects atomic.Int32
 			others, names, last := startBridged(h, Events{OnReconnect: func() { reconnects.Add(1) }})
 			h.cut(func(a, _ netip.AddrPort) bool { return a == last.addr })
+			waitMembers(t, time.Minute, others, names...)
 			h.sleep(outage)
-			waitMembers(t, time.Second, others, names...)
 			before := reconnects.Load()
 			h.cut(nil)
 			waitMembers(t, time.Minute, others, append([]string{"last"}, names...)...)

@@ -18,6 +18,7 @@ import (
 func TestMeshKeepsItsPromises(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // as in the workers of sim fuzz, because it is faster
 	seeds := testkit.Size([]uint64{}, []uint64{     // These find the mutants that few seeds do.
+		89,                // suspicion-is-sent-once
 		329,               // granter-uses-its-own-timeout
 		419, 30, 148, 562, // late-answers-end-no-silence, notices-need-a-connection
 		289, 242, // restart-forgets-leases

@@ -256,7 +256,6 @@
   package: sim/runner
   test: TestMeshKeepsItsPromises
   tags: long
-  runs: 8
   reports: broke (no-false-eviction|state-follows-keys|shard-)
   edits: *suspicion-is-sent-once
 
@@ -557,7 +556,6 @@
   why: The exchange seems to carry each refutation.
   package: sim
   test: TestShortOutagesOfItsOnlyBridgeEvictNoMember
-  runs: 10
   reports: want 8
   edits:
     - file: membership/gossip/bridge.go
@@ -578,6 +576,7 @@
   why: An exchange seems to take one round trip.
   package: sim
   test: TestShortOutagesOfItsOnlyBridgeEvictNoMember
+  runs: 10
   reports: want 8
   edits:
     - file: membership/gossip/bridge.go
