@@ -9,6 +9,9 @@ import (
 	"github.com/meshnode/meshnode/membership/member"
 )
 
+// maxBridgeExchanges limits the push/pulls that stall at once, because memberlist serves only 128.
+const maxBridgeExchanges = 4
+
 // bridgeLoop keeps this node a member while it reaches only a few others. Indirect probes and gossip pick members at random,
 // and mostly miss those bridges. So after a failed probe, the node finds them, and exchanges suspicions and refutations
 // with one of them until it reaches half of the members again.
@@ -23,30 +26,41 @@ func (c *Cluster) bridgeLoop() {
 	}
 }
 
-// exchangeWithBridges returns at once if no member answers. Otherwise it runs until half of them do. It keeps pinging through
-// a later silence, because the bridge's outage may be short, and the next failed probe would come too late.
+// exchangeWithBridges pings all members in rounds. The first round only finds out whether the node needs a bridge, and has one.
+// Later rounds continue through a silence, because the bridge's outage may be short, and the next failed probe would come too late.
 func (c *Cluster) exchangeWithBridges() {
-	for isBridged := false; !c.hasLeft() && c.roster.Others(c.cfg.Name) < discovery.LargeCluster; isBridged = true {
+	exchanges := make(chan struct{}, maxBridgeExchanges)
+	for round := 0; !c.hasLeft() && c.roster.Others(c.cfg.Name) < discovery.LargeCluster; round++ {
 		next := time.Now().Add(c.tune.ProbeInterval / 2) // for rounds in which no ping has to time out
 		neighbors := c.Neighbors()
 		answers := 0
 		for m := range c.pingAll(neighbors) {
-			if answers++; answers == 1 && isBridged {
-				c.exchangeWith(m)
+			if answers++; answers == 1 && round > 0 {
+				c.exchangeWith(m, exchanges)
 			}
 		}
-		if answers == 0 && !isBridged || answers > 0 && 2*answers >= len(neighbors) || !pause.Sleep(c.ctx, time.Until(next)) {
+		needsNone := answers > 0 && 2*answers >= len(neighbors)
+		hasNone := answers == 0 && (round == 0 || c.udpBlocked())
+		if needsNone || hasNone || !pause.Sleep(c.ctx, time.Until(next)) {
 			return
 		}
 	}
 }
 
 // exchangeWith announces a new incarnation, which replaces a refutation that the bridge could not pass on. It does not wait for
-// the push/pull, which a lost segment can stall for longer than a suspicion lasts.
-func (c *Cluster) exchangeWith(bridge member.Info) {
-	c.announce()
+// the push/pull, which a lost segment can stall for longer than a suspicion lasts. Each push/pull holds a place in exchanges.
+func (c *Cluster) exchangeWith(bridge member.Info, exchanges chan struct{}) {
+	c.announceAs(refuted)
+	c.silence.hear(time.Now(), c.tune.MaxPause()) // The answer may have come from an address that no member advertises.
 	c.reportReconnect()
-	c.tasks.Go(func() { c.pushPullNode(bridge) })
+	select {
+	case exchanges <- struct{}{}:
+		c.tasks.Go(func() {
+			c.pushPullNode(bridge)
+			<-exchanges
+		})
+	default:
+	}
 }
 
 // pingAll delivers each member as soon as it answers, and closes the channel when the other pings have timed out.

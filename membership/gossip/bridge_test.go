@@ -28,6 +28,9 @@ func TestBridgedMemberNoticesThatItWasCutOff(t *testing.T) {
 		virtual(t, func(t *testing.T, h *harness) {
 			var reconnects atomic.Int32
 			others, names, last := startBridged(h, Events{OnReconnect: func() { reconnects.Add(1) }})
+			if n := reconnects.Load(); n != 0 {
+				t.Errorf("%d reconnects without a silence", n)
+			}
 			h.cut(func(a, _ netip.AddrPort) bool { return a == last.addr })
 			waitMembers(t, time.Minute, others, names...)
 			h.sleep(outage)
@@ -39,17 +42,51 @@ func TestBridgedMemberNoticesThatItWasCutOff(t *testing.T) {
 	}
 }
 
-func TestBridgedMemberStopsAnnouncingWithoutUDP(t *testing.T) {
+func TestBridgedMemberGivesUpWithoutUDP(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		_, _, last := startBridged(h, Events{})
 		h.noUDP.Store(true)
 		h.cut(nil)
-		h.sleep(30 * time.Second)
+		h.sleep(time.Minute)
 		before, _ := last.health("last")
+		last.packets.Store(0)
 		h.sleep(30 * time.Second)
 		if after, _ := last.health("last"); after.Incarnation > before.Incarnation {
 			t.Errorf("the incarnation has risen from %d to %d", before.Incarnation, after.Incarnation)
+		}
+		if n := last.packets.Load(); n > 700 { // Gossip sends up to 550, and pinging all members would add 360.
+			t.Errorf("%d packets in 30 seconds", n)
+		}
+	})
+}
+
+func TestFewExchangesWithABridgeStallAtOnce(t *testing.T) {
+	t.Parallel()
+	virtual(t, func(t *testing.T, h *harness) {
+		_, _, last := startBridged(h, Events{})
+		last.stallsDials.Store(true)
+		h.sleep(9 * time.Second)
+		if n := last.stalled.Load(); n > 3*maxBridgeExchanges { // Probes and discovery dial too.
+			t.Errorf("%d dials are waiting", n)
+		}
+	})
+}
+
+// Discovery announces a process again for the members that still listed its predecessor.
+func TestAnnouncementSpreadsWithoutUDP(t *testing.T) {
+	t.Parallel()
+	virtual(t, func(t *testing.T, h *harness) {
+		nodes, names := startMany(h, LAN, 6)
+		h.noUDP.Store(true)
+		h.sleep(time.Minute)
+		nodes[0].announce()
+		own, _ := nodes[0].health(names[0])
+		h.sleep(100 * time.Millisecond)
+		for _, n := range nodes {
+			if m, _ := n.health(names[0]); m.Incarnation < own.Incarnation {
+				t.Errorf("%s knows the incarnation %d, want %d", n.cfg.Name, m.Incarnation, own.Incarnation)
+			}
 		}
 	})
 }

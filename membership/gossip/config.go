@@ -81,8 +81,8 @@ type Events struct {
 	OnSuspect func(name string)
 	// OnAck is called when a member has answered one of this node's probes directly. It must not block.
 	OnAck func(name string, roundTrip time.Duration)
-	// OnReconnect is called when this node refutes a report that it is suspect or dead, after it has heard no member for longer
-	// than Profile.MaxPause. The others may have removed it meanwhile. It must not block.
+	// OnReconnect is called when this node refutes a report that it is suspect or dead, or reaches a bridge, after it has heard
+	// no member for longer than Profile.MaxPause. The others may have removed it meanwhile. It must not block.
 	OnReconnect func()
 	// OnDatagram is called with what a peer has passed to SendDatagram. It must neither block nor retain the bytes.
 	OnDatagram func([]byte)

@@ -55,8 +55,12 @@ type testNode struct {
 
 	sockets []interface{ Close() error }
 	serving sync.WaitGroup
-	asked   sync.Map // addresses passed to Identify
+	packets atomic.Int64 // sent, or lost
+	stalled atomic.Int32 // dials that wait for stallsDials
+	asked   sync.Map     // addresses passed to Identify
 	once    sync.Once
+
+	stallsDials atomic.Bool // its dials hang until they time out
 }
 
 // newHarness returns a harness on loopback sockets. Its cluster name is unique, because another

@@ -83,11 +83,14 @@ func (c *Cluster) UpdateMeta(edit func(*member.Meta)) error {
 	return nil
 }
 
-// announce gossips the metadata again with a new incarnation, which refutes all suspicions so far.
-func (c *Cluster) announce() {
+// announce gossips the metadata again, with a new incarnation.
+func (c *Cluster) announce() { c.announceAs(metaChanged) }
+
+// announceAs is announce with the kind of update that decides whether it also spreads by TCP.
+func (c *Cluster) announceAs(reason updateKind) {
 	c.own.updating <- struct{}{}
 	defer func() { <-c.own.updating }()
-	c.gossipMeta(refuted)
+	c.gossipMeta(reason)
 }
 
 // gossipMeta queues the metadata for gossip. The caller holds updating.

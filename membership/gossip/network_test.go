@@ -168,6 +168,12 @@ func (w testNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	if w.node.stallsDials.Load() {
+		w.node.stalled.Add(1)
+		defer w.node.stalled.Add(-1)
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	h := w.node.harness
 	to = h.route(w.node.addr, to)
 	if !h.reachable(w.node.addr, to) {
@@ -207,6 +213,7 @@ type testPackets struct {
 }
 
 func (p *testPackets) WriteTo(b []byte, to net.Addr) (int, error) {
+	p.node.packets.Add(1)
 	if p.node.harness.noUDP.Load() || !p.node.harness.reachable(p.node.addr, to.(*net.UDPAddr).AddrPort()) {
 		return len(b), nil
 	}

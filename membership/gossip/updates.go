@@ -35,7 +35,7 @@ const (
 	tombstonesAdded                        // another node has reported members that left
 	memberReturned                         // a departed process has returned
 	memberLost                             // a member has departed without draining
-	refuted                                // this node has refuted a suspicion; a member that misses that would drop it
+	refuted                                // this node has refuted a suspicion, or may have; a member that misses that would drop it
 )
 
 // updateQueue holds the events that may need a push/pull, memberlist's full state exchange over

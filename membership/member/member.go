@@ -52,7 +52,7 @@ type Info struct {
 	// Health is always HealthAlive in a Snapshot, even for a suspect member.
 	// gossip.Cluster.Members reports the exact value.
 	Health Health
-	// Incarnation counts the refutations and updates of this process. It is 0 in a Snapshot.
+	// Incarnation counts the refutations, updates and other announcements of this process. It is 0 in a Snapshot.
 	Incarnation uint32
 	Protocol    uint16
 	Params      TableParams

@@ -45,7 +45,7 @@ REACH     the result of a probe from the queried node: ok, "tcp only" (UDP is bl
 --wide shows all columns, including:
 
 INCARNATION  increases when a member refutes a suspicion or updates its metadata,
-             and steadily while it reaches fewer than half of the others.
+             and may rise steadily while it reaches only a few others.
 BOOT         identifies the process; it changes on every restart.
 IDENTITY     with TLS, whether the queried node has verified the member's identity:
              proven, pending, refused or expired.`

@@ -67,7 +67,7 @@ type conditions struct {
 	losses         []packetLoss
 	stalledUntil   time.Time           // the end of the outages that are too short to lose state
 	unsettledUntil time.Time           // the end of the disturbances that the timeline does not show; they lose state
-	bridgedAt      time.Time           // when a node last reached half of the others only through a relay
+	bridgedAt      time.Time           // when a node last reached most others only through a relay
 	upFrom         map[int]time.Time   // from when each node must serve; absent for its first process
 	undialable     map[int]disturbance // a process that starts meanwhile cannot join
 	links          map[[2]int]*link

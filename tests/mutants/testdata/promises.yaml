@@ -559,7 +559,7 @@
   reports: want 8
   edits:
     - file: membership/gossip/bridge.go
-      old: c.announce()
+      old: c.announceAs(refuted)
       new: ''
 
 - name: silent-bridge-is-given-up
@@ -569,7 +569,7 @@
   reports: want 8
   edits:
     - file: membership/gossip/bridge.go
-      old: answers == 0 && !isBridged
+      old: answers == 0 && (round == 0 || c.udpBlocked())
       new: answers == 0
 
 - name: bridge-exchange-is-awaited
@@ -580,8 +580,8 @@
   reports: want 8
   edits:
     - file: membership/gossip/bridge.go
-      old: c.tasks.Go(func() { c.pushPullNode(bridge) })
-      new: c.pushPullNode(bridge)
+      old: c.exchangeWith(m, exchanges)
+      new: c.exchangeWith(m, exchanges); c.pushPullNode(m)
 
 - name: announcement-hides-a-reconnect
   why: A member that was declared dead seems to refute that when it returns.
