@@ -30,17 +30,20 @@ func (c *Cluster) bridgeLoop() {
 // Later rounds continue through a silence, because the bridge's outage may be short, and the next failed probe would come too late.
 func (c *Cluster) exchangeWithBridges() {
 	exchanges := make(chan struct{}, maxBridgeExchanges)
+	var answeredAt time.Time
 	for round := 0; !c.hasLeft() && c.roster.Others(c.cfg.Name) < discovery.LargeCluster; round++ {
 		next := time.Now().Add(c.tune.ProbeInterval / 2) // for rounds in which no ping has to time out
 		neighbors := c.Neighbors()
 		answers := 0
 		for m := range c.pingAll(neighbors) {
+			answeredAt = time.Now()
 			if answers++; answers == 1 && round > 0 {
 				c.exchangeWith(m, exchanges)
 			}
 		}
 		needsNone := answers > 0 && 2*answers >= len(neighbors)
-		hasNone := answers == 0 && (round == 0 || c.udpBlocked())
+		lacksUDP := c.udpBlocked() && time.Since(answeredAt) > c.tune.MaxPause() // After a short outage, UDP only seems to be blocked.
+		hasNone := answers == 0 && (round == 0 || lacksUDP)
 		if needsNone || hasNone || !pause.Sleep(c.ctx, time.Until(next)) {
 			return
 		}

@@ -569,8 +569,8 @@
   reports: want 8
   edits:
     - file: membership/gossip/bridge.go
-      old: answers == 0 && (round == 0 || c.udpBlocked())
-      new: answers == 0
+      old: answers == 0 && (round == 0 || lacksUDP)
+      new: answers == 0 || lacksUDP
 
 - name: bridge-exchange-is-awaited
   why: An exchange seems to take one round trip.
