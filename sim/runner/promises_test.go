@@ -22,8 +22,9 @@ func TestMeshKeepsItsPromises(t *testing.T) {
 		329,               // granter-uses-its-own-timeout
 		419, 30, 148, 562, // late-answers-end-no-silence, notices-need-a-connection
 		289, 242, // restart-forgets-leases
-		44,  // demotion-overrides-a-rollout
-		147, // refusal-proves-an-exit
+		44,                 // demotion-overrides-a-rollout
+		147,                // refusal-proves-an-exit
+		12, 12, 12, 12, 12, // any-member-may-damp, in seven runs of ten
 	})
 	for seed := range testkit.Size[uint64](1, 70) {
 		if !slices.Contains(seeds, seed+1) {
