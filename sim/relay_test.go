@@ -106,19 +106,24 @@ func TestMemberBehindOneBridgeKeepsItsState(t *testing.T) {
 
 // The others suspect that member all the time, so each outage may swallow a suspicion or its refutation.
 func TestShortOutagesOfItsOnlyBridgeEvictNoMember(t *testing.T) {
+	t.Run("local", func(t *testing.T) { testOutagesOfABridge(t, membership.Local, 400*time.Millisecond) })
+	t.Run("lan", func(t *testing.T) { testOutagesOfABridge(t, membership.LAN, 1600*time.Millisecond) })
+}
+
+func testOutagesOfABridge(t *testing.T, profile membership.Profile, outage time.Duration) {
 	const nodes, bridge, member = 8, 6, 7
-	testsim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Profile: membership.Local, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
+	testsim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Profile: profile, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		for i := range bridge {
 			c.Link(i, member).Cut()
 		}
-		time.Sleep(5 * time.Second)
+		time.Sleep(outage * 25 / 2)
 		for round := range 100 {
 			c.Link(bridge, member).Set(func(l *sim.Link) { l.NoDials = round%5 == 4 }) // Some exchanges stall.
 			repair := c.Change([]int{bridge}, nil, func(l *sim.Link) { l.Cut = true })
-			time.Sleep(400 * time.Millisecond)
+			time.Sleep(outage)
 			repair()
 			for range 73 { // The outages drift against the probes.
-				time.Sleep(13 * time.Millisecond)
+				time.Sleep(outage * 13 / 400)
 				wantServers(t, c, nodes)
 			}
 		}

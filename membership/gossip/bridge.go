@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/membership/member"
 )
 
-// maxBridgeExchanges limits the push/pulls that stall at once, because memberlist serves only 128.
+// maxBridgeExchanges limits this node's concurrent push/pulls with bridges. Stalled ones count against the 128 that a bridge accepts.
 const maxBridgeExchanges = 4
 
 // bridgeLoop keeps this node a member while it reaches only a few others. Indirect probes and gossip pick members at random,
@@ -51,7 +51,7 @@ func (c *Cluster) exchangeWithBridges() {
 }
 
 // exchangeWith announces a new incarnation, which replaces a refutation that the bridge could not pass on. It does not wait for
-// the push/pull, which a lost segment can stall for longer than a suspicion lasts. Each push/pull holds a place in exchanges.
+// the push/pull, which a lost segment can stall for longer than a suspicion lasts. exchanges is a semaphore.
 func (c *Cluster) exchangeWith(bridge member.Info, exchanges chan struct{}) {
 	c.announceAs(refuted)
 	c.silence.hear(time.Now(), c.tune.MaxPause()) // The answer may have come from an address that no member advertises.

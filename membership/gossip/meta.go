@@ -86,7 +86,7 @@ func (c *Cluster) UpdateMeta(edit func(*member.Meta)) error {
 // announce gossips the metadata again, with a new incarnation.
 func (c *Cluster) announce() { c.announceAs(metaChanged) }
 
-// announceAs is announce with the kind of update that decides whether it also spreads by TCP.
+// announceAs is like announce. Where UDP is blocked, the reason metaChanged also starts push/pulls, and refuted does not.
 func (c *Cluster) announceAs(reason updateKind) {
 	c.own.updating <- struct{}{}
 	defer func() { <-c.own.updating }()
