@@ -136,11 +136,22 @@ func (r *Runner) step(ctx context.Context, total int64) error {
 	began := time.Now()
 	err = r.advance(working, &m.Migration, entityrpc.VisitRequest{Target: m.Target, Migrate: true})
 	m.Remaining = pace.Remaining(m.Total-m.Visited, m.Visited-before.Visited, began)
-	if latest, err := r.read(ctx); err == nil && latest.continues(before) {
+	return errors.Join(err, r.saveProgress(ctx, m, before))
+}
+
+// saveProgress saves m, which has advanced from before. It keeps a rate that was set meanwhile, even during the save.
+func (r *Runner) saveProgress(ctx context.Context, m, before record) error {
+	for {
+		latest, err := r.read(ctx)
+		if err != nil || !latest.continues(before) {
+			return r.save(ctx, m)
+		}
 		m.Rate = latest.Rate
 		m.version = latest.version
+		if err := r.save(ctx, m); !errors.Is(err, store.ErrConflict) {
+			return err
+		}
 	}
-	return errors.Join(err, r.save(ctx, m))
 }
 
 // startCount counts the entities. It waits for at most a step, so the result for a large kind is 0 at first.

@@ -118,6 +118,32 @@ func TestMigrationHasARemainingTimeHoweverLongItsCountTakes(t *testing.T) {
 	})
 }
 
+// slowCommits is a store whose commits take 100 ms to arrive.
+type slowCommits struct{ store.Store }
+
+func (s slowCommits) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
+	pause.Sleep(ctx, 100*time.Millisecond)
+	return s.Store.Commit(ctx, txns)
+}
+
+// Some changes arrive while the migration saves its progress.
+func TestChangesOfTheRateLoseNoCount(t *testing.T) {
+	runFleet(t, release{schema: 1}, func(t *testing.T, f *fleet) {
+		f.populate(800)
+		f.store = slowCommits{f.store}
+		f.deploy(release{schema: 2}, "a", "b")
+		for i := range 120 {
+			start := &entityrpc.MigrateRequest{Action: entityrpc.MigrateStart, Rate: new(20 + i%2)}
+			_, err := entityrpc.Migrate("person").Call(t.Context(), f.front, start, rpc.Key(""))
+			f.must(err)
+			time.Sleep(time.Duration(i*37%200) * time.Millisecond)
+		}
+		if m := f.awaitEnd(); m.Converted != 800 {
+			t.Errorf("got %+v", m)
+		}
+	})
+}
+
 func TestMigrationResumesAfterCrash(t *testing.T) {
 	runSlowMigration(t, func(t *testing.T, f *fleet, m *entityrpc.Migration) {
 		f.Crash(m.Node)
