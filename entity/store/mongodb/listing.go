@@ -87,18 +87,25 @@ func (s *Store) Find(ctx context.Context, q store.FindQuery) (store.Matches, err
 			return found, err
 		}
 
-		docs, err := s.list(ctx, query{
-			index:   byEntry,
-			filter:  bson.M{"f": between(from, to)},
-			sort:    "f",
-			reverse: q.Reverse,
-			limit:   q.Limit,
+		entries := query{index: byEntry, filter: bson.M{"f": between(from, to)}, sort: "f", reverse: q.Reverse, limit: q.Limit}
+		err = s.eachEncoded(ctx, entries, func(entry bson.Raw) error {
+			match, err := matchOf(entry)
+			found.Page = append(found.Page, match)
+			return err
 		})
-		for _, d := range docs {
-			found.Page = append(found.Page, store.Match{Value: string(d.Data.Bytes), Key: d.ID.entity().Key})
-		}
 		return found, err
 	})
+}
+
+// matchOf reads two fields of an encoded entry. A find may skip thousands, and decoding them would take most of its time.
+func matchOf(entry bson.Raw) (store.Match, error) {
+	entity, hasEntity := entry.Lookup("_id", "e").StringValueOK()
+	_, value, hasValue := entry.Lookup("d", "b").BinaryOK()
+	id := docID{Entity: entity, Key: typeEntry}
+	if !hasEntity || !hasValue {
+		return store.Match{}, damaged(id)
+	}
+	return store.Match{Value: string(value), Key: id.entity().Key}, nil
 }
 
 // Export implements store.Store. It fails if it outlasts the history that the servers keep.

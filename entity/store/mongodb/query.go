@@ -52,8 +52,8 @@ func idFilter(ids []docID) bson.M {
 	return bson.M{"_id": bson.M{"$in": ids}, "_id.e": bson.M{"$in": slices.Compact(entities)}}
 }
 
-// each calls visit with the documents of q, and buffers at most one reply of the server.
-func (s *Store) each(ctx context.Context, q query, visit func(*document) error) error {
+// eachEncoded calls visit with the documents of q, and buffers at most one reply of the server.
+func (s *Store) eachEncoded(ctx context.Context, q query, visit func(bson.Raw) error) error {
 	command := bson.D{
 		{Key: "find", Value: s.records.Name()},
 		{Key: "collectionUUID", Value: s.identity.Load().uuid},
@@ -86,20 +86,30 @@ func (s *Store) each(ctx context.Context, q query, visit func(*document) error) 
 	}
 	defer func() { _ = cursor.Close(ctx) }()
 	for cursor.Next(ctx) {
+		needs, _ := cursor.Current.Lookup("z").AsInt64OK() // document.Needs
+		if err := cmp.Or(ctx.Err(), checkVersion(needs)); err != nil {
+			return err
+		}
+		if err := visit(cursor.Current); err != nil {
+			return err
+		}
+	}
+	return cursor.Err()
+}
+
+// each is eachEncoded with decoded documents.
+func (s *Store) each(ctx context.Context, q query, visit func(*document) error) error {
+	return s.eachEncoded(ctx, q, func(encoded bson.Raw) error {
 		d := new(document)
-		undecodable := cursor.Decode(d)
-		if err := cmp.Or(ctx.Err(), checkVersion(d.Needs), undecodable); err != nil {
+		if err := bson.Unmarshal(encoded, d); err != nil {
 			return err
 		}
 		incomplete := (d.Type == typeMessage && d.Message == nil) || (d.Type == typeGarbage && d.Garbage == nil)
 		if incomplete {
 			return damaged(d.ID)
 		}
-		if err := visit(d); err != nil {
-			return err
-		}
-	}
-	return cursor.Err()
+		return visit(d)
+	})
 }
 
 func damaged(id docID) error {

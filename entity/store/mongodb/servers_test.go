@@ -54,6 +54,7 @@ func (d deployment) run(t *testing.T) {
 	t.Run("NoScans", d.testNoScans)
 	t.Run("CostOfClaims", d.testCostOfClaims)
 	t.Run("NewerDocument", d.testNewerDocument)
+	t.Run("UnreadableEntry", d.testUnreadableEntry)
 	t.Run("UpgradeFromFirstFormat", d.testUpgradeFromFirstFormat)
 	t.Run("ExportPastSnapshotWindow", d.testExportPastSnapshotWindow)
 }

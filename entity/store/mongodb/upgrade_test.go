@@ -4,6 +4,7 @@ package mongodb
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -116,5 +117,22 @@ func (d deployment) testNewerDocument(t *testing.T) {
 	wantError(t, err, clusterversion.ErrTooOld)
 	if results, err := other.Commit(t.Context(), []store.Txn{put("a", version)}); err == nil && results[0].Err == nil {
 		t.Error("it has overwritten the document")
+	}
+}
+
+func (d deployment) testUnreadableEntry(t *testing.T) {
+	for want, change := range map[string]bson.M{
+		"damaged":                     {"$unset": bson.M{"d": 1}},
+		store.ErrIncompatible.Error(): {"$set": bson.M{"z": int64(clusterversion.Newest + 1)}},
+	} {
+		s, txn := d.create(t, newStore), put("a", 0)
+		txn.Changes[0].Indexes = []store.IndexEntry{{Index: "i", Value: "v"}}
+		commit(t, s, txn)
+		_, err := s.records.UpdateMany(t.Context(), bson.M{"t": typeEntry}, change)
+		wantError(t, err, nil)
+		found, err := s.Find(t.Context(), store.FindQuery{Kind: entity("a").Kind, Index: "i", To: "z", Limit: 1})
+		if !strings.Contains(fmt.Sprint(err), want) || len(found.Page) > 0 {
+			t.Errorf("%v, error %v; want %s", found, err, want)
+		}
 	}
 }
