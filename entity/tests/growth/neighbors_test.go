@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -30,11 +31,15 @@ func (s *site) medianWrite() time.Duration {
 }
 
 func TestWritesRerunNoOtherTenantsPages(t *testing.T) {
+	// Each check of these watches reads the whole index, which can take a core. One that times out causes a rerun.
+	var oneStoreAtATime sync.Mutex
 	onEachStore(t, func(s *site) {
 		const tenants = 100
 		for i := range 10 * tenants {
 			s.call("note.Write", fmt.Sprint(i%tenants, "/", i))
 		}
+		oneStoreAtATime.Lock()
+		defer oneStoreAtATime.Unlock()
 		for range 3 {
 			alone := s.medianWrite()
 			ctx, stop := context.WithCancel(s.T.Context())
