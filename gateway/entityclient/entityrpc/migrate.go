@@ -130,7 +130,7 @@ const (
 type Progress struct {
 	Visited   int64     `json:"visited"`
 	Converted int64     `json:"converted"` // their states got the target's schema
-	Expiring  int64     `json:"expiring"`  // they got the target's expire
+	Expiring  int64     `json:"expiring"`  // they got the target's expire; lacks those whose visits were repeated
 	Overdue   int64     `json:"overdue"`   // those of Expiring that were idle for longer, and so are deleted at once
 	Failed    int64     `json:"failed"`    // they are unchanged, unless a commit has had an unknown outcome
 	Failures  []Failure `json:"failures,omitempty"`

@@ -4,6 +4,7 @@ import (
 	"context"
 	"reflect"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -141,6 +142,36 @@ func TestChangesOfTheRateLoseNoCount(t *testing.T) {
 		if m := f.awaitEnd(); m.Converted != 800 {
 			t.Errorf("got %+v", m)
 		}
+	})
+}
+
+// lostAnswers applies all commits, but loses the answer to the first one of each person whose key ends in 7.
+type lostAnswers struct {
+	store.Store
+	lost *sync.Map
+}
+
+func (s lostAnswers) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
+	outcomes, err := s.Store.Commit(ctx, txns)
+	for _, txn := range txns {
+		for _, c := range txn.Changes {
+			if _, again := s.lost.LoadOrStore(c.Entity, true); !again && c.Entity.Kind == "person" && strings.HasSuffix(c.Entity.Key, "7") {
+				err = store.ErrUnavailable
+			}
+		}
+	}
+	return outcomes, err
+}
+
+func TestRepeatedVisitsLoseNoCount(t *testing.T) {
+	runFleet(t, release{schema: 1}, func(t *testing.T, f *fleet) {
+		f.populate(100)
+		f.store = lostAnswers{f.store, new(sync.Map)}
+		f.deploy(release{schema: 2}, "a", "b")
+		if m := f.migrate(); m.Converted != 100 || m.Failed != 0 {
+			t.Errorf("got %+v", m)
+		}
+		f.wantSchemas("[{2 100}]")
 	})
 }
 

@@ -93,7 +93,7 @@ type walk struct {
 
 // run performs a walk, and reports whether it has reached the end of the listing.
 func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
-	var batch []string
+	var batch []entityrpc.Summary
 	var listed int64
 	var next string
 	pacer := pace.New(w.rate)
@@ -118,7 +118,7 @@ func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
 		listed++
 		next = keyAfter(e.Key)
 		if w.selects(e.Schema) {
-			batch = append(batch, e.Key)
+			batch = append(batch, e)
 		}
 		if len(batch)*weight >= pacer.Batch() || listed == entityrpc.PageSize {
 			if goOn, err := flush(); !goOn {
@@ -131,24 +131,28 @@ func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
 }
 
 // visitAll visits a batch, whose entities share the store's loads and commits. Its error is a refusal, or that of ctx.
-func (r *Runner) visitAll(ctx context.Context, keys []string, req entityrpc.VisitRequest) (sum entityrpc.Visited, _ error) {
-	attempts := make([]<-chan attempt, len(keys))
-	for i, key := range keys {
-		attempts[i] = r.visit(ctx, key, req)
+func (r *Runner) visitAll(ctx context.Context, batch []entityrpc.Summary, req entityrpc.VisitRequest) (sum entityrpc.Visited, _ error) {
+	attempts := make([]<-chan attempt, len(batch))
+	for i, e := range batch {
+		attempts[i] = r.visit(ctx, e.Key, req)
 	}
-	for i, key := range keys {
+	for i, e := range batch {
 		// Retries go one at a time, so that an entity which blocks its app does not fail the others again.
-		last := r.retry(ctx, key, req, <-attempts[i])
+		last := r.retry(ctx, e.Key, req, <-attempts[i])
 		if !req.Migrate { // A migration reports its steps instead.
 			r.cfg.Assignment.Report(ctx, last.transientError())
 		}
 		switch {
 		case last.err != nil:
-			failure := entityrpc.Failure{Key: key, Error: fmt.Sprintf("%.512s", rpc.AsError(last.err).Message)}
+			failure := entityrpc.Failure{Key: e.Key, Error: fmt.Sprintf("%.512s", rpc.AsError(last.err).Message)}
 			sum.Add(entityrpc.Progress{Failed: 1, Failures: []entityrpc.Failure{failure}})
 		case last.Refusal != "":
 			return sum, refusal(last.Refusal)
 		default:
+			// A visit that was repeated after its commit finds the state converted, so the listing decides.
+			if exists := last.Bytes > 0; exists && !req.DryRun && req.Target.Converts(e.Schema) {
+				last.Converted = 1
+			}
 			sum.Add(last.Progress)
 			sum.Bytes += last.Bytes
 			sum.Busy = sum.Busy || last.Busy

@@ -40,7 +40,7 @@ func TestBackfillMovesUnlessTheEntitiesAreAtFault(t *testing.T) {
 			n := &failingNode{code: code}
 			r := Runner{cfg: Config{Kind: n, Assignment: &singleton.Job{Node: n, Registers: n}}}
 			for range 3 {
-				_, _ = r.visitAll(t.Context(), []string{"k"}, entityrpc.VisitRequest{})
+				_, _ = r.visitAll(t.Context(), []entityrpc.Summary{{Key: "k"}}, entityrpc.VisitRequest{})
 				time.Sleep(time.Minute)
 			}
 			if n.resigned != want {
@@ -74,6 +74,17 @@ func TestBatchesBesideCallsAreLimitedInBytes(t *testing.T) {
 		})
 		if largest != want || err != nil {
 			t.Errorf("states of %d bytes: batches of up to %d, want %d: %v", bytes, largest, want, err)
+		}
+	}
+}
+
+func TestOnlyOlderStatesThatStillExistCountAsConverted(t *testing.T) {
+	listed := []entityrpc.Summary{{Schema: 0}, {Schema: 1}, {Schema: 2}}
+	for bytes, want := range map[int]int64{0: 0, 100: 1} {
+		r := Runner{cfg: Config{Kind: statesOfSize{bytes: bytes}}}
+		sum, err := r.visitAll(t.Context(), listed, entityrpc.VisitRequest{Target: entityrpc.Target{Schema: 2}, Migrate: true})
+		if sum.Converted != want || err != nil {
+			t.Errorf("states of %d bytes: %d converted, want %d: %v", bytes, sum.Converted, want, err)
 		}
 	}
 }
