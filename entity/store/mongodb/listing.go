@@ -101,8 +101,9 @@ func (s *Store) Find(ctx context.Context, q store.FindQuery) (store.Matches, err
 func matchOf(entry bson.Raw) (store.Match, error) {
 	entity, hasEntity := entry.Lookup("_id", "e").StringValueOK()
 	_, value, hasValue := entry.Lookup("d", "b").BinaryOK()
-	id := docID{Entity: entity, Key: typeEntry}
+	id := docID{Entity: entity}
 	if !hasEntity || !hasValue {
+		id.Key, _ = entry.Lookup("_id", "k").StringValueOK()
 		return store.Match{}, damaged(id)
 	}
 	return store.Match{Value: string(value), Key: id.entity().Key}, nil

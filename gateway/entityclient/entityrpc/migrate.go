@@ -126,7 +126,7 @@ const (
 	MaxSamples  = 3
 )
 
-// Progress counts what a job has done. After a crash of its node or a stop, it may lack the last second's changes.
+// Progress counts what a job has done. After a crash of its node, a stop or a failure of the store, it may lack the last second's changes.
 type Progress struct {
 	Visited   int64     `json:"visited"`
 	Converted int64     `json:"converted"` // their states got the target's schema
