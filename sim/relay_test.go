@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -104,14 +105,16 @@ func TestMemberBehindOneBridgeKeepsItsState(t *testing.T) {
 	})
 }
 
-// The others suspect that member all the time, so each outage may swallow a suspicion or its refutation.
+// Each outage may swallow a suspicion or its refutation. Among eight, the others suspect that member all the time.
 func TestShortOutagesOfItsOnlyBridgeEvictNoMember(t *testing.T) {
-	t.Run("local", func(t *testing.T) { testOutagesOfABridge(t, membership.Local, 400*time.Millisecond) })
-	t.Run("lan", func(t *testing.T) { testOutagesOfABridge(t, membership.LAN, 1600*time.Millisecond) })
+	for _, nodes := range []int{3, 8} {
+		t.Run(fmt.Sprint("local-", nodes), func(t *testing.T) { testOutagesOfABridge(t, nodes, membership.Local, 400*time.Millisecond) })
+		t.Run(fmt.Sprint("lan-", nodes), func(t *testing.T) { testOutagesOfABridge(t, nodes, membership.LAN, 1600*time.Millisecond) })
+	}
 }
 
-func testOutagesOfABridge(t *testing.T, profile membership.Profile, outage time.Duration) {
-	const nodes, bridge, member = 8, 6, 7
+func testOutagesOfABridge(t *testing.T, nodes int, profile membership.Profile, outage time.Duration) {
+	bridge, member := nodes-2, nodes-1
 	testsim.Test(t, sim.Config{Nodes: nodes, Table: testTable, Profile: profile, Setup: values.Serve}, func(t *testing.T, c *sim.Cluster) {
 		for i := range bridge {
 			c.Link(i, member).Cut()

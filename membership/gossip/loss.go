@@ -127,6 +127,10 @@ func (d delegate) OnMessage(b []byte) {
 		d.c.answerAskAlive(string(b[1:]))
 		return
 	}
+	if len(b) > 0 && b[0] == askToPassOn {
+		d.c.passOnSuspicion(b[1:])
+		return
+	}
 	if len(b) > 0 && b[0] == datagram && d.c.cfg.Events.OnDatagram != nil {
 		d.c.cfg.Events.OnDatagram(b[1:])
 		return

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"encoding/binary"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -13,16 +14,21 @@ import (
 // resendsPerProbe is how often a suspicion is resent in one probe interval: every 250 ms with the profile LAN.
 const resendsPerProbe = 4
 
-// aliveFanout is how many members get each repetition of an alive message.
-const aliveFanout = 2
+// resendFanout is how many random members get each repetition of a suspicion or an alive message.
+const resendFanout = 2
 
 // askAlive is the first byte of a user message that asks a member for its latest alive message. The sender's name follows. The
 // lower values are those of loss.Type.
 const askAlive = 16
 
+// askToPassOn is the first byte of a user message that asks a member to send a suspicion to its suspect. The suspect's incarnation
+// in four bytes and its name follow. A suspicion itself would not do, because a member gossips each only when it first hears it.
+const askToPassOn = 18
+
 // resender lets a member that is reachable again refute its suspicion in time. memberlist gossips each message only for a few
 // hundred milliseconds, so an outage swallows the suspicion, or its refutation. The resender repeats this node's suspicions to
-// their suspects. It also asks them for their alive messages, because a suspect does not answer a suspicion that it has already refuted.
+// their suspects, directly and through random members, in case a link is cut. It also asks the suspects for their alive messages,
+// because a suspect does not answer a suspicion that it has already refuted.
 //
 // It also repeats each new alive message of this node to random members: a refutation, or an update of the metadata. The link to
 // the member that resends may be cut, and a node ignores a suspicion from a member that has missed its latest alive message.
@@ -58,14 +64,19 @@ func (r *resender) send() {
 	if r.rounds++; r.rounds%resendsPerProbe == 0 { // Reading the members' health takes time in a large cluster.
 		r.dropSettled()
 	}
+	others := r.c.roster.Sample(r.random, resendFanout, r.c.cfg.Name)
 	for _, name := range slices.Sorted(maps.Keys(r.pending)) {
 		suspect := r.pending[name]
 		r.c.list.SendSuspect(suspect, suspect.Addr)
 		r.c.list.SendMessage(append([]byte{askAlive}, r.c.cfg.Name...), suspect.Addr)
+		request := append(binary.BigEndian.AppendUint32([]byte{askToPassOn}, suspect.Incarnation), name...)
+		for _, other := range others {
+			r.c.list.SendMessage(request, other.Addr)
+		}
 	}
 	repeatsAlive := time.Now().Before(r.aliveUntil) && !r.c.hasLeft()
 	if own := r.c.own.alive.Load(); repeatsAlive && own != nil {
-		for _, other := range r.c.roster.Sample(r.random, aliveFanout, r.c.cfg.Name) {
+		for _, other := range others {
 			r.c.list.SendAlive(*own, other.Addr)
 		}
 	}
@@ -92,5 +103,16 @@ func (c *Cluster) answerAskAlive(asker string) {
 	own := c.own.alive.Load()
 	if peer, isLive := c.roster.Get(asker); isLive && own != nil {
 		c.list.SendAlive(*own, peer.Addr)
+	}
+}
+
+// passOnSuspicion answers askToPassOn, without suspecting the member itself. It also sends only to the address of a live member.
+func (c *Cluster) passOnSuspicion(request []byte) {
+	const incarnationBytes = 4
+	if len(request) < incarnationBytes {
+		return
+	}
+	if peer, isLive := c.roster.Get(string(request[incarnationBytes:])); isLive && peer.Name != c.cfg.Name {
+		c.list.SendSuspect(swim.Node{Name: peer.Name, Incarnation: binary.BigEndian.Uint32(request)}, peer.Addr)
 	}
 }

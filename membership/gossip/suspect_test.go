@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"slices"
 	"strings"
@@ -105,6 +106,35 @@ func TestRefutationGetsAroundACutLink(t *testing.T) {
 			if err != nil || slices.ContainsFunc(states, func(s swim.Node) bool { return s.Name == names[4] && s.Health != member.HealthAlive }) {
 				t.Errorf("%s still suspects it: %v", n.cfg.Name, err)
 			}
+		}
+	})
+}
+
+func TestOnlyValidRequestsPassOnASuspicion(t *testing.T) {
+	t.Parallel()
+	virtual(t, func(t *testing.T, h *harness) {
+		nodes, names := startMany(h, LAN, 3)
+		asker, asked, suspect := nodes[0], nodes[1], nodes[2]
+		incarnationOf := func(n *testNode) uint32 {
+			own, _, _ := n.list.Lookup(n.cfg.Name, n.cfg.Meta.Boot)
+			return own.Incarnation
+		}
+		refutes := func(n *testNode, request string) bool {
+			before := incarnationOf(n)
+			asker.list.SendMessage(append([]byte{askToPassOn}, request...), asked.cfg.Advertise)
+			h.sleep(time.Second)
+			return incarnationOf(n) != before
+		}
+		of := func(n *testNode) string {
+			return string(binary.BigEndian.AppendUint32(nil, incarnationOf(n))) + n.cfg.Name
+		}
+		for _, request := range []string{"", "\x00", "\x00\x00\x00\x01" + names[2], of(suspect) + "x"} {
+			if refutes(suspect, request) {
+				t.Errorf("%q has reached the suspect", request)
+			}
+		}
+		if refutes(asked, of(asked)) || !refutes(suspect, of(suspect)) {
+			t.Error("want only the suspect to refute")
 		}
 	})
 }

@@ -562,6 +562,17 @@
       old: c.announceAs(refuted)
       new: ''
 
+- name: suspicions-go-only-directly
+  why: A bridge seems to gossip each suspicion that it hears.
+  package: sim
+  test: TestShortOutagesOfItsOnlyBridgeEvictNoMember
+  runs: 5
+  reports: want 3
+  edits:
+    - file: membership/gossip/loss.go
+      old: d.c.passOnSuspicion(b[1:])
+      new: ''
+
 - name: silent-bridge-is-given-up
   why: A node that hears nobody seems to have no bridge.
   package: sim
