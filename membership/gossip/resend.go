@@ -106,7 +106,7 @@ func (c *Cluster) answerAskAlive(asker string) {
 	}
 }
 
-// passOnSuspicion answers askToPassOn, without suspecting the member itself. It also sends only to the address of a live member.
+// passOnSuspicion answers askToPassOn, without suspecting the member itself. It sends only to the address of a live member.
 func (c *Cluster) passOnSuspicion(request []byte) {
 	const incarnationBytes = 4
 	if len(request) < incarnationBytes {

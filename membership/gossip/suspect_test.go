@@ -110,7 +110,7 @@ func TestRefutationGetsAroundACutLink(t *testing.T) {
 	})
 }
 
-func TestOnlyValidRequestsPassOnASuspicion(t *testing.T) {
+func TestOnlyACurrentSuspicionThatIsPassedOnGetsRefuted(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, LAN, 3)
@@ -130,7 +130,7 @@ func TestOnlyValidRequestsPassOnASuspicion(t *testing.T) {
 		}
 		for _, request := range []string{"", "\x00", "\x00\x00\x00\x01" + names[2], of(suspect) + "x"} {
 			if refutes(suspect, request) {
-				t.Errorf("%q has reached the suspect", request)
+				t.Errorf("%q has made the suspect refute", request)
 			}
 		}
 		if refutes(asked, of(asked)) || !refutes(suspect, of(suspect)) {
