@@ -105,7 +105,7 @@ func TestMemberBehindOneBridgeKeepsItsState(t *testing.T) {
 	})
 }
 
-// Each outage may swallow a suspicion or its refutation. Among eight, the others suspect that member all the time.
+// Each outage may swallow a suspicion or its refutation. With eight nodes, the bridged member is suspected all the time.
 func TestShortOutagesOfItsOnlyBridgeEvictNoMember(t *testing.T) {
 	for _, nodes := range []int{3, 8} {
 		t.Run(fmt.Sprint("local-", nodes), func(t *testing.T) { testOutagesOfABridge(t, nodes, membership.Local, 400*time.Millisecond) })

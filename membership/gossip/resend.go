@@ -106,7 +106,8 @@ func (c *Cluster) answerAskAlive(asker string) {
 	}
 }
 
-// passOnSuspicion answers askToPassOn, without suspecting the member itself. It sends only to the address of a live member.
+// passOnSuspicion forwards the suspicion in an askToPassOn message to its suspect, which must be a live member. This node's
+// own view of the suspect does not change.
 func (c *Cluster) passOnSuspicion(request []byte) {
 	const incarnationBytes = 4
 	if len(request) < incarnationBytes {

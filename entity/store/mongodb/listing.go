@@ -97,7 +97,8 @@ func (s *Store) Find(ctx context.Context, q store.FindQuery) (store.Matches, err
 	})
 }
 
-// matchOf reads two fields of an encoded entry. A find may skip thousands, and decoding them would take most of its time.
+// matchOf returns the key and the value in the BSON of an index entry. It avoids bson.Unmarshal, which would take most of
+// the time of a find that reads thousands of entries.
 func matchOf(entry bson.Raw) (store.Match, error) {
 	entity, hasEntity := entry.Lookup("_id", "e").StringValueOK()
 	_, value, hasValue := entry.Lookup("d", "b").BinaryOK()

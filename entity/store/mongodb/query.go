@@ -52,7 +52,7 @@ func idFilter(ids []docID) bson.M {
 	return bson.M{"_id": bson.M{"$in": ids}, "_id.e": bson.M{"$in": slices.Compact(entities)}}
 }
 
-// eachEncoded calls visit with the documents of q, and buffers at most one reply of the server.
+// eachEncoded calls visit with the BSON of each document of q, and buffers at most one reply of the server.
 func (s *Store) eachEncoded(ctx context.Context, q query, visit func(bson.Raw) error) error {
 	command := bson.D{
 		{Key: "find", Value: s.records.Name()},
@@ -97,7 +97,7 @@ func (s *Store) eachEncoded(ctx context.Context, q query, visit func(bson.Raw) e
 	return cursor.Err()
 }
 
-// each is eachEncoded with decoded documents.
+// each calls visit with the decoded documents of q.
 func (s *Store) each(ctx context.Context, q query, visit func(*document) error) error {
 	return s.eachEncoded(ctx, q, func(encoded bson.Raw) error {
 		d := new(document)

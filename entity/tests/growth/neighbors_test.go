@@ -31,7 +31,8 @@ func (s *site) medianWrite() time.Duration {
 }
 
 func TestWritesRerunNoOtherTenantsPages(t *testing.T) {
-	// Each check of these watches reads the whole index, which can take a core. One that times out causes a rerun.
+	// The periodic checks of these watches read the whole index, and can keep a CPU core busy. With three stores at once,
+	// they time out, and the pages are evaluated again.
 	var oneStoreAtATime sync.Mutex
 	onEachStore(t, func(s *site) {
 		const tenants = 100

@@ -145,7 +145,7 @@ func TestChangesOfTheRateLoseNoCount(t *testing.T) {
 	})
 }
 
-// lostAnswers applies all commits, but loses the answer to the first one of each person whose key ends in 7.
+// lostAnswers applies every commit, but returns an error for the first commit of each key that ends in 7.
 type lostAnswers struct {
 	store.Store
 	lost *sync.Map

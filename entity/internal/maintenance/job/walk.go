@@ -149,7 +149,7 @@ func (r *Runner) visitAll(ctx context.Context, batch []entityrpc.Summary, req en
 		case last.Refusal != "":
 			return sum, refusal(last.Refusal)
 		default:
-			// A visit that was repeated after its commit finds the state converted, so the listing decides.
+			// A visit that is retried after its commit reports no conversion. So count each entity that was listed with an older schema.
 			if exists := last.Bytes > 0; exists && !req.DryRun && req.Target.Converts(e.Schema) {
 				last.Converted = 1
 			}
