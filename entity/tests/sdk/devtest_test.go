@@ -93,9 +93,10 @@ func TestSDKDevTestReportsABrokenApp(t *testing.T) {
 }
 
 func TestSDKTestOptionsAreRefusedOutsideDev(t *testing.T) {
+	binary := fixture.Meshnode(t) // The build must not count towards the timeout.
 	for flag, want := range map[string]string{"--dev-faults": "only for the nodes of", "--harness": "unknown flag"} {
 		ctx, cancel := context.WithTimeout(t.Context(), testkit.Timeout)
-		out, err := exec.CommandContext(ctx, fixture.Meshnode(t), "run", flag).CombinedOutput()
+		out, err := exec.CommandContext(ctx, binary, "run", flag).CombinedOutput()
 		cancel()
 		if err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("run %s: %v, want %q in:\n%s", flag, err, want, out)
