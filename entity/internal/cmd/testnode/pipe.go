@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/meshnode/meshnode/entity/internal/apps/appproto"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -125,13 +126,23 @@ func (p *pipe) serve() error {
 			}
 			continue
 		}
-		line := p.in.Text() + "\n"
-		p.toNode(line)
-		if line == pongLine && p.pinged.Swap(false) {
+		// Clear pinged first, because the node may ping again as soon as it has the pong.
+		answersPing := isPong(p.in.Bytes()) && p.pinged.Swap(false)
+		p.toNode(p.in.Text() + "\n")
+		if answersPing {
 			p.node.clock.endWork()
 		}
 	}
 	return p.in.Err()
+}
+
+// isPong reports whether the app connection takes line for a pong, which may have other members, such as "debugger".
+func isPong(line []byte) bool {
+	if call, _ := appproto.PeekLine(line); call != 0 {
+		return false
+	}
+	var message struct{ Pong bool }
+	return json.Unmarshal(line, &message) == nil && message.Pong
 }
 
 func (p *pipe) control(text []byte) error {

@@ -23,7 +23,9 @@ if (isMainThread) {
     },
   });
   const mesh = await Harness.start(x);
+  await mesh.advance("500ms"); // so that the call needs a new ping
   const reply = await mesh.call("x.Add", "k", undefined, { timeout: 1500 });
+  await mesh.advance("1h"); // waits for the pongs, which name the debugger
   console.log(`pauses: ${pauses}, reply: ${reply}`);
   await mesh.close();
   await worker.terminate();

@@ -31,7 +31,10 @@ test("a missing or wrong binary says what to install", async (t) => {
 });
 
 test("a breakpoint outlasts its handler's timeout", () => {
-  const output = execFileSync(process.execPath, ["test/breakpoint.mjs", "3"], { stdio: "pipe" });
+  const output = execFileSync(process.execPath, ["test/breakpoint.mjs", "3"], {
+    stdio: "pipe",
+    timeout: 120_000,
+  });
   assert.match(String(output), /pauses: 1, reply: 1/);
 });
 
