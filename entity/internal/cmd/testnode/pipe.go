@@ -136,10 +136,10 @@ func (p *pipe) serve() error {
 	return p.in.Err()
 }
 
-// isPong reports whether the app connection takes line for a pong, which may have other members, such as "debugger".
+// isPong reports whether line is a pong, by the app connection's rules. A pong may have other members, such as "debugger".
 func isPong(line []byte) bool {
-	if call, _ := appproto.PeekLine(line); call != 0 {
-		return false
+	if id, _ := appproto.PeekLine(line); id != 0 {
+		return false // It belongs to a call.
 	}
 	var message struct{ Pong bool }
 	return json.Unmarshal(line, &message) == nil && message.Pong

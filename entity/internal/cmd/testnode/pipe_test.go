@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 )
 
-// pingingNode is the node's end of the app connection. It pings again before the write of a pong has returned.
+// pingingNode stands in for the connection to the node. While it has pings left, it sends one during each Write.
 type pingingNode struct {
 	net.Conn
 	toApp     net.Conn
@@ -42,7 +42,7 @@ func TestTheClockIsBusyUntilEachPingHasItsPong(t *testing.T) {
 		{"a ping right after a pong", 2, pongLine + pongLine, 0},
 		{"a second ping without a pong", 2, pongLine, 1},
 		{"a pong without a ping", 0, pongLine, 0},
-		{"other lines", 1, `{"started":[1]}` + "\n" + `{"id":1,"done":{},"pong":true}`, 1},
+		{"lines that are not pongs", 1, `{"started":[1]}` + "\n" + `{"id":1,"done":{},"pong":true}`, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
