@@ -353,3 +353,14 @@ func TestContractPacketsBeforeStart(t *testing.T) {
 		}
 	})
 }
+
+// A LocalState that is canceled before its request closes its pipe without writing. That is no reason for a warning.
+func TestContractAbandonedLocalState(t *testing.T) {
+	contract(t, func(_ *testing.T, n *testNet) {
+		a, _ := n.pair()
+		near, far := net.Pipe()
+		a.ServeStream(far)
+		n.must(near.Close())
+		n.waitLog(a, "debug", "discarding stream")
+	})
+}

@@ -93,7 +93,9 @@ func routine(text []byte) bool {
 
 // abortedByStop reports whether a line is about a stream that this node has closed itself, as it does when it stops.
 func abortedByStop(text []byte) bool {
-	return bytes.Contains(text, []byte(io.ErrClosedPipe.Error())) || bytes.Contains(text, []byte(net.ErrClosed.Error()))
+	const emptyPipe = `discarding stream with unacceptable label "": from=pipe` // LocalState was canceled before it wrote.
+	return string(text) == emptyPipe ||
+		bytes.Contains(text, []byte(io.ErrClosedPipe.Error())) || bytes.Contains(text, []byte(net.ErrClosed.Error()))
 }
 
 // between returns the part of text between a prefix and the first occurrence of end.
