@@ -166,7 +166,11 @@ func TestValuesArriveThroughEveryInterface(t *testing.T) {
 			}
 			for name, reply := range i.replies() {
 				mayFail := strings.HasPrefix(name, "JSON") && strings.Contains(typ.String(), "map[gatewaytest.compositeKey]")
-				if !strings.Contains(reply, *digestOf(value)) && !(mayFail && strings.Contains(reply, "Field") && strings.Contains(reply, "[key]")) {
+				want := *digestOf(value)
+				if name == "JSON watch" && len(i.text) > 4096 {
+					want = "the body is longer than 4096 bytes" // the documented limit of a watch's request
+				}
+				if !strings.Contains(reply, want) && !(mayFail && strings.Contains(reply, "Field") && strings.Contains(reply, "[key]")) {
 					t.Fatalf("seed %d, %s: %.500s\nthe type is %v\nthe JSON is %s", seed, name, reply, typ, i.text)
 				}
 			}
