@@ -354,7 +354,8 @@ func TestContractPacketsBeforeStart(t *testing.T) {
 	})
 }
 
-// A LocalState that is canceled before its request closes its pipe without writing. That is no reason for a warning.
+// If LocalState is canceled early, it closes its pipe without writing. memberlist then reports a missing label, which must
+// not become a warning.
 func TestContractAbandonedLocalState(t *testing.T) {
 	contract(t, func(_ *testing.T, n *testNet) {
 		a, _ := n.pair()
