@@ -57,19 +57,27 @@ type Conn struct {
 // newConn returns a connection whose handshake is complete. h is the peer's hello, and dialled is
 // true for an outbound connection.
 func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
-	cfg := &ep.cfg
 	c := &Conn{
 		ep: ep, nc: nc,
 		peer:       identityOf(nc, h),
 		id:         h.Conn,
 		dialled:    dialled,
-		peerLimits: negotiateLimits(h, cfg),
+		peerLimits: negotiateLimits(h, &ep.cfg),
 		carrier:    carrierOf(nc),
 		closeState: closeState{closed: make(chan struct{}), gotGoAway: make(chan struct{}), peerLeaving: make(chan struct{})},
 	}
 	if !dialled {
 		c.expires = CertificateExpiry(nc)
 	}
+	// Each of these has a stack frame of about 1 KiB. Nested, they would double the stack of an accepted connection.
+	c.initIO(h)
+	c.initCalls()
+	return c
+}
+
+// initIO connects the parts that read and write frames. h is the peer's hello.
+func (c *Conn) initIO(h *wire.Hello) {
+	ep, nc, cfg := c.ep, c.nc, &c.ep.cfg
 	c.out.init(writerConfig{
 		nc: nc, stats: &ep.stats, timeout: cfg.WriteTimeout, limit: cfg.MaxQueued,
 		reading: &c.reader.hasMoreFrames, closed: c.closed, goroutines: &c.goroutines, onError: c.ioFailed,
@@ -86,8 +94,6 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 		flow:   inflow{window: int64(cfg.ConnWindow), credit: int64(cfg.ConnWindow)},
 	}
 	c.upkeep = upkeep{conn: c}
-	c.initCalls()
-	return c
 }
 
 // initCalls connects the parts for the calls of both directions.
@@ -135,7 +141,8 @@ func (c *Conn) begin() {
 }
 
 // run reads frames until the connection closes. It uses the caller's goroutine, because each extra
-// goroutine costs an idle connection several KiB.
+// goroutine costs an idle connection several KiB. For the same reason, its callers keep their stack frames small: the
+// runtime shrinks a stack of 8 KiB only if the waiting reader uses less than about 1,200 bytes of it.
 func (c *Conn) run() {
 	defer c.dropUnwritten()
 	defer c.goroutines.Wait()

@@ -215,16 +215,21 @@ func (ep *Endpoint) ServeConn(nc net.Conn) {
 		}
 	}
 	if err != nil {
-		_ = nc.Close()
-		ep.stats.add(connsRefused, 1)
-		if errors.Is(err, connlimit.ErrEvicted) {
-			ep.logEviction(err)
-			return
-		}
-		ep.log.Warn().Err(err).Stringer("remote", nc.RemoteAddr()).Msg("rejected connection: handshake failed")
+		ep.closeRejected(nc, err)
 		return
 	}
 	c.run()
+}
+
+// closeRejected closes, counts and logs a connection whose handshake has failed.
+func (ep *Endpoint) closeRejected(nc net.Conn, why error) {
+	_ = nc.Close()
+	ep.stats.add(connsRefused, 1)
+	if errors.Is(why, connlimit.ErrEvicted) {
+		ep.logEviction(why)
+		return
+	}
+	ep.log.Warn().Err(why).Stringer("remote", nc.RemoteAddr()).Msg("rejected connection: handshake failed")
 }
 
 func (ep *Endpoint) Dial(ctx context.Context, addr, want string) (*Conn, error) {

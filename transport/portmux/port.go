@@ -216,10 +216,18 @@ func (p *Port) accept(nc net.Conn, h *Handlers) {
 	go p.dispatch(nc, entry, h)
 }
 
-// dispatch detects the protocol of nc and calls its handler. A rejected connection stays in
-// p.pending until the reason has been sent.
+// dispatch calls the handler of nc's protocol. Its stack frame lasts as long as the connection, so it leaves the rest to
+// findHandler.
 func (p *Port) dispatch(nc net.Conn, entry *connlimit.Entry, h *Handlers) {
 	defer p.wg.Done()
+	if handle, stream := p.findHandler(nc, entry, h); handle != nil {
+		handle(stream)
+	}
+}
+
+// findHandler detects the protocol of nc, and returns its handler with the connection to pass to it. If it rejects nc,
+// it closes it and returns nil. A rejected connection stays in p.pending until the reason has been sent.
+func (p *Port) findHandler(nc net.Conn, entry *connlimit.Entry, h *Handlers) (func(net.Conn), net.Conn) {
 	stream, kind, err := h.detect(nc, entry)
 	handle := h.handler(kind)
 	if err == nil && handle == nil {
@@ -229,8 +237,7 @@ func (p *Port) dispatch(nc net.Conn, entry *connlimit.Entry, h *Handlers) {
 		err = entry.Leave()
 	}
 	if err == nil {
-		handle(stream)
-		return
+		return handle, stream
 	}
 	if evicted := entry.Evicted(); evicted != nil {
 		err = evicted
@@ -241,6 +248,7 @@ func (p *Port) dispatch(nc net.Conn, entry *connlimit.Entry, h *Handlers) {
 	explain(stream, kind, err, h.TLS != nil)
 	_ = entry.Leave()
 	_ = nc.Close()
+	return nil, nil
 }
 
 func (p *Port) isClosed() bool {

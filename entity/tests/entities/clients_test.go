@@ -16,7 +16,8 @@ import (
 )
 
 // TestEntityClients connects 10,000 clients to a node, or as many as the file limit allows. An idle
-// client that only watches membership may cost the node at most 20 KiB.
+// client that only watches membership may cost the node at most 18 KiB. That fails if the stack of its connection is 8 KiB
+// instead of 4.
 func TestEntityClients(t *testing.T) {
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
@@ -63,7 +64,7 @@ func TestEntityClients(t *testing.T) {
 	}
 	each := float64(least-before) / float64(count)
 	t.Logf("%d idle clients cost their node %.1f KiB each", count, each)
-	if each > 20 {
+	if each > 18 {
 		t.Errorf("a client costs its node %.1f KiB", each)
 	}
 }
