@@ -25,6 +25,8 @@ const (
 
 	// ballastSize is the minimum heap growth between garbage collections.
 	ballastSize = 32 << 20
+	// ballastPieceSize is the size of each allocation of the ballast.
+	ballastPieceSize = 256 << 10
 	// minLimitForBallast is the lowest limit that can spare the ballast, which counts against it.
 	minLimitForBallast = 16 * ballastSize
 )
@@ -129,10 +131,15 @@ func limitMemory(cfg *node.Config) (source string, undo func()) {
 // collector runs whenever the heap doubles. With a live heap of a few megabytes under load, that is
 // dozens of times per second, which adds latency.
 //
-// The ballast is never written, so it only uses address space.
-func newBallast() []byte {
+// The ballast is never written, so it mostly uses only address space. It consists of pieces, because the runtime clears
+// a whole allocation if any of its pages was used before, and that makes all of it resident.
+func newBallast() [][]byte {
 	if debug.SetMemoryLimit(-1) < minLimitForBallast {
 		return nil
 	}
-	return make([]byte, ballastSize)
+	pieces := make([][]byte, ballastSize/ballastPieceSize)
+	for i := range pieces {
+		pieces[i] = make([]byte, ballastPieceSize)
+	}
+	return pieces
 }
