@@ -69,7 +69,8 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 	if !dialled {
 		c.expires = CertificateExpiry(nc)
 	}
-	// Each of these has a stack frame of about 1 KiB. Nested, they would double the stack of an accepted connection.
+	// initIO and initCalls each need about 1 KiB of stack. If either body were in newConn, the frames would add up, and
+	// the stack of an accepted connection would grow from 4 to 8 KiB.
 	c.initIO(h)
 	c.initCalls()
 	return c
@@ -141,8 +142,8 @@ func (c *Conn) begin() {
 }
 
 // run reads frames until the connection closes. It uses the caller's goroutine, because each extra
-// goroutine costs an idle connection several KiB. For the same reason, its callers keep their stack frames small: the
-// runtime shrinks a stack of 8 KiB only if the waiting reader uses less than about 1,200 bytes of it.
+// goroutine costs an idle connection several KiB. For the same reason, run's callers keep their stack frames small: the
+// runtime shrinks a stack of 8 KiB only if the waiting reader uses less than about 1,200 bytes.
 func (c *Conn) run() {
 	defer c.dropUnwritten()
 	defer c.goroutines.Wait()

@@ -221,7 +221,8 @@ func (ep *Endpoint) ServeConn(nc net.Conn) {
 	c.run()
 }
 
-// closeRejected closes, counts and logs a connection whose handshake has failed.
+// closeRejected closes, counts and logs a connection whose handshake has failed. It is separate to keep the stack frame
+// of ServeConn small; see Conn.run.
 func (ep *Endpoint) closeRejected(nc net.Conn, why error) {
 	_ = nc.Close()
 	ep.stats.add(connsRefused, 1)

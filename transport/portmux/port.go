@@ -216,18 +216,18 @@ func (p *Port) accept(nc net.Conn, h *Handlers) {
 	go p.dispatch(nc, entry, h)
 }
 
-// dispatch calls the handler of nc's protocol. Its stack frame lasts as long as the connection, so it leaves the rest to
-// findHandler.
+// dispatch calls the handler of nc's protocol. dispatch stays on the stack while the connection is open, so its frame
+// must be small.
 func (p *Port) dispatch(nc net.Conn, entry *connlimit.Entry, h *Handlers) {
 	defer p.wg.Done()
-	if handle, stream := p.findHandler(nc, entry, h); handle != nil {
+	if handle, stream := p.detectOrReject(nc, entry, h); handle != nil {
 		handle(stream)
 	}
 }
 
-// findHandler detects the protocol of nc, and returns its handler with the connection to pass to it. If it rejects nc,
-// it closes it and returns nil. A rejected connection stays in p.pending until the reason has been sent.
-func (p *Port) findHandler(nc net.Conn, entry *connlimit.Entry, h *Handlers) (func(net.Conn), net.Conn) {
+// detectOrReject detects the protocol of nc, and returns its handler with the connection to pass to it. If it rejects nc,
+// it closes nc and returns nil. A rejected connection stays in p.pending until the reason has been sent.
+func (p *Port) detectOrReject(nc net.Conn, entry *connlimit.Entry, h *Handlers) (func(net.Conn), net.Conn) {
 	stream, kind, err := h.detect(nc, entry)
 	handle := h.handler(kind)
 	if err == nil && handle == nil {

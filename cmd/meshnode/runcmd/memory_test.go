@@ -61,3 +61,17 @@ func TestGoLimitFollowsUnlessItIsSet(t *testing.T) {
 		undo()
 	}
 }
+
+func TestBallastHasItsSizeOnlyIfTheLimitCanSpareIt(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	for limit, want := range map[int64]int{512 * mib: 32 * mib, 511 * mib: 0} {
+		debug.SetMemoryLimit(limit)
+		got := 0
+		for _, piece := range newBallast() {
+			got += len(piece)
+		}
+		if got != want {
+			t.Errorf("with a limit of %d MiB, the ballast has %d bytes; want %d", limit/mib, got, want)
+		}
+	}
+}

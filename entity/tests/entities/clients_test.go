@@ -16,8 +16,8 @@ import (
 )
 
 // TestEntityClients connects 10,000 clients to a node, or as many as the file limit allows. An idle
-// client that only watches membership may cost the node at most 18 KiB. That fails if the stack of its connection is 8 KiB
-// instead of 4.
+// client that only watches membership may cost the node at most 18 KiB. The test fails if a connection's stack is
+// 8 KiB instead of 4.
 func TestEntityClients(t *testing.T) {
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
