@@ -165,7 +165,9 @@ func Evaluate(ctx context.Context, n Node, e *Evaluation) (outcome *Outcome, err
 	for _, peer := range table.Owners(table.Partition(e.Target.Key), 2, nil) {
 		// Authorize reads what is committed, even if a transaction waits for it.
 		outcome, err = evaluateOf(kind).Call(ctx, outbound.IsolatedCaller{Caller: n}, e, rpc.Peer(peer), rpc.Independent())
-		if !errors.Is(err, rpc.Unavailable) {
+		// An owner that has just restarted may lack the kind, although the table still lists it.
+		lacksKind := errors.Is(err, rpc.Unimplemented) && rpc.NotExecuted(err)
+		if !lacksKind && !errors.Is(err, rpc.Unavailable) {
 			break
 		}
 	}
