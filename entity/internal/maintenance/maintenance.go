@@ -118,7 +118,8 @@ func (m *Kind) migrate(ctx context.Context, req *entityrpc.MigrateRequest) (*ent
 	if assignee := m.assignment.Assignee(); info.Keyed && !info.Failover && assignee != "" && assignee != m.kind.Node().Name() {
 		caller := outbound.IsolatedCaller{Caller: m.kind.Node()}
 		reply, err := entityrpc.Migrate(m.kind.Name()).Call(ctx, caller, req, rpc.Peer(assignee), rpc.OnBehalf(info.Caller))
-		if !errors.Is(err, rpc.Unavailable) { // Otherwise the assignee learns of the request from the store, but later.
+		// An assignee that is down learns of the request from the store, but later.
+		if !errors.Is(err, rpc.Unavailable) && !entityrpc.LacksKind(err) {
 			return reply, err
 		}
 	}

@@ -1,6 +1,7 @@
 package entityrpc
 
 import (
+	"errors"
 	"time"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -12,6 +13,10 @@ import (
 //
 // Call them with an entity's key. For List and Count, any key will do. Migrate needs the empty key, whose owner runs
 // the kind's jobs, or passes the call on to the node that does.
+
+// LacksKind reports whether a member has refused one of these methods because it does not serve the kind. A kind's table
+// may still list a member that has restarted, and whose app has yet to register the kind.
+func LacksKind(err error) bool { return errors.Is(err, rpc.Unimplemented) && rpc.NotExecuted(err) }
 
 // List returns a page of entities.
 func List(kind string) rpc.Method[ListRequest, Page] {

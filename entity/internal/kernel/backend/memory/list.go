@@ -25,7 +25,9 @@ func (b *Backend) List(ctx context.Context, req entityrpc.ListRequest) (page []e
 	}
 	for _, m := range members {
 		part, err := entityrpc.List(b.cfg.Kind).Call(ctx, outbound.IsolatedCaller{Caller: b.cfg.Node}, &req, rpc.Peer(m.Name))
-		if err != nil {
+		if entityrpc.LacksKind(err) {
+			return nil, rpc.Errorf(rpc.Unavailable, "%s does not serve %s at the moment", m.Name, b.cfg.Kind)
+		} else if err != nil {
 			return nil, err
 		}
 		page = lowest(append(page, part.Entities...), req.Limit)
