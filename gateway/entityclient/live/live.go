@@ -34,7 +34,7 @@ type Node interface {
 	Changed() <-chan struct{}
 }
 
-// Methods are the built-in methods of a kind for watches. Only Watch takes a key.
+// Methods are the built-in methods of a kind for watches. Only Watch needs a key.
 type Methods struct {
 	Evaluate rpc.Method[Evaluation, Outcome]
 	// Check returns for each read whether it is still current.
@@ -165,16 +165,28 @@ func Evaluate(ctx context.Context, n Node, e *Evaluation) (outcome *Outcome, err
 	for _, peer := range table.Owners(table.Partition(e.Target.Key), 2, nil) {
 		// Authorize reads what is committed, even if a transaction waits for it.
 		outcome, err = evaluateOf(kind).Call(ctx, outbound.IsolatedCaller{Caller: n}, e, rpc.Peer(peer), rpc.Independent())
-		// An owner that has just restarted may lack the kind, although the table still lists it.
-		lacksKind := errors.Is(err, rpc.Unimplemented) && rpc.NotExecuted(err)
-		if !lacksKind && !errors.Is(err, rpc.Unavailable) {
+		if !entityrpc.LacksKind(err) && !errors.Is(err, rpc.Unavailable) {
 			break
 		}
+	}
+	if entityrpc.LacksKind(err) {
+		return nil, whyUnserved(ctx, n, e.Target)
 	}
 	if err == nil && callerr.IsTransient(outcome.Failure.Code) {
 		return nil, outcome.Failure.Err()
 	}
 	return outcome, err
+}
+
+// whyUnserved returns the error for a query whose kind no owner has. Only a keyed call tells a kind whose hosts are down
+// from a wrong name, so it makes one that does nothing.
+func whyUnserved(ctx context.Context, n Node, t Target) error {
+	kind := wire.ServiceOf(t.Method)
+	_, err := MethodsOf(kind).Check.Call(ctx, outbound.IsolatedCaller{Caller: n}, nil, rpc.Key(t.Key), rpc.Timeout(checkTimeout))
+	if entityrpc.LacksKind(err) {
+		return errNoKind(t)
+	}
+	return callerr.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "no member serves %s at the moment", kind), true)
 }
 
 func errNoKind(t Target) error {
