@@ -14,10 +14,6 @@ import (
 // Call them with an entity's key. For List and Count, any key will do. Migrate needs the empty key, whose owner runs
 // the kind's jobs, or passes the call on to the node that does.
 
-// LacksKind reports whether a member has refused one of these methods because it does not serve the kind. A kind's table
-// may still list a member that has restarted, and whose app has yet to register the kind.
-func LacksKind(err error) bool { return errors.Is(err, rpc.Unimplemented) && rpc.NotExecuted(err) }
-
 // List returns a page of entities.
 func List(kind string) rpc.Method[ListRequest, Page] {
 	return rpc.NewMethod[ListRequest, Page](kind+"."+listName, rpc.Strict(), rpc.Idempotent())
@@ -82,3 +78,7 @@ func Visit(kind string) rpc.Method[VisitRequest, Visited] {
 func CheckAccess(kind string) rpc.Method[AccessRequest, Verdicts] {
 	return rpc.NewMethod[AccessRequest, Verdicts](kind+"."+checkAccessName, rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 }
+
+// LacksKind reports whether a member has refused a kind's built-in method because it does not serve the kind. A kind's
+// table may still list a member that has restarted, and whose app has yet to register the kind.
+func LacksKind(err error) bool { return errors.Is(err, rpc.Unimplemented) && rpc.NotExecuted(err) }

@@ -153,7 +153,8 @@ func Digest(parts ...string) uint64 {
 }
 
 // Evaluate evaluates a query at the owner of its key. If that is unreachable, another node makes the call, which
-// fails over as usual. The error is one that a retry may resolve.
+// fails over as usual. The query's own failure is in the outcome. The error is Unavailable while the kind has no host,
+// and Unimplemented for a wrong name.
 func Evaluate(ctx context.Context, n Node, e *Evaluation) (outcome *Outcome, err error) {
 	kind := wire.ServiceOf(e.Target.Method)
 	if err := entityrpc.CheckKind(kind); err != nil {
@@ -178,15 +179,18 @@ func Evaluate(ctx context.Context, n Node, e *Evaluation) (outcome *Outcome, err
 	return outcome, err
 }
 
-// whyUnserved returns the error for a query whose kind no owner has. Only a keyed call tells a kind whose hosts are down
-// from a wrong name, so it makes one that does nothing.
+// whyUnserved returns the error for a query whose kind no owner has. Only the router of keyed calls tells a kind whose
+// hosts are down from a wrong name. So this calls Check without reads, which waits for nothing while it holds the gate.
 func whyUnserved(ctx context.Context, n Node, t Target) error {
 	kind := wire.ServiceOf(t.Method)
-	_, err := MethodsOf(kind).Check.Call(ctx, outbound.IsolatedCaller{Caller: n}, nil, rpc.Key(t.Key), rpc.Timeout(checkTimeout))
-	if entityrpc.LacksKind(err) {
+	_, err := MethodsOf(kind).Check.Call(ctx, outbound.IsolatedCaller{Caller: n}, nil, rpc.Key(t.Key), rpc.Independent(), rpc.Timeout(checkTimeout))
+	switch {
+	case entityrpc.LacksKind(err):
 		return errNoKind(t)
+	case err == nil:
+		return callerr.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the hosts of %s have just changed; try again", kind), true)
 	}
-	return callerr.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "no member serves %s at the moment", kind), true)
+	return err
 }
 
 func errNoKind(t Target) error {

@@ -50,6 +50,7 @@ func restartWithoutKind(c *cluster, name string) {
 	c.Agree()
 }
 
+// wantCode requires that queries for many keys end with a code, without waiting.
 func wantCode(t *testing.T, n live.Node, method string, want rpc.Code) {
 	t.Helper()
 	began := time.Now()
@@ -88,7 +89,7 @@ func TestEvaluateIsUnavailableWhileAKindHasNoHost(t *testing.T) {
 		c.Setup = serveKind
 		c.Start("b")
 		c.Agree()
-		wantCode(t, stale, "team.Has", rpc.Unavailable)
+		wantCode(t, stale, "team.Has", rpc.Unavailable) // Its table lacks b.
 		wantCode(t, front, "team.Has", rpc.OK)
 	})
 }
@@ -98,5 +99,15 @@ func TestEvaluateIsUnimplementedForWhatIsNoKind(t *testing.T) {
 		c.Agree(front, c.Start("a"))
 		wantCode(t, front, "typo.Has", rpc.Unimplemented)
 		wantCode(t, front, "kv.Get", rpc.Unimplemented)
+	})
+}
+
+func TestEvaluateReportsItsCancellationWhileAKindHasNoHost(t *testing.T) {
+	runCluster(t, func(t *testing.T, _ *cluster, front *node.Node) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := live.Evaluate(ctx, front, &live.Evaluation{Target: live.Target{Method: "team.Has"}}); rpc.CodeOf(err) != rpc.Canceled {
+			t.Errorf("got %v; want Canceled", err)
+		}
 	})
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// misleadOwner restarts the owner of a key, so that its calls of a method to the other host reach front instead. That
-// answers like a host that has just restarted, and whose app has yet to register the kind.
-func (f *fleet) misleadOwner(key, method string) *node.Node {
+// divertToFront restarts the owner of a key, so that its calls of a method to the other host reach front instead.
+// front answers like a host that has just restarted, and whose app has yet to register the kind.
+func (f *fleet) divertToFront(key, method string) *node.Node {
 	_, name := f.front.TableOf("person").Lookup(key)
 	divert := func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
 		if call.Spec.Name() == method && call.Dest.Kind == rpc.ToPeer && call.Dest.Peer != name {
@@ -31,7 +31,7 @@ func (f *fleet) misleadOwner(key, method string) *node.Node {
 
 func TestPurgeIsUnavailableWhileAHostLacksItsKind(t *testing.T) {
 	runFleet(t, release{schema: 1, memory: true}, func(t *testing.T, f *fleet) {
-		f.misleadOwner("k", entityrpc.List("person").Name())
+		f.divertToFront("k", entityrpc.List("person").Name())
 		_, err := entityrpc.Purge("person").Call(t.Context(), f.front, &entityrpc.PurgeRequest{Prefix: true}, rpc.Key("k"))
 		if rpc.CodeOf(err) != rpc.Unavailable {
 			t.Errorf("got %v; want Unavailable", err)
@@ -43,8 +43,9 @@ func TestMigrationRunsWhileItsAssigneeLacksItsKind(t *testing.T) {
 	runFleet(t, release{schema: 1}, func(t *testing.T, f *fleet) {
 		f.populate(10)
 		f.deploy(release{schema: 2}, "a", "b")
-		owner := f.misleadOwner("", entityrpc.Migrate("person").Name())
-		f.must(extension.Of(owner).Registers.Set(t.Context(), "singleton", "person/", owner.Name())) // It gives its jobs up.
+		owner := f.divertToFront("", entityrpc.Migrate("person").Name())
+		// The owner gives the kind's jobs up, so it passes the requests on to the other host.
+		f.must(extension.Of(owner).Registers.Set(t.Context(), "singleton", "person/", owner.Name()))
 
 		f.migrate()
 		f.wantSchemas("[{2 10}]")

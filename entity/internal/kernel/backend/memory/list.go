@@ -26,7 +26,7 @@ func (b *Backend) List(ctx context.Context, req entityrpc.ListRequest) (page []e
 	for _, m := range members {
 		part, err := entityrpc.List(b.cfg.Kind).Call(ctx, outbound.IsolatedCaller{Caller: b.cfg.Node}, &req, rpc.Peer(m.Name))
 		if entityrpc.LacksKind(err) {
-			return nil, rpc.Errorf(rpc.Unavailable, "%s does not serve %s at the moment", m.Name, b.cfg.Kind)
+			return nil, rpc.Errorf(rpc.Unavailable, "the app of node %s has yet to register %s; try again", m.Name, b.cfg.Kind)
 		} else if err != nil {
 			return nil, err
 		}
