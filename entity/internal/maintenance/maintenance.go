@@ -118,7 +118,7 @@ func (m *Kind) migrate(ctx context.Context, req *entityrpc.MigrateRequest) (*ent
 	if assignee := m.assignment.Assignee(); info.Keyed && !info.Failover && assignee != "" && assignee != m.kind.Node().Name() {
 		caller := outbound.IsolatedCaller{Caller: m.kind.Node()}
 		reply, err := entityrpc.Migrate(m.kind.Name()).Call(ctx, caller, req, rpc.Peer(assignee), rpc.OnBehalf(info.Caller))
-		// An assignee that is down learns of the request from the store, but later.
+		// If the assignee is down, this node handles the request. The assignee later finds it in the store.
 		if !errors.Is(err, rpc.Unavailable) && !entityrpc.LacksKind(err) {
 			return reply, err
 		}

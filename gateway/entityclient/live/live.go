@@ -179,8 +179,9 @@ func Evaluate(ctx context.Context, n Node, e *Evaluation) (outcome *Outcome, err
 	return outcome, err
 }
 
-// whyUnserved returns the error for a query whose kind no owner has. Only the router of keyed calls tells a kind whose
-// hosts are down from a wrong name. So this calls Check without reads, which waits for nothing while it holds the gate.
+// whyUnserved returns the error for a query that no owner serves: either the kind's hosts are down, or the name is wrong.
+// Only the routing of a keyed call can distinguish the two, so whyUnserved calls Check with the key and no reads.
+// That call returns at once, so it does not delay a handoff.
 func whyUnserved(ctx context.Context, n Node, t Target) error {
 	kind := wire.ServiceOf(t.Method)
 	_, err := MethodsOf(kind).Check.Call(ctx, outbound.IsolatedCaller{Caller: n}, nil, rpc.Key(t.Key), rpc.Independent(), rpc.Timeout(checkTimeout))

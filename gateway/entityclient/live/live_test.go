@@ -23,7 +23,7 @@ func (n staleNode) TableOf(string) *router.Table { return n.table }
 
 type cluster = testcluster.Cluster[node.Config, *node.Node]
 
-// runCluster runs a test with the node front, which serves the plain service kv. Later nodes serve the kind team.
+// runCluster starts the node "front" with the plain service "kv". The nodes that the test starts serve the kind "team".
 func runCluster(t *testing.T, test func(t *testing.T, c *cluster, front *node.Node)) {
 	testcluster.Run(t, func(t *testing.T) {
 		c := testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
